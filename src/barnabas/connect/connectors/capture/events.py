@@ -1,4 +1,12 @@
-"""Debezium's change events for one table. Pure."""
+"""Converts the rows of one table to Debezium's change events. Pure.
+
+An event's value is Debezium's envelope, with the fields `before`, `after`, `source` and `op`. A row
+arrives as a list of cells, which are its values before conversion (see `kinds.py`). The parameter
+`facts` is always a dict with the envelope's `source` and its timestamps.
+
+"Java's form" is what Debezium itself writes (`output.form=java`). "Barnabas's form" is the other
+value of that setting.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +35,7 @@ _PLACES: Final = (
 PLACE: Final = Schema(
     "string", True, "false", "io.debezium.data.Enum", 1, parameters={"allowed": _PLACES}
 )
-"""`source.snapshot` in Java's form."""
+"""The schema of `source.snapshot` in Java's form: an event's position within a snapshot."""
 TRANSACTION: Final = Schema.struct(
     {"id": Schema.STRING, "total_order": Schema.INT64, "data_collection_order": Schema.INT64},
     name="event.block",
@@ -37,27 +45,27 @@ TRANSACTION: Final = Schema.struct(
 
 
 class Key(NamedTuple):
-    """The columns of a record's key, and those of them that are never null."""
+    """The columns of a record's key. `required` names the columns that are never null."""
 
     names: tuple[str, ...]
     required: frozenset[str]
 
 
 class SourceColumn(NamedTuple):
-    """A column of the rows that a `Table` converts. Without a `kind` it is left out."""
+    """One column of a captured table. A column whose `kind` is None is left out of events."""
 
     name: str
     kind: Kind | None
     not_null: bool = False
     default: Any = None
     width: int | None = None
-    """The number of characters to which a hash of it is cut."""
+    """The column's maximum length in characters. A hashed value is truncated to this length."""
     source_type: Mapping[str, str] = {}
-    """Its type, length and scale in the database, for `*.propagate.source.type`."""
+    """The column's type, length and scale in the database, for `*.propagate.source.type`."""
 
 
 class Shape(NamedTuple):
-    """A table as the log has it at one place."""
+    """A table's name, columns and key, as they were at one position in the database's log."""
 
     schema: str
     name: str
@@ -66,18 +74,22 @@ class Shape(NamedTuple):
     identified: bool = True
     """Whether the log has the key of a deleted row."""
     whole: bool = True
-    """Whether the log has all of the old row."""
+    """Whether the log has every column of the old row for an update or a delete."""
 
 
 def times(microseconds: int) -> dict[str, int]:
-    """The three timestamps of an envelope or its source."""
+    """Return a time in the three units that an envelope and its `source` have."""
     return {"ts_ms": microseconds // 1000, "ts_us": microseconds, "ts_ns": microseconds * 1000}
 
 
 def _masked(
     kind: Kind, mask: Mask, column: SourceColumn, table: str, *, in_key: bool, java: bool
 ) -> Kind:
-    """Raises `ConnectError` where the mask would leave the value as it is, or merge rows."""
+    """Return a `Kind` that applies `mask` to the column's values.
+
+    Raises `ConnectError` if the mask can't be applied to the column's type, or if it would give
+    different rows the same key.
+    """
     schema, parse, *_ = kind
     binary = schema == Schema.BYTES and mask.action == "truncate"
     if schema.type != "string" and not binary:
@@ -112,7 +124,11 @@ def _masked(
 
 
 def _adjusted(name: str, mode: str, *, dotted: bool) -> str:
-    """A name by `schema.name.adjustment.mode` (`dotted`) or `field.name.adjustment.mode`."""
+    """Make a name valid for Avro, as `mode` says.
+
+    `mode` is the value of `schema.name.adjustment.mode` or `field.name.adjustment.mode`. Pass
+    `dotted` for a schema's name, whose dots must stay.
+    """
     if mode == "avro_unicode":
         units = "".join(map(chr, memoryview(name.encode("utf-16"))[2:].cast("H")))
         odd = r"(?<![^.])[0-9]|[^A-Za-z0-9.]" if dotted else r"^[0-9]|[^A-Za-z0-9]"
@@ -121,11 +137,11 @@ def _adjusted(name: str, mode: str, *, dotted: bool) -> str:
 
 
 class Table:
-    """Makes the events of one table.
+    """Builds the schemas and the change events of one table.
 
-    PostgreSQL's deletes lack the columns outside the key. In Barnabas's form they are therefore
-    optional. In Java's they keep NOT NULL and their defaults, and a delete has a default or an empty
-    value.
+    A delete in PostgreSQL's log usually has only the key columns. In Barnabas's form the other
+    columns are therefore optional. In Java's form they keep NOT NULL and their defaults, and a
+    delete event fills them with the default or an empty value.
     """
 
     def __init__(
@@ -136,7 +152,10 @@ class Table:
         selection: Selection,
         warn: Callable[[str], object],
     ) -> None:
-        """`source` is the schema of the envelope's field of that name. Raises `ConnectError`."""
+        """`source` is the schema of the envelope's `source` field.
+
+        Raises `ConnectError` if the config's masks, key or field names don't work for this table.
+        """
         self.shape, self.key = shape, shape.key.names
         self._config, self._selection, self._warn = config, selection, warn
         self._tombstones: bool = config["tombstones.on.delete"]
@@ -146,17 +165,21 @@ class Table:
         namespace = _adjusted(self.topic, config["schema.name.adjustment.mode"], dotted=True)
         self.clear = {c.name for c in shape.columns if selection.exposes(self.full_name, c.name)}
         self._columns: list[tuple[int, str, Callable[[Any], Any], Any]] = []
-        """Each field's place in the row, name, parser, and value where the log has none."""
+        """For each field: its index in the row, its name, its parser, and the value that is sent if
+        the cell is null.
+        """
         self.not_null: list[int] = []
-        """The places of the columns that only the catalog declares NOT NULL."""
+        """The indexes of the columns that are required only because the catalog says NOT NULL."""
         self._placeholders: dict[str, Any] = {}
         self._key_fields = {field: field for field in map(self._field_name, self.key)}
-        """Where `row` has each field of the key."""
+        """Maps each key field to the name under which `row` returns its value."""
         self._hidden: list[str] = []
         schemas = self._add_columns()
         kept = [name for name in schemas if name not in self._hidden]
         self.needed = {shape.columns[at].name for at, *_ in self._columns}
-        """The columns that events have. The others need not be read, nor the right to read them."""
+        """The columns that appear in events. Queries skip the others, so the user needs no
+        privilege on them.
+        """
         self.without_placeholder = [
             at for at, n, *_ in self._columns if self._placeholders[n] is None
         ]
@@ -203,7 +226,8 @@ class Table:
                 self.not_null.append(index)
             kinds = {field: self._mapped(plain, column)}
             if java and name in key.names and kinds[field] is not plain:
-                self._key_fields[field] = unmapped = f"\0{field}"  # Debezium maps only the value
+                # Debezium masks the column in the value only, so the key gets an unmasked copy.
+                self._key_fields[field] = unmapped = f"\0{field}"
                 kinds[unmapped] = plain
                 self._hidden.append(unmapped)
             if not self._selection.keeps(self.full_name, name):
@@ -218,7 +242,7 @@ class Table:
         return schemas
 
     def _kind(self, column: SourceColumn) -> Kind | None:
-        """With the column's default. None if it is left out."""
+        """Return the column's `Kind` with its default added, or None if it is left out."""
         table, name = self.full_name, column.name
         if (kind := column.kind) is None:
             text = (
@@ -241,7 +265,10 @@ class Table:
         )
 
     def _mapped(self, kind: Kind, column: SourceColumn) -> Kind:
-        """With the column's mask or its propagated type."""
+        """Apply the column's mask to `kind`, or else add its database type to the schema.
+
+        Returns `kind` itself if the config asks for neither.
+        """
         table, name, java = self.full_name, column.name, self._config.java_form
         if mask := self._selection.mask(table, name):
             if java and name in self.key:
@@ -262,7 +289,11 @@ class Table:
         return kind
 
     def _parser(self, kind: Kind, column: str, absent: Any) -> Callable[[Any], Any]:
-        """The kind's parser, under `event.converting.failure.handling.mode`."""
+        """Return the column's parser, which follows `event.converting.failure.handling.mode`.
+
+        Unless the mode is `fail`, a value that can't be converted becomes `absent`. An error in a
+        key column is always raised.
+        """
         if self._config["event.converting.failure.handling.mode"] == "fail" or column in self.key:
             return kind.parse
 
@@ -278,7 +309,10 @@ class Table:
         return parse
 
     def row(self, cells: Sequence[Any], old: Cells | None = None) -> dict[str, Any]:
-        """The values of a row. Raises `DataError`."""
+        """Convert a row's cells to a dict of field values. Raises `DataError`.
+
+        An `UNCHANGED` cell takes its value from the `old` row, or else becomes a placeholder.
+        """
         row, name = {}, ""
         try:
             for index, name, parse, absent in self._columns:
@@ -295,13 +329,16 @@ class Table:
         return row
 
     def raw_record(self, cells: Sequence[Any]) -> Record:
-        """A row that can't be converted, as text, without its masked and excluded columns."""
+        """Return the record to report for a row that can't be converted.
+
+        It holds the unconverted cells, without the masked and excluded columns.
+        """
         pairs = zip(self.shape.columns, cells, strict=False)
         row = {c.name: cell for c, cell in pairs if c.name in self.clear and cell is not UNCHANGED}
         return Record(self.topic, row)
 
     def take_key(self, row: dict[str, Any] | None) -> dict[str, Any] | None:
-        """A row's key. Key columns that the value should not have are removed from the row."""
+        """Return a row's key, and remove from `row` the fields that belong only in the key."""
         if row is None or not self.key:
             return None
         key = {name: row[own] for name, own in self._key_fields.items()}
@@ -310,17 +347,17 @@ class Table:
         return key
 
     def event(self, op: str, key: Any, before: Any, after: Any, facts: dict[str, Any]) -> Record:
-        """`facts` has the envelope's source and times."""
+        """Build one change event. `facts` has the envelope's `source` and timestamps."""
         value = {"before": before, "after": after, "op": op, **facts}
         return Record(self.topic, value, key, self.value_schema, key and self.key_schema)
 
     def read_event(self, cells: Sequence[Any], facts: dict[str, Any]) -> Record:
-        """The event of a snapshot's row. Raises `DataError`."""
+        """Return the read event (`op` is `r`) for a row of a snapshot. Raises `DataError`."""
         row = self.row(cells)
         return self.event("r", self.take_key(row), None, row, facts)
 
     def moves(self, old: Cells | None, new: Cells | None) -> bool:
-        """Whether an update changes the key."""
+        """Whether an update changes the row's key."""
         if old is None or new is None or not self.shape.identified:
             return False
         return any(new[at] is not UNCHANGED and new[at] != old[at] for at in self.key_places)
@@ -328,7 +365,10 @@ class Table:
     def events(
         self, op: str, old: Cells | None, new: Cells | None, facts: dict[str, Any]
     ) -> list[Record]:
-        """A change of the key is a delete, a tombstone and an insert. Raises `DataError`."""
+        """Return the records for one insert, update or delete. Raises `DataError`.
+
+        An update that changes the key becomes a delete, a tombstone and an insert.
+        """
         if op == "d" and not self.shape.identified:
             raise DataError(
                 f"the log lacks the key of a row that was deleted from {self.shape.name}; the "

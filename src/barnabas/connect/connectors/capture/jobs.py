@@ -1,4 +1,9 @@
-"""Which snapshots are due: the queue of incremental ones, and Debezium's signals that change it. Pure."""
+"""Tracks which snapshots still have to be taken. Pure.
+
+An incremental snapshot reads a table again while streaming continues. Each table to read is one job
+in a queue. Debezium's signals add, stop, pause and resume jobs. The queue is saved in the
+connector's offset, so a job continues after a restart.
+"""
 
 from __future__ import annotations
 
@@ -13,28 +18,39 @@ DEBEZIUMS_JOBS: Final = "incremental_snapshot_collections"
 
 
 def snapshot_is_due(stored: Position) -> bool:
-    """Whether a snapshot was intended or begun, and not finished. Debezium's offsets work too."""
+    """Whether the offset shows an initial snapshot that was planned or begun, but not finished.
+
+    This also works for offsets that Debezium wrote.
+    """
     finished = stored.get("snapshot_completed") or stored.get("last_snapshot_record")
     return stored.get("snapshot") not in (None, False, "INCREMENTAL") and not finished
 
 
 class Named(Protocol):
-    """A captured table."""
+    """What this module needs to know about a captured table: its id and its name."""
 
     @property
     def oid(self) -> int | str:
-        """What identifies it: PostgreSQL's number, or MySQL's quoted name."""
+        """The table's id: its oid in PostgreSQL, or its quoted name in MySQL."""
 
     @property
     def full_name(self) -> str:
-        """As the lists match it."""
+        """The name as `schema.table`, which is the form that the include lists match."""
 
 
 Tables: TypeAlias = Collection[Named]
 
 
 class SnapshotJob(NamedTuple):
-    """A table to read. `order` names the columns that `last` and `end` are values of."""
+    """The incremental snapshot of one table, and how far it has got.
+
+    `signalled` is true if a user's signal requested the job, and false if the connector queued it
+    after a schema change. `condition` is the signal's SQL filter, and `surrogate` is the column
+    that the signal names to order by.
+
+    `order` lists the columns that order the rows, with their types. `last` has the values of these
+    columns in the last row that was read. `end` has their values in the row at which the job stops.
+    """
 
     oid: int | str
     signalled: bool
@@ -44,35 +60,44 @@ class SnapshotJob(NamedTuple):
     last: Sequence[str] | None = None
     end: Sequence[str] | None = None
     repeats: bool = False
-    """Whether the topic has all its rows already, in an older form."""
+    """Whether the topic already has all of these rows, from before a schema change."""
     secret: bool = False
-    """Whether `last` and `end` are values of a masked or excluded column, which no offset may have."""
+    """Whether `last` and `end` have values of a masked or excluded column. Such values must not be
+    written to the offset.
+    """
 
 
 class Jobs:
-    """The tables that wait to be read. The first is being read."""
+    """The queue of incremental snapshots. Only the first job in `queue` is being read."""
 
     def __init__(self, stored: str | None) -> None:
-        """From what `dump` gave."""
+        """`stored` is the text that `dump` returned before the restart, or None."""
         state: dict[str, Any] = json.loads(stored) if stored else {"paused": False, "jobs": []}
         self.queue = [SnapshotJob(**each) for each in state["jobs"]]
         self.paused: bool = state["paused"]
 
     def dump(self) -> str | None:
-        """For the offset. A job with a secret position starts over after a restart."""
+        """Serialise the queue for the offset. Returns None if there is nothing to store.
+
+        The position of a `secret` job is left out, so that job starts over after a restart.
+        """
         blank = {"order": "", "last": None, "end": None}
         jobs = [job._asdict() | (blank if job.secret else {}) for job in self.queue]
         return json.dumps({"paused": self.paused, "jobs": jobs}) if jobs or self.paused else None
 
     def add(self, job: SnapshotJob) -> None:
-        """A job for the same rows starts over."""
+        """Append a job to the queue. It replaces any job with the same table and filter."""
         same = job.oid, job.condition
         if any(each.oid == job.oid and not each.repeats for each in self.queue):
             job = job._replace(repeats=False)
         self.queue = [*(each for each in self.queue if (each.oid, each.condition) != same), job]
 
     def take_over(self, listed: str, tables: Tables) -> None:
-        """Start Debezium's unfinished snapshots over. Its offset lists them as JSON, or by name."""
+        """Queue the incremental snapshots that Debezium left unfinished, to start over.
+
+        `listed` comes from Debezium's offset. It is a JSON array, or table names with commas
+        between them.
+        """
         key, oids = DEBEZIUMS_JOBS, {info.full_name: info.oid for info in tables}
         names = [{f"{key}_id": name} for name in listed.split(",")]
         for each in json.loads(listed) if listed.startswith("[") else names:
@@ -84,7 +109,10 @@ class Jobs:
                 self.add(SnapshotJob(oid, True, condition, surrogate))
 
     def obey(self, kind: str, data: str | None, tables: Tables) -> str:
-        """Carry out one of Debezium's signals, and say what was done. Raises `ValueError`."""
+        """Carry out one of Debezium's signals, and return a description for the log.
+
+        Raises `ValueError` if the signal is invalid.
+        """
         fields = json.loads(data or "{}")
         if not isinstance(fields, dict):
             raise ValueError("its data must be a JSON object")
@@ -106,7 +134,8 @@ class Jobs:
         if not chosen:
             raise ValueError("data-collections names no table")
         for each in _list(fields, "additional-conditions", dict):
-            _matching(str(each.get("data-collection", "")), tables)  # or its filter would be lost
+            # This raises for an unknown table, whose filter would otherwise be ignored silently.
+            _matching(str(each.get("data-collection", "")), tables)
         surrogate = fields.get("surrogate-key")
         for job in [
             SnapshotJob(info.oid, True, _condition(fields, info), surrogate and str(surrogate))
@@ -124,7 +153,10 @@ def _list(fields: dict[str, Any], name: str, kind: type) -> list[Any]:
 
 
 def _matching(text: str, tables: Tables) -> list[Named]:
-    """By the exact name, with or without quotes, or else as a pattern."""
+    """Return the tables that `text` names. Raises `ValueError` if there are none.
+
+    `text` is first tried as an exact name, with or without quotes, and then as a pattern.
+    """
     found = [info for info in tables if info.full_name == unquoted(text)]
     if not found:
         pattern = Pattern(text)

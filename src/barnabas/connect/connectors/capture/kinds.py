@@ -1,4 +1,7 @@
-"""Debezium's logical types, and what turns a cell of the log or of a query into one. Pure."""
+"""Debezium's logical types, and `Kind`, which converts a column's cells to them. Pure.
+
+A cell is one value of a row before conversion, as it comes from the database's log or from a query.
+"""
 
 from __future__ import annotations
 
@@ -8,31 +11,38 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from barnabas.connect.schema import Schema
 
 UNCHANGED: Final[Any] = object()
-"""A large value that the update did not touch, and that the log leaves out."""
+"""The cell for a large (TOASTed) value that an update did not change. PostgreSQL leaves such values
+out of its log.
+"""
 Cells: TypeAlias = list[Any]
-"""A row before its conversion: PostgreSQL's texts, or MySQL's decoded values. None is NULL."""
+"""A row before conversion. The cells are text in PostgreSQL, and decoded values in MySQL. None is
+NULL.
+"""
 _SRID: Final = Schema.INT32.as_optional()
 _DOUBLE: Final = Schema.FLOAT64
 
 
 class Kind(NamedTuple):
-    """A column's schema, and what makes a value of its cell. Parsers raise `ValueError`."""
+    """How one column type is sent: its schema, and the function that converts a cell.
+
+    `parse` raises `ValueError` for a cell that the schema can't hold.
+    """
 
     schema: Schema
     parse: Callable[[Any], Any]
     empty: Any = None
-    """What Debezium sends for a NOT NULL column that the log lacks, as in a delete."""
+    """The value that Debezium sends for a NOT NULL column that the log lacks, as in a delete."""
     unavailable: Any = None
-    """The placeholder of an unchanged large value, where the schema does not imply it."""
+    """The placeholder for an `UNCHANGED` cell. If None, it is derived from the schema."""
 
 
 def named(kind: str, name: str) -> Schema:
-    """One of Debezium's logical types."""
+    """Return the schema of the logical type `io.debezium.<name>`, with the base type `kind`."""
     return Schema(kind, name=f"io.debezium.{name}", version=1)
 
 
 def java_hash_order(names: list[str]) -> list[str]:
-    """The order in which Java's HashMap has these keys."""
+    """Sort names into the order in which Java's HashMap would iterate over them."""
     size = 16
     while len(names) > size * 0.75:
         size *= 2
@@ -47,7 +57,7 @@ def java_hash_order(names: list[str]) -> list[str]:
 
 
 def data_struct(name: str, doc: str, fields: dict[str, Schema], **options: Any) -> Schema:
-    """One of Debezium's structs for shapes and vectors."""
+    """Return the schema of one of Debezium's structs for geometries and vectors."""
     return Schema.struct(
         fields, name=f"io.debezium.data.{name}", doc=doc, **{"version": 1, **options}
     )

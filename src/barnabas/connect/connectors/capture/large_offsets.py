@@ -1,8 +1,16 @@
-"""Keeps an offset within the size of a record, however many tables its fields describe.
+"""Stores offset fields that may be too large for one Kafka record.
 
-A long text is compressed. If that is not enough, its parts are stored first, under source partitions
-of their own, and the field names them. The parts lie in numbered slots, and a slot is used again only
-when neither the stored offset nor one on its way can name it.
+Some fields of a capture offset grow with the number of tables. Such a field holds one of three
+things:
+
+- the text itself, up to 64 KiB;
+- `zlib:DATA`, the compressed text in base64, if that fits in 64 KiB;
+- `parts:SLOT:COUNT:CRC`, a reference to compressed text that is split into parts.
+
+Each part is stored as the offset of a separate source partition, before the field that refers to
+it. The parts of one text share a slot number. A slot is reused only when neither the stored offset
+nor an offset that is still in flight refers to it. A restart therefore always finds the parts of
+the stored offset intact.
 """
 
 from __future__ import annotations
@@ -17,18 +25,18 @@ from barnabas.connect.errors import ConnectError
 from barnabas.connect.records import Position
 
 PART: Final = "part"
-"""The field of a source partition that holds a part, and not the connector's position."""
+"""The field that marks a source partition as holding a part, not the connector's position."""
 _LIMIT: Final = 64 << 10
 _INLINE, _STORED = "zlib:", "parts:"
 
 
 def is_packed(text: object) -> bool:
-    """Whether a field's value is not the text itself."""
+    """Whether a field's value is compressed text or a reference to parts, not plain text."""
     return isinstance(text, str) and text.startswith((_INLINE, _STORED))
 
 
 class LargeField:
-    """One text field of the offset of `partition`."""
+    """Reads and writes the field `name` in the offset of the source partition `partition`."""
 
     def __init__(self, context: SourceContext, partition: Position, name: str) -> None:
         self._context, self._partition, self._name = context, partition, name
@@ -43,7 +51,7 @@ class LargeField:
         return {**self._partition, PART: f"{self._name} {slot} {number}"}
 
     def load(self) -> str | None:
-        """The stored text. Raises `ConnectError`."""
+        """Return the stored text, or None. Raises `ConnectError` if parts of it are missing."""
         if self._value is None or not is_packed(self._value):
             self._text = self._value
             return self._text
@@ -62,7 +70,7 @@ class LargeField:
         return self._text
 
     def dump(self, text: str | None) -> str | None:
-        """The field's value for `text`."""
+        """Return the value to put in the offset for `text`. Any parts are stored first."""
         if text != self._text:
             self._value = self._packed(text) if text and len(text) > _LIMIT else text
             self._text = text

@@ -1,4 +1,8 @@
-"""Debezium's column masks, hashes and truncation. The name of the setting has the parameters."""
+"""Debezium's settings that mask, hash or truncate a column's values.
+
+The parameters are part of the setting's name, as in `column.mask.with.12.chars`. The setting's
+value lists the columns.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,10 @@ _FORMS: Final = (
 
 
 class Mask(NamedTuple):
-    """`action` is mask, hash or truncate. `columns` are patterns of qualified names."""
+    """One masking setting, parsed.
+
+    `action` is "mask", "hash" or "truncate". `columns` has patterns for `schema.table.column`.
+    """
 
     action: str
     columns: list[str]
@@ -28,16 +35,20 @@ class Mask(NamedTuple):
     algorithm: str = ""
     salt: bytes = b""
     serialized: bool = False
-    """The first version of the hash reads Java's serialized form of the text."""
+    """Whether the text is hashed in Java's serialised form, as Debezium's first hash version does.
+    """
 
     def digest(self, text: str) -> str:
-        """The salted hash, in hexadecimal."""
+        """Return the salted hash of `text`, in hexadecimal."""
         data = _java_serialized(text) if self.serialized else text.encode()
         return hashlib.new(self.algorithm, self.salt + data).hexdigest()
 
 
 def _java_serialized(text: str) -> bytes:
-    """Modified UTF-8: each UTF-16 unit is encoded by itself."""
+    """Return the bytes that Java's object serialisation writes for a String.
+
+    The text is in modified UTF-8, which encodes each UTF-16 code unit separately.
+    """
     wide = text.encode("utf-16-be")
     units = "".join(chr(int.from_bytes(wide[at : at + 2])) for at in range(0, len(wide), 2))
     data = units.encode(errors="surrogatepass").replace(b"\0", b"\xc0\x80")
@@ -65,7 +76,7 @@ def _mask(key: str, text: str) -> Mask:
 
 
 def masks_in(raw: Mapping[str, str]) -> list[Mask]:
-    """The masks of a config, strictest first. Raises `ConfigError`."""
+    """Parse all masking settings of a config, strictest first. Raises `ConfigError`."""
     masks = []
     for key, text in raw.items():
         if key.startswith(("column.mask.", "column.truncate.")):

@@ -1,4 +1,4 @@
-"""Debezium's records that are not rows: heartbeats and the boundaries of transactions. Pure."""
+"""Debezium's heartbeat records, and its BEGIN and END records for transactions. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _TEXT, _NUMBER = Schema.STRING, Schema.INT64
 
 
 def struct_named(name: str, /, **fields: Schema) -> Schema:
-    """The schema of one of Debezium's own keys or values."""
+    """Return the schema of a struct that is named `io.debezium.connector.<name>`."""
     return Schema.struct(fields, name=f"io.debezium.connector.{name}", version=1)
 
 
@@ -41,30 +41,34 @@ _BOUNDARY_KEY: Final = struct_named("common.TransactionMetadataKey", id=_TEXT)
 
 
 class Notices:
-    """Counts the events of the open transaction. The offset keeps the counts across a restart."""
+    """Builds heartbeats and transaction metadata.
+
+    The metadata needs the number of events for each table in the open transaction. These counts are
+    saved in the offset, so that they stay correct after a restart in the middle of a transaction.
+    """
 
     def __init__(self, config: Config, stored: str | None) -> None:
-        """`stored` is what `dump` gave."""
+        """`stored` is the text that `dump` returned before the restart, or None."""
         self._config, self._prefix = config, config["topic.prefix"]
         self.counts_events: bool = config["provide.transaction.metadata"]
         self._counts = Counter[str](json.loads(stored or "{}"))
 
     def dump(self) -> str | None:
-        """For the offset."""
+        """Serialise the open transaction's counts for the offset. None if there are none."""
         return json.dumps(self._counts) if self._counts else None
 
     def _topic(self, *parts: str) -> str:
         return topic_name(self._config["topic.delimiter"].join(parts))
 
     def heartbeat(self, now_ms: int) -> Record:
-        """The record of `heartbeat.interval.ms`."""
+        """Return a heartbeat record, which is sent every `heartbeat.interval.ms`."""
         topic = self._config["topic.heartbeat.name"]
         topic = topic or self._topic(self._config["topic.heartbeat.prefix"], self._prefix)
         key = {"serverName": self._prefix}
         return Record(topic, {"ts_ms": now_ms}, key, _BEAT, _BEAT_KEY, partition=0)
 
     def boundary(self, status: str, name: str, time_ms: int) -> list[Record]:
-        """BEGIN or END of the open transaction."""
+        """Return the BEGIN or END record of the transaction `name`, and reset the counts."""
         counts, self._counts = self._counts, Counter()
         value = {"status": status, "id": name, "ts_ms": time_ms}
         if status == "END":
@@ -75,7 +79,7 @@ class Notices:
         return [Record(topic, value, {"id": name}, _BOUNDARY, _BOUNDARY_KEY)]
 
     def count(self, records: Iterable[Record], name: str) -> None:
-        """Give the events of the open transaction their places in it."""
+        """Count change events of the open transaction, and fill in their `transaction` field."""
         for event in (each.value for each in records if each.value and each.value["op"] != "r"):
             source = event["source"]
             schema = source.get("schema", source["db"])

@@ -1,4 +1,8 @@
-"""What a capture task does with its events, whichever database they come from."""
+"""The last steps before a capture task sends its events, the same for both databases.
+
+They add headers, handle TRUNCATE, report rows that can't be converted, and mark the first and last
+events of a snapshot.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +22,20 @@ from barnabas.connect.patterns import topic_name
 from barnabas.connect.records import Headers, Record
 
 Facts: TypeAlias = Callable[[Table, int, str], dict[str, Any]]
-"""An envelope's source and times, from the table, the time and the value of `source.snapshot`."""
+"""Builds an envelope's `source` and timestamps. The arguments are the table, the time in
+microseconds and the value of `source.snapshot`.
+"""
 
 
 class Output:
-    """Adds Debezium's headers, decides on TRUNCATE, and applies the setting for bad rows."""
+    """Applies the settings for Debezium's headers, for TRUNCATE and for rows that fail.
+
+    Unless `event.processing.failure.handling.mode` is `fail`, the constructor replaces
+    `context.report` with a function that only logs a warning.
+    """
 
     def __init__(self, config: Config, context: SourceContext, connector: str) -> None:
-        """`connector` is Debezium's name for the database."""
+        """`connector` is Debezium's name for the database system, such as "postgresql"."""
         self._config, self._context = config, context
         self._headers: Headers = ()
         if config.java_form and config["extended.headers.enabled"]:
@@ -40,13 +50,17 @@ class Output:
             )
 
     def with_headers(self, records: list[Record]) -> list[Record]:
-        """The same records, changed in place."""
+        """Add the `__debezium.context.*` headers to the records in place, and return the list."""
         for record in records if (headers := self._headers) else ():
             record.headers = (*record.headers, *headers) if record.headers else headers
         return records
 
     def wants_truncates(self) -> bool:
-        """False if the config says that they are skipped, so that not even a warning is due."""
+        """Whether the caller should pass a TRUNCATE to `truncate`.
+
+        It is false only if the user has put `t` in `skipped.operations` explicitly. If a TRUNCATE
+        is skipped by default, `truncate` logs a warning.
+        """
         return (
             "t" not in self._config["skipped.operations"]
             or "skipped.operations" not in self._config.raw
@@ -55,7 +69,12 @@ class Output:
     def truncate(
         self, table: Table, facts: dict[str, Any], others: Iterable[tuple[str, str]]
     ) -> list[Record]:
-        """The event of a TRUNCATE. `others` are the captured tables that keep their rows."""
+        """Return the event for a TRUNCATE of `table`, or nothing if it is skipped or reported.
+
+        `others` has the schema and name of each captured table that was not truncated. If the
+        transforms route one of them to the same topic, the event gets `SHARED_HEADER`. That header
+        tells sinks that the topic also has rows which were not deleted.
+        """
         context = self._context
         if "t" in self._config["skipped.operations"]:
             text = "A TRUNCATE in %s is skipped, as in Debezium. skipped.operations=none sends it."
@@ -81,7 +100,7 @@ class Output:
 
 
 def obey_signal(context: Context, jobs: Jobs, cells: Cells, tables: Tables) -> None:
-    """The cells are the signal's id, type and data, in this order."""
+    """Carry out a signal and log the outcome. `cells` has its id, type and data, in order."""
     name, kind, data = [*cells, None, None, None][:3]
     try:
         done = jobs.obey(kind, data, tables)
@@ -94,7 +113,7 @@ def obey_signal(context: Context, jobs: Jobs, cells: Cells, tables: Tables) -> N
 def read_events(
     context: Context, table: Table, rows: Sequence[Cells], facts: dict[str, Any]
 ) -> list[Record]:
-    """The events of rows that a query gave. Those that can't be converted are reported."""
+    """Convert a query's rows to read events, and report the rows that can't be converted."""
     records = []
     for cells in rows:
         try:
@@ -109,7 +128,11 @@ def _mark(record: Record, place: str) -> None:
 
 
 def marked(tables: Iterable[Iterable[list[Record]]], *, java: bool) -> Iterator[list[Record]]:
-    """A snapshot's batches, table by table, with the first and last events marked in their source."""
+    """Yield a snapshot's batches, with `source.snapshot` set on the first and last events.
+
+    `tables` yields the batches of each table. With `java`, the first and last event of each table
+    are marked too.
+    """
     held: list[Record] = []  # one batch is held back, to know which record is the last
     for batches in tables:
         earlier = held

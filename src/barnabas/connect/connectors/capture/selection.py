@@ -1,4 +1,8 @@
-"""Debezium's lists: which tables and columns are captured, and under which topics and keys."""
+"""Applies the settings that choose the captured tables and columns, their topics and keys.
+
+"The lists" are Debezium's `*.include.list` and `*.exclude.list` settings. Unless a method takes the
+schema separately, `table` is a qualified name, `schema.table`.
+"""
 
 from __future__ import annotations
 
@@ -17,16 +21,19 @@ NAMING: Final = "io.debezium.schema.{}TopicNamingStrategy"
 
 
 class Pattern:
-    """An entry of one of Debezium's lists: it matches whole names and ignores case."""
+    """One regular expression of a list. It must match the whole name, and it ignores case."""
 
     def __init__(self, text: str) -> None:
-        """Raises `ValueError`."""
+        """Raises `ValueError` if `text` is not a valid regular expression."""
         self.text = text.strip()
         self._compiled = compile_pattern(f"(?i){self.text}")
         self._known: dict[str, bool] = {}
 
     def matches(self, name: str) -> bool:
-        """Whether it does. Results are kept, because the catalog is read again and again."""
+        """Whether the pattern matches `name`.
+
+        Results are cached, because the same names are checked each time the catalog is read.
+        """
         if name not in self._known:
             if len(self._known) > 100_000:
                 self._known.clear()
@@ -35,19 +42,19 @@ class Pattern:
 
 
 def patterns(texts: Sequence[str]) -> list[Pattern]:
-    """Raises `ValueError`."""
+    """Compile the entries of a list, skipping blank ones. Raises `ValueError`."""
     return [Pattern(text) for text in texts if text.strip()]
 
 
 class KeyRule(NamedTuple):
-    """One part of `message.key.columns`."""
+    """One entry of `message.key.columns`: which tables it applies to, and their key columns."""
 
     table: Pattern
     columns: list[Pattern]
 
 
 def key_rules(text: str) -> list[KeyRule]:
-    """TABLE:COLUMN,COLUMN;... Raises `ValueError`."""
+    """Parse `message.key.columns`, which is `TABLE:COLUMN,COLUMN;...`. Raises `ValueError`."""
     rules = [rule.strip().rpartition(":") for rule in text.split(";") if rule.strip()]
     if not all(table for table, _, _ in rules):
         raise ValueError("write it as schema.table:column,column;...")
@@ -55,12 +62,12 @@ def key_rules(text: str) -> list[KeyRule]:
 
 
 def unquoted(name: str) -> str:
-    """A table's name as a setting or a signal gives it, without either database's quotes."""
+    """Remove PostgreSQL's and MySQL's identifier quotes from a name in a setting or a signal."""
     return name.replace('"', "").replace("`", "")
 
 
 def select_overrides(config: Config) -> dict[str, str]:
-    """The snapshot's queries by table. Raises `ConfigError`."""
+    """Return the user's own snapshot queries, by table name. Raises `ConfigError`."""
     queries = {unquoted(name): q for name, q in config.prefixed(f"{OVERRIDES}.").items()}
     tables = [unquoted(name) for name in config[OVERRIDES]]
     for table in set(tables).symmetric_difference(queries):
@@ -71,7 +78,7 @@ def select_overrides(config: Config) -> dict[str, str]:
 
 
 def table_topic(config: Config, schema: str, table: str) -> str:
-    """A table's topic, with the characters that a topic can't have."""
+    """Return a table's topic name, before `topic_name` replaces any invalid characters."""
     named = [schema] if config["topic.naming.strategy"] == NAMING.format("Schema") else []
     return str(config["topic.delimiter"].join([config["topic.prefix"], *named, table]))
 
@@ -80,7 +87,7 @@ class Selection:
     """Which tables and columns a config captures, masks and uses as keys."""
 
     def __init__(self, config: Config) -> None:
-        """Raises `ConfigError`."""
+        """Raises `ConfigError` if a mask or a snapshot override is invalid."""
         self.lists = {
             (what, side): patterns(config.get(f"{what}.{side}.list", ()))
             for what in ("database", "schema", "table", "column", "message.prefix")
@@ -96,16 +103,19 @@ class Selection:
         self.propagates_types = any(self._typed)
 
     def propagates(self, table: str, column: str, type_name: str) -> bool:
-        """Whether a column's schema names its type in the database."""
+        """Whether a `*.propagate.source.type` setting adds this column's type to its schema."""
         pairs = zip(self._typed, (column, type_name), strict=True)
         return any(p.matches(f"{table}.{name}") for listed, name in pairs for p in listed)
 
     def sends_message(self, prefix: str) -> bool:
-        """Whether the lists let a logical decoding message through."""
+        """Whether the `message.prefix` lists allow a logical decoding message with this prefix."""
         return self._passes("message.prefix", prefix)
 
     def rank(self, table: str) -> int:
-        """The place of a table's pattern in `table.include.list`: Debezium's order of snapshots."""
+        """Return the index of the table's pattern in `table.include.list`.
+
+        Debezium's snapshots read the tables in this order.
+        """
         return next(
             (at for at, p in enumerate(self.lists["table", "include"]) if p.matches(table)), 0
         )
@@ -116,11 +126,11 @@ class Selection:
         return wanted and not any(each.matches(name) for each in exclude)
 
     def captures(self, schema: str, table: str) -> bool:
-        """Whether the include and exclude lists let a table through."""
+        """Whether the include and exclude lists select a table."""
         return self.captures_schema(schema) and self._passes("table", f"{schema}.{table}")
 
     def captures_schema(self, schema: str) -> bool:
-        """For one of PostgreSQL's schemas, or one of MySQL's databases."""
+        """Whether the lists select a PostgreSQL schema or a MySQL database."""
         return self._passes("schema", schema) and self._passes("database", schema)
 
     def snapshots(self, table: str) -> bool:
@@ -128,11 +138,11 @@ class Selection:
         return not self._snapshot or any(each.matches(table) for each in self._snapshot)
 
     def keeps(self, table: str, column: str) -> bool:
-        """Whether the lists let a column through. Table names are qualified."""
+        """Whether the column lists select a column."""
         return self._passes("column", f"{table}.{column}")
 
     def mask(self, table: str, column: str) -> Mask | None:
-        """The strictest mask for a column."""
+        """Return the strictest mask that matches a column, or None."""
         name = f"{table}.{column}"
         return next((m for m, listed in self.masks if any(p.matches(name) for p in listed)), None)
 
@@ -142,11 +152,16 @@ class Selection:
         return excluded or self.mask(table, column) is not None
 
     def exposes(self, table: str, column: str) -> bool:
-        """Whether a column's values are sent as they are."""
+        """Whether a column's values are sent in clear: it is selected and has no mask."""
         return self.keeps(table, column) and self.mask(table, column) is None
 
     def check_alias(self, known: tuple[str, str], sent: tuple[str, str]) -> None:
-        """Two names of one column, each with its table's. Raises `ConnectError` if one exposes it."""
+        """Raise `ConnectError` if a protected column would be sent in clear under another name.
+
+        `known` and `sent` are two names of the same column, such as before and after a rename. Each
+        is a pair of table and column. The check fails if `known` is masked or excluded, and `sent`
+        is not.
+        """
         if self.protects(*known) and self.exposes(*sent):
             raise ConnectError(
                 f"the column {'.'.join(known)} is masked or excluded, but the log has changes of it "
@@ -154,11 +169,14 @@ class Selection:
             )
 
     def key_columns(self, table: str) -> list[Pattern] | None:
-        """What `message.key.columns` says about a table."""
+        """Return the patterns that `message.key.columns` has for a table's key, or None."""
         return next((r.columns for r in reversed(self.key_rules) if r.table.matches(table)), None)
 
     def warn_of_unmatched(self, log: Logger, tables: Mapping[str, Sequence[str]]) -> None:
-        """`tables` has the columns of each captured table. A pattern without a match may be a typo."""
+        """Warn of each column, mask, key or override pattern that matches nothing.
+
+        Such a pattern may be a typo. `tables` maps each captured table to its column names.
+        """
         columns = [f"{table}.{name}" for table, names in tables.items() for name in names]
         for setting, listed, candidates in (
             ("message.key.columns", [rule.table for rule in self.key_rules], list(tables)),
@@ -173,7 +191,10 @@ class Selection:
 
 
 def chosen_key(table: str, columns: Sequence[str], chosen: Sequence[Pattern]) -> tuple[str, ...]:
-    """The columns that `message.key.columns` names, in its order. Raises `ConnectError`."""
+    """Return the columns that the patterns `chosen` match, in the order of the patterns.
+
+    `chosen` comes from `message.key.columns`. Raises `ConnectError` if a pattern matches no column.
+    """
     for pattern in chosen:
         if not any(map(pattern.matches, columns)):
             raise ConnectError(

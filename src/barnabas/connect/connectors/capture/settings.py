@@ -1,4 +1,4 @@
-"""The settings that Debezium's connectors for all databases have."""
+"""The Debezium settings that the PostgreSQL and MySQL sources have in common."""
 
 from __future__ import annotations
 
@@ -14,18 +14,19 @@ def _check_host(name: str) -> None:
 
 
 def choice(name: str, choices: str, doc: str) -> Setting:
-    """The first choice is the default."""
+    """Declare a setting with fixed values. Spaces separate them, and the first is the default."""
     return Setting(name, "string", choices.split()[0], doc, choices=choices.split())
 
 
 def lists(*subjects: str) -> list[Setting]:
-    """The include and the exclude list of each subject. In MySQL, SCHEMA is the database."""
+    """Declare `SUBJECT.include.list` and `SUBJECT.exclude.list` for each subject."""
     return [
         Setting(
             f"{what}.{side}.list",
             "list",
             (),
-            f"Patterns to {side}.",
+            f"Regular expressions for the names to {side}. Each must match a whole, qualified "
+            "name, and ignores case.",
             check=patterns,
             aliases=(f"{what}.{older}",),
         )
@@ -35,66 +36,120 @@ def lists(*subjects: str) -> list[Setting]:
 
 
 SHARED: Final = (
-    Setting("database.hostname", doc="The server.", check=_check_host),
-    Setting("database.password", "password", None, "The password."),
     Setting(
-        "topic.prefix", doc="Topics are PREFIX.SCHEMA.TABLE.", aliases=("database.server.name",)
+        "database.hostname",
+        doc="The host name or address of the database server.",
+        check=_check_host,
     ),
-    Setting("topic.delimiter", "string", ".", "What joins the three parts of a topic's name."),
+    Setting("database.password", "password", None, "The password of database.user."),
+    Setting(
+        "topic.prefix",
+        doc="The first part of each topic's name. A table's events go to PREFIX.SCHEMA.TABLE.",
+        aliases=("database.server.name",),
+    ),
+    Setting(
+        "topic.delimiter",
+        "string",
+        ".",
+        "The separator between the prefix, the schema and the table in a topic's name.",
+    ),
     choice(
         "topic.naming.strategy",
         f"{NAMING.format('Schema')} {NAMING.format('Default')}",
-        "The second leaves the schema out of a topic's name.",
+        "How topics are named. DefaultTopicNamingStrategy leaves the schema out of the name.",
     ),
-    Setting("message.key.columns", "string", "", "TABLE:COLUMN,...;...", check=key_rules),
+    Setting(
+        "message.key.columns",
+        "string",
+        "",
+        "The columns to use as the record key instead of the primary key, written as "
+        "SCHEMA.TABLE:COLUMN,COLUMN with ';' between tables. Each name is a regular "
+        "expression.",
+        check=key_rules,
+    ),
     Setting(
         "snapshot.include.collection.list",
         "list",
         (),
-        "If set, the only tables that the initial snapshot reads.",
+        "Regular expressions for SCHEMA.TABLE. If set, the initial snapshot reads only "
+        "the captured tables that match.",
         check=patterns,
     ),
-    Setting("snapshot.lock.timeout.ms", "int", 10_000, "The longest wait for a table's lock."),
-    Setting("signal.data.collection", "string", None, "SCHEMA.TABLE whose new rows are signals."),
+    Setting(
+        "snapshot.lock.timeout.ms",
+        "int",
+        10_000,
+        "How long the connector waits for a lock on a table.",
+    ),
+    Setting(
+        "signal.data.collection",
+        "string",
+        None,
+        "The signal table, as SCHEMA.TABLE. Each row inserted into it is a signal, such "
+        "as a request for an incremental snapshot.",
+    ),
     Setting(
         "signal.enabled.channels",
         "list",
         ("source",),
-        "Where signals come from: that table, or a topic.",
+        "Where signals are read from: source is the table in signal.data.collection, and "
+        "kafka is the topic in signal.kafka.topic.",
         choices=("source", "kafka"),
     ),
-    Setting("signal.kafka.topic", "string", None, "By default PREFIX-signal."),
+    Setting(
+        "signal.kafka.topic",
+        "string",
+        None,
+        "The topic that signals are read from. The default is topic.prefix followed by -signal.",
+    ),
     Setting(
         "signal.kafka.bootstrap.servers",
         "string",
         None,
-        "Its cluster; signal.consumer.* has the login.",
+        "The cluster that has the signal topic. Required if signal.enabled.channels has "
+        "kafka. Put its credentials in signal.consumer.*.",
     ),
-    Setting("incremental.snapshot.chunk.size", "int", 1024, "Rows read at a time.", minimum=1),
+    Setting(
+        "incremental.snapshot.chunk.size",
+        "int",
+        1024,
+        "How many rows an incremental snapshot reads at a time.",
+        minimum=1,
+    ),
     Setting("tombstones.on.delete", "boolean", True, "Follow each delete with a tombstone."),
     Setting(
         "skip.messages.without.change",
         "boolean",
         False,
-        "Drop updates that change no captured column; PostgreSQL needs REPLICA IDENTITY FULL.",
+        "Drop updates that change no captured column. In PostgreSQL this works only for "
+        "tables with REPLICA IDENTITY FULL.",
     ),
     choice("decimal.handling.mode", "precise double string", "How decimal numbers are sent."),
-    choice("binary.handling.mode", "bytes base64 base64-url-safe hex", "How bytes are sent."),
+    choice(
+        "binary.handling.mode", "bytes base64 base64-url-safe hex", "How binary columns are sent."
+    ),
     *(
         choice(
             f"{what}.name.adjustment.mode",
             "none avro avro_unicode",
-            f"Makes {what} names valid for Avro.",
+            f"How {what} names are made valid for Avro. avro replaces invalid characters with "
+            "'_', and avro_unicode with an escape such as _u002d.",
         )
         for what in ("schema", "field")
     ),
-    Setting("sanitize.field.names", "boolean", False, "Older: field.name.adjustment.mode=avro."),
+    Setting(
+        "sanitize.field.names",
+        "boolean",
+        False,
+        "An older way to set field.name.adjustment.mode=avro.",
+    ),
     *(
         Setting(
             f"{by}.propagate.source.type",
             "list",
             (),
-            f"Patterns of SCHEMA.TABLE.{by.upper()} whose schemas name the database's type.",
+            f"Regular expressions for SCHEMA.TABLE.{by.upper()}. The schema of a matching "
+            "column gets its database type, length and scale as parameters.",
             check=patterns,
         )
         for by in ("column", "datatype")
@@ -102,44 +157,73 @@ SHARED: Final = (
     choice(
         "event.converting.failure.handling.mode",
         "fail warn skip",
-        "All but fail send a value that can't be converted as null.",
+        "What happens to a value that can't be converted. fail makes its row a bad "
+        "record. The other modes send null instead, except in a key column.",
     ),
     choice(
         "event.processing.failure.handling.mode",
         "fail warn skip ignore",
-        "All but fail log and skip a row that can't be converted.",
+        "What happens to a row that can't be converted. fail makes it a bad record. The "
+        "other modes log a warning and skip it.",
     ),
-    Setting(OVERRIDES, "list", (), f"Tables whose snapshot is the query in {OVERRIDES}.TABLE."),
+    Setting(
+        OVERRIDES,
+        "list",
+        (),
+        "Tables, as SCHEMA.TABLE, that the initial snapshot reads with a query of your "
+        f"own. Put each query in {OVERRIDES}.SCHEMA.TABLE.",
+    ),
     Setting(
         "provide.transaction.metadata",
         "boolean",
         False,
-        "Send BEGIN and END, and number the events.",
+        "Send a BEGIN and an END record for each transaction, and number the events within it.",
     ),
-    Setting("topic.transaction", "string", "transaction", "Their topic, after the prefix."),
+    Setting(
+        "topic.transaction",
+        "string",
+        "transaction",
+        "The topic for BEGIN and END records. topic.prefix is put before this name.",
+    ),
     Setting(
         "heartbeat.interval.ms",
         "int",
         0,
-        "How often a heartbeat is sent in Java's form.",
+        "How often a heartbeat record is sent, or 0 for never. Needs output.form=java.",
         minimum=0,
     ),
-    Setting("heartbeat.action.query", "string", None, "A statement to run at each heartbeat."),
+    Setting(
+        "heartbeat.action.query",
+        "string",
+        None,
+        "An SQL statement to run in the database at each heartbeat.",
+    ),
     Setting(
         "topic.heartbeat.prefix",
         "string",
         "__debezium-heartbeat",
-        "Goes before topic.prefix in the heartbeats' topic.",
+        "The first part of the heartbeat topic's name. topic.prefix follows it.",
         aliases=("heartbeat.topics.prefix",),
     ),
-    Setting("topic.heartbeat.name", "string", None, "The whole name of that topic."),
+    Setting(
+        "topic.heartbeat.name",
+        "string",
+        None,
+        "The full name of the heartbeat topic. It overrides topic.heartbeat.prefix.",
+    ),
     Setting(
         "extended.headers.enabled",
         "boolean",
         True,
-        "Send __debezium.context.* in Java's form.",
+        "Add the __debezium.context.* headers to change events. Needs output.form=java.",
     ),
-    Setting("max.batch.size", "int", 2048, "The most events in one poll.", minimum=1),
+    Setting(
+        "max.batch.size",
+        "int",
+        2048,
+        "Limits how many changes or snapshot rows are read in one poll.",
+        minimum=1,
+    ),
     *lists("table", "column"),
 )
 ACCEPTED: Final = ("column.mask.*", "column.truncate.*", "signal.consumer.*", f"{OVERRIDES}.*")
@@ -176,7 +260,7 @@ SHARED_REFUSED: Final = (
     ),
     Refused(
         "unavailable.value.placeholder toasted.value.placeholder",
-        "The sinks know only this one.",
+        "The sinks recognise only the default placeholder.",
         unless=["__debezium_unavailable_value"],
     ),
     Refused("notification.enabled.channels", "Progress is in the worker's log.", unless=["log"]),

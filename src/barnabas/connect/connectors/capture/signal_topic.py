@@ -1,7 +1,8 @@
-"""Debezium's signals from a Kafka topic. The key names the connector by its `topic.prefix`.
+"""Reads Debezium's signals from a Kafka topic.
 
-The position is part of the connector's offset, so it is stored together with the work that a signal
-has started.
+A signal is meant for this connector if its key equals `topic.prefix`. The position in the topic is
+part of the connector's offset. It is therefore stored atomically with the snapshot jobs that the
+signals have queued.
 """
 
 from __future__ import annotations
@@ -23,7 +24,11 @@ _PREFIX: Final = "signal.consumer."
 
 
 def consumer_settings(config: Config, context: Context) -> dict[str, str]:
-    """Only what the config says: the worker's login is never sent elsewhere. Raises `ConfigError`."""
+    """Return the settings for the signal topic's consumer. Raises `ConfigError`.
+
+    They come only from the connector's config. The topic may be on another cluster, which must
+    never receive the worker's credentials.
+    """
     if not config[_SERVERS]:
         raise ConfigError(_SERVERS, "is required with signal.enabled.channels=kafka")
     context.access.check_client({k: v for k, v in config.raw.items() if k.startswith(_PREFIX)})
@@ -35,12 +40,19 @@ def consumer_settings(config: Config, context: Context) -> dict[str, str]:
 
 
 class SignalTopic:
-    """Reads partition 0, as Debezium does. A new connector begins at its end."""
+    """Consumes partition 0 of the signal topic, as Debezium does.
+
+    A new connector starts at the end of the partition, unless its consumer has
+    `auto.offset.reset=earliest`.
+    """
 
     def __init__(
         self, config: Config, context: Context, stored: str | None, resources: ExitStack
     ) -> None:
-        """`stored` is what `dump` gave. `resources` closes the clients."""
+        """`stored` is the text that `dump` returned before the restart, or None.
+
+        The clients are added to `resources`, which closes them.
+        """
         settings = consumer_settings(config, context)
         self._key, self._log = config["topic.prefix"].encode(), context.log
         self._name = config["signal.kafka.topic"] or f"{config['topic.prefix']}-signal", 0
@@ -54,7 +66,10 @@ class SignalTopic:
             self._next, self._assigned = self._consumer.end_offsets(self._name)[self._name], False
 
     def _assign(self) -> bool:
-        """Whether the topic exists. One with another id is read from its start."""
+        """Assign the partition once the topic exists, and return whether it is assigned.
+
+        If the topic's id differs from the stored id, the topic is new and is read from its start.
+        """
         if not self._assigned and (found := self._admin.list_topics().get(self._name[0])):
             if to_text(found.id) != self._id:
                 self._id, self._next = to_text(found.id), 0
@@ -63,11 +78,11 @@ class SignalTopic:
         return self._assigned
 
     def dump(self) -> str:
-        """For the offset."""
+        """Return the topic's id and the next offset to read, for the connector's offset."""
         return f"{self._id}:{self._next}"
 
     def read(self) -> list[list[object]]:
-        """The new signals, as rows of a signal table: id, type and data."""
+        """Return the new signals in the form of a signal table's rows: id, type and data."""
         rows: list[list[object]] = []
         for event in self._consumer.get_many(timeout_ms=10) if self._assign() else ():
             self._next = event.offset + 1

@@ -1,7 +1,8 @@
-"""The ways in which a user may let a sink change a value that its column can't hold.
+"""`value.adjustments`: how a sink may change a value that its column can't hold.
 
-A value that fits is never adjusted. A refusal tries each adjustment on the refused value and names
-the mildest that works, so following its advice always stores the value.
+A value that fits is never adjusted. When a value is refused, the other adjustments are tried on it,
+and the error names the mildest one that works. Following the error's advice therefore always stores
+the value.
 """
 
 from __future__ import annotations
@@ -50,7 +51,11 @@ _log = logging.getLogger("barnabas.connect")
 
 
 def _convert(kind: Type, _zone: tzinfo, value: Any) -> Any:
-    """A number counts as Connect's types count: in days for a date, else in milliseconds."""
+    """The adjustment `convert`, which changes a value to the column's kind of type.
+
+    Numbers and times convert as in Connect's logical types: days for a date, and otherwise
+    milliseconds.
+    """
     if kind.kind == "boolean":
         return _TRUTHS[as_text(value).strip().lower()]
     if kind.kind == "json":
@@ -59,7 +64,8 @@ def _convert(kind: Type, _zone: tzinfo, value: Any) -> Any:
         number = as_number(value)
         if kind.kind == "date":
             return Date.of(logical.from_days(int(number)))
-        logical.from_epoch_ms(int(number))  # beyond the year 9999, it has another unit
+        # This raises beyond the year 9999, where the number must be in another unit.
+        logical.from_epoch_ms(int(number))
         micros = int(number * 1000)
         return Timestamp(micros, True) if kind.kind == "timestamp" else Time(micros)
     if kind.kind not in NUMBERS and kind.fit is None:
@@ -70,7 +76,10 @@ def _convert(kind: Type, _zone: tzinfo, value: Any) -> Any:
 
 
 def _as_time(kind: Type, zone: tzinfo, value: Any) -> Time | Timestamp | Interval:
-    """The value in the class of a column without limits. A date column's is a `Timestamp`."""
+    """Convert a value to the column's kind of time, ignoring its range and precision.
+
+    For a date column the result is a `Timestamp`.
+    """
     if type(value) is str:
         value = re.sub(r"(\.\d{6})\d+", r"\1", value)
     free = Type("timestamp" if kind.kind == "date" else kind.kind, zoned=kind.zoned, special=True)
@@ -128,14 +137,15 @@ def _clamp(kind: Type, zone: tzinfo, value: Any) -> Any:
 
 
 def _empty(kind: Type, zone: tzinfo, value: Any) -> Any:
-    """Only a null has a default."""
+    """The adjustment `default`, which replaces null in a required column with an empty value."""
     if value is not None or not kind.required:
         return value
     if kind.kind == "struct":
         return {name: _empty(each, zone, None) for name, each in kind.fields}
     if kind.fit and re.search("INT|REAL|FLOA|DOUB|NUM|DEC|BOOL", kind.name.upper()):
         return 0
-    if kind.low is not None and kind.low > 0:  # MySQL's TIMESTAMP and YEAR begin after zero
+    # The ranges of MySQL's TIMESTAMP and YEAR exclude zero.
+    if kind.low is not None and kind.low > 0:
         return Timestamp(kind.low, kind.zoned) if kind.kind == "timestamp" else kind.low
     return kind.labels[0] if kind.labels else _EMPTY.get(kind.kind, "")
 
@@ -148,7 +158,7 @@ _STEPS: Final[dict[str, Callable[[Type, tzinfo, Any], Any]]] = {
     "null": lambda _kind, _zone, _value: None,
     "default": _empty,
 }
-"""In the order in which they apply."""
+"""The adjustments by name, in the order in which they are applied."""
 _ADVICE: Final = {
     ("round",): "round it",
     ("convert",): "convert it to that type",
@@ -171,8 +181,9 @@ ADJUSTMENTS: Final = Setting(
     "value.adjustments",
     "list",
     (),
-    f"How a value that its column can't hold may be changed: {', '.join(_STEPS)}. FIELD:round "
-    "applies to one field, and is the only form that applies to a key.",
+    f"How the sink may change a value that its column can't hold: {', '.join(_STEPS)}. An "
+    "entry such as FIELD:round applies to one field. Key fields are changed only by such "
+    "entries.",
     check=_check_entries,
     java_default=("round",),
 )
@@ -181,7 +192,10 @@ ADJUSTMENTS: Final = Setting(
 def adjusted(
     how: Collection[str], schema: Schema | None, kind: Type, value: Any, zone: tzinfo = UTC
 ) -> Any:
-    """As `converter`, after as few of the adjustments `how` as it needs. Raises one of `MISFITS`."""
+    """Convert a value like `converter`, applying the adjustments `how` until it fits.
+
+    Raises one of `MISFITS` if it still does not fit.
+    """
     try:
         return converter(schema, kind, zone)(value)
     except MISFITS as error:
@@ -220,26 +234,29 @@ def _adjusted_parts(
 
 
 class Adjustments:
-    """A task's `value.adjustments`. It warns of the first adjusted value of each field."""
+    """Applies a task's `value.adjustments`, and warns when it first adjusts each field."""
 
     def __init__(self, entries: Sequence[str] = (), log: logging.Logger = _log) -> None:
         self._entries = [each for each in entries if each != "none"]
         self._log, self._warned = log, set[tuple[str, str]]()
 
     def allowed(self, field: str, *, key: bool = False) -> set[str]:
-        """Adjusting a key can merge rows, so that needs the field's name."""
+        """Return the adjustments that are allowed for a field.
+
+        Adjusting a key can merge different rows, so only `FIELD:adjustment` entries apply to a key.
+        """
         pairs = (each.rpartition(":") for each in self._entries)
         return {how for name, _, how in pairs if name.lower() == field.lower() or not (name or key)}
 
     def note(self, field: str, what: object) -> None:
-        """Say once that a field's values are changed to fit `what`."""
+        """Warn that a field's values are changed to fit `what`, once for each such pair."""
         if (field, str(what)) not in self._warned and len(self._warned) < 1000:
             self._warned.add((field, str(what)))
             text = "Values of %r are changed to fit %s, as %s=%s allows."
             self._log.warning(text, field, what, ADJUSTMENTS.name, ",".join(self._entries))
 
     def setting_with(self, field: str, how: Sequence[str]) -> str:
-        """The setting as the user must write it to allow `how` too."""
+        """Return the setting as the user must write it to also allow `how` for this field."""
         prefix = f"{field}:" if re.fullmatch(r"[^,\s]([^,]*)", field) else ""
         return f"{ADJUSTMENTS.name}={','.join([*self._entries, *(prefix + each for each in how)])}"
 
@@ -253,7 +270,11 @@ class Adjustments:
         *,
         key: bool = False,
     ) -> Any:
-        """Adjust a value that `converter` has refused. Raises `MismatchError` with the way on."""
+        """Adjust a value that `converter` has refused.
+
+        If the allowed adjustments are not enough, this raises `MismatchError` with advice on how to
+        store the value.
+        """
         how = self.allowed(field, key=key)
         try:
             made = adjusted(how, schema, kind, value, zone)

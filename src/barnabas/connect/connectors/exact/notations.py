@@ -1,4 +1,7 @@
-"""Debezium's bit strings, geometries, hstores and ISO times in the notation that a column reads."""
+"""Rewrites some of Debezium's types into the notation that the target column reads.
+
+These are bit strings, geometries, hstores and ISO times.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from barnabas.connect.schema import Schema
 
 
 def notation(schema: Schema | None, kind: Type) -> Callable[[Any], Any] | None:
-    """The function that rewrites values of `schema` for a column; None if they need none."""
+    """Return the function that rewrites values of `schema` for a column, if they need one."""
     name, is_parsed = (schema and schema.name) or "", kind.kind == "other" and kind.fit is None
     if kind.carries == "hstore":
         return _hstore
@@ -30,13 +33,17 @@ def notation(schema: Schema | None, kind: Type) -> Callable[[Any], Any] | None:
         return lambda point: f"({point['x']!r},{point['y']!r})"
     if is_parsed:
         return lambda shape: f"SRID={shape['srid'] or 0};{shape['wkb'].hex().upper()}"
-    if kind.kind == "bytes":  # MySQL's own form
+    # MySQL's internal format: the SRID, then well-known binary.
+    if kind.kind == "bytes":
         return lambda shape: (shape["srid"] or 0).to_bytes(4, "little") + shape["wkb"]
     return None
 
 
 def _hstore(value: Any) -> Any:
-    """Debezium sends a map or its JSON; other text is in hstore's own notation."""
+    """Convert a map, or its JSON text, to hstore's notation.
+
+    Debezium sends one of those two. Any other text is assumed to be in hstore's notation already.
+    """
 
     def quoted(text: Any) -> str:
         escaped = text_of(text).replace("\\", "\\\\").replace('"', '\\"')

@@ -1,8 +1,13 @@
-"""Updates that lack a large value, for rows that the table does not have.
+"""Holds back partial updates whose row is missing from the target table.
 
-They can't be written. After a crash they are harmless: the record is a repeat, and the delete that
-removed its row follows. So they wait for that delete, hold back the offset meanwhile, and are bad
-records only if it does not come.
+Change capture leaves a large value out of an update that did not change it, and the sink keeps the
+stored value. If the table has no such row, the update can't be written. This module calls such an
+update an orphan.
+
+After a crash an orphan is usually harmless. The sink is reading records again, and the delete that
+removed the row comes later in the topic. An orphan therefore waits for a delete, a TRUNCATE or a
+complete row with its key. Meanwhile the committed offset does not move past it. It is reported as a
+bad record only if no such record arrives.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from barnabas.connect.records import Record
 from barnabas.wire.partitions import TopicPartition
 
 QUIET_MS: Final = 5000
-"""No delete follows if the partition has had no record for this long."""
+"""If an orphan's partition has had no record for this long, no delete is expected any more."""
 _LONGEST_MS: Final = 120_000
 _MOST_KEYS: Final = 50_000
 
@@ -28,7 +33,7 @@ class _Waiting(NamedTuple):
 
 
 class Orphans:
-    """By table and key, oldest first."""
+    """The orphans that are waiting, by table and key, oldest first."""
 
     def __init__(self) -> None:
         self._waiting: dict[tuple[str, object], _Waiting] = {}
@@ -38,13 +43,18 @@ class Orphans:
         return bool(self._waiting)
 
     def note(self, changes: Sequence[Change], unwritten: Sequence[Change], now_ms: int) -> None:
-        """Take in a committed transaction. A delete or a whole row settles the earlier updates."""
+        """Record the outcome of a committed transaction.
+
+        `unwritten` has those of the `changes` that found no row, which become orphans. A delete, a
+        TRUNCATE or a complete row resolves the earlier orphans that it supersedes.
+        """
         lacking = set(map(id, unwritten))
         for change in changes if lacking or self._waiting else ():
             key, self._written_ms[change.batch.origin] = (change.table, change.identity), now_ms
             if id(change) in lacking:
                 waiting = self._waiting.setdefault(key, _Waiting(now_ms, []))
-                record = change.batch.record(change.at)  # a write that is retried has it again
+                # A retried write passes the same record again, so avoid adding it twice.
+                record = change.batch.record(change.at)
                 if all(
                     (r.origin, r.offset) != (record.origin, record.offset) for r in waiting.records
                 ):
@@ -55,7 +65,11 @@ class Orphans:
                 self._waiting.pop(key, None)
 
     def report_overdue(self, context: SinkContext, now_ms: int) -> None:
-        """Report those that have waited in vain. Every record that the sink got must be written."""
+        """Report the orphans that have waited too long as bad records.
+
+        Call it only when the sink has written every record that it received, because a buffered
+        record could still resolve an orphan.
+        """
         overdue = self._overdue(now_ms)
         for record in overdue:
             context.report(record, missing_value())
@@ -74,7 +88,7 @@ class Orphans:
         ]
 
     def forget(self, records: Sequence[Record], partitions: Sequence[TopicPartition] = ()) -> None:
-        """Drop these records, and all of these partitions."""
+        """Stop waiting for these records, and for all records of these partitions."""
         gone = set(map(id, records))
         self._waiting = {
             key: each
@@ -83,7 +97,7 @@ class Orphans:
         }
 
     def safe(self, offsets: Offsets) -> Offsets:
-        """The offsets, but not past a record that waits."""
+        """Return the offsets that are safe to commit, which never pass a waiting orphan."""
         safe = dict(offsets)
         for _, (first, *_) in self._waiting.values():
             if first.origin is not None and first.origin in safe:

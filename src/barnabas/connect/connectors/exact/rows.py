@@ -1,4 +1,4 @@
-"""Records as rows: the fields of value and key together, and what to do with them."""
+"""Turns records into rows, each with the fields of key and value and an action to apply."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from barnabas.connect.records import Batch, Operation, Record
 from barnabas.connect.schema import Schema
 
 Action: TypeAlias = Literal["insert", "upsert", "update", "patch", "delete", "truncate"]
-"""A patch is an upsert that lacks large values which did not change."""
+"""What to do with a row. A "patch" is an upsert without the large values that change capture left
+out because they did not change.
+"""
 COORDINATES: Final = ("__connect_topic", "__connect_partition", "__connect_offset")
 _COORDINATE_SCHEMAS: Final = (Schema.STRING, Schema.INT32, Schema.INT64)
 _REMOVALS: Final = (Operation.DELETE, Operation.TRUNCATE)
@@ -23,10 +25,10 @@ _STRUCT: Final = Schema("struct")
 
 
 class Row(NamedTuple):
-    """One record of a batch."""
+    """One record of a batch, as named fields whose values are not converted yet."""
 
     at: int
-    """Its index in the batch."""
+    """The record's index in the batch."""
     action: Action
     key: tuple[str, ...]
     """The fields of the primary key, which come first in `fields`."""
@@ -35,19 +37,23 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True)
 class RowRules:
-    """The settings that make rows of records, under the JDBC sink's names."""
+    """The settings that decide how records become rows.
+
+    `mode`, `key_mode` and `key_fields` are the JDBC sink's `insert.mode`, `pk.mode` and
+    `pk.fields`.
+    """
 
     mode: Action = "insert"
     key_mode: str = "none"
     key_fields: Sequence[str] = ()
     keeps: Callable[[str], bool] | None = None
-    """Chooses the fields of the value."""
+    """Says whether a field of the value is stored. None stores all fields."""
     wraps: bool = False
-    """A value that is no struct goes to the column `value`."""
+    """Whether a value that is not a struct is stored in a column named `value`."""
     excluded: frozenset[str] = frozenset()
     """Fields that must not be stored, not even as part of the key."""
     defaults: bool = False
-    """A null stands for the default of its field's schema."""
+    """Whether a null is replaced with the default in its field's schema."""
 
     @property
     def keyed(self) -> bool:
@@ -55,7 +61,7 @@ class RowRules:
         return self.mode != "insert" and self.key_mode != "kafka"
 
     def schemas(self, batch: Batch) -> Mapping[str, Schema | None]:
-        """The schema of each field that has one."""
+        """Return the schemas of the fields that the batch's rows have, by field name."""
         value, key = batch.value_schema, batch.key_schema
         found: dict[str, Schema | None] = {}
         if value is not None:
@@ -70,7 +76,7 @@ class RowRules:
         return found
 
     def rows(self, batch: Batch, report: Callable[[Record, Exception], None]) -> list[Row]:
-        """The rows of a batch. Records that make none are reported."""
+        """Return the rows of a batch. A record that can't become a row is passed to `report`."""
         schema, rows = batch.value_schema or _STRUCT, []
         is_struct, names = schema.type == "struct", tuple(schema.by_name)
         operations = batch.operations
@@ -147,10 +153,11 @@ class RowRules:
 
 
 def without_placeholders(row: Row, schemas: Mapping[str, Schema | None]) -> Row:
-    """Leave out the large values that change capture did not send. Raises `DataError`.
+    """Remove the placeholders for large values that change capture did not send.
 
-    A plain insert has no older row to keep them from. It stores the placeholder where a reader can
-    recognise it, which is as text.
+    An update or upsert then keeps the stored values. A plain insert has no stored row, so it keeps
+    a placeholder that is recognisable as text. Raises `DataError` for any other placeholder in an
+    insert, and for a placeholder in the key.
     """
     unavailable = change_events.is_unavailable
     absent = [name for name, value in row.fields.items() if unavailable(schemas.get(name), value)]
@@ -167,7 +174,7 @@ def without_placeholders(row: Row, schemas: Mapping[str, Schema | None]) -> Row:
 
 
 def missing_value(name: str | None = None) -> DataError:
-    """The error for a placeholder that can't be resolved."""
+    """Return the error for a placeholder whose value no stored row can supply."""
     return DataError(
         f"change capture left out {f'the value of {name!r}' if name else 'a large value'}, which did "
         "not change, and there is no row to keep it from; give the source table REPLICA IDENTITY FULL"
@@ -179,27 +186,40 @@ def _all_topics(config: Config, context: SinkContext) -> Iterator[str]:
 
 
 class TableOwners:
-    """Finds two names that are one table, such as `Users` and `users`, before their keys collide."""
+    """Detects topics that map to the same table by accident, such as `Users` and `users`.
+
+    Their rows would overwrite each other, so the check runs before any row is written.
+    """
 
     def __init__(
         self, config: Config, context: SinkContext, names: Callable[[str], tuple[str, str]]
     ) -> None:
-        """`names` gives a topic's table as the config has it, and as the target compares it."""
+        """`names` returns two names for a topic's table.
+
+        The first is the name that the config gives. The second is that name as the database
+        compares it, for example in lower case.
+        """
         self._names = names
         self._unchecked: Iterator[str] = (
             context.renamed(Record(topic, None)) for topic in _all_topics(config, context)
         )
-        """Those of other tasks too. They are listed at the first check."""
+        """All topics of the connector, including those of other tasks. They are listed lazily, at
+        the first check.
+        """
         self._owners: dict[str, tuple[str, str]] = {}
 
     def check(self, topic: str, rules: RowRules) -> None:
-        """Raises `ConnectError`."""
+        """Raise `ConnectError` if two differently named tables are the same in the database.
+
+        Rows that are only appended can't collide, so nothing is checked for them.
+        """
         if not rules.keyed:
             return
         for each in (*self._unchecked, topic):
             try:
                 asked, table = self._names(each)
-            except DataError:  # its records are reported when they come
+            except DataError:
+                # The topic has no valid table name. Its records are reported when they arrive.
                 continue
             other, others_name = self._owners.setdefault(table, (each, asked))
             if others_name != asked:

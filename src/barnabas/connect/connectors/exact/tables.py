@@ -1,8 +1,13 @@
-"""Fits rows to a table as it really is, and creates or widens columns on the way.
+"""Fits rows to the real columns of a table, and adds or widens columns where a row needs it.
 
-The outcome is that of taking the records one at a time: a record is checked against the table as the
-records before it have left it, and a bad record changes nothing. So it can't depend on where batches
-are cut. A batch that needs no change and has no bad record is checked column by column, for speed.
+The result is the same as if the records were processed one at a time. Each record is checked
+against the table as the earlier records have left it, and a bad record changes nothing. The result
+therefore does not depend on how records are divided into batches.
+
+`Loader` has two paths. The fast one, `_by_columns`, checks a whole batch column by column. It gives
+up if any row is bad or needs the table changed, and `_one_by_one` then handles the batch.
+
+"Java's sink" is the Java connector that a sink imitates with `output.form=java`.
 """
 
 from __future__ import annotations
@@ -32,7 +37,9 @@ from barnabas.connect.records import Batch
 from barnabas.connect.schema import Schema
 
 OURS: Final = "Made by Kafka Connect, which widens it as needed"
-"""The comment of a column that a sink created. No other column is ever changed."""
+"""The SQL comment that marks a column as created by a sink. Only a column whose `ours` is true is
+ever widened.
+"""
 _HASHED: Final = frozenset((int, str))
 
 
@@ -44,10 +51,10 @@ class Column(NamedTuple):
     ours: bool = False
     has_default: bool = False
     generated: bool = False
-    """The database computes it, so a record's value is not written."""
+    """Whether the database computes the column, so that a record's value is not written."""
     nullable: bool = True
     schema: Schema | None = None
-    """That of the field for which a new column is made."""
+    """For a column that is being added or widened, the schema of the field that needs it."""
 
 
 @dataclass(frozen=True)
@@ -64,7 +71,10 @@ class Table:
         return {column.name: column for column in self.columns}
 
     def match(self, fields: Iterable[str]) -> dict[str, Column | None]:
-        """Each field's column: that of its name, else one that differs in case. Raises `DataError`."""
+        """Map each field to its column, or to None if it has none.
+
+        An exact name wins over one that differs in case. Raises `DataError` for unusable names.
+        """
         names = list(fields)
         for name in names:
             if not isinstance(name, str) or not name or "\0" in name or not _is_utf8(name):
@@ -80,7 +90,10 @@ def _is_utf8(text: str) -> bool:
 
 
 class Change(NamedTuple):
-    """A row whose values fit their columns."""
+    """A row that is ready to be written: its values have been converted for their columns.
+
+    `batch` and `at` identify the record that it came from.
+    """
 
     action: Action
     table: str
@@ -108,17 +121,23 @@ def _comparable(value: Any) -> object:
 
 
 class Alteration(NamedTuple):
-    """What one record needs of a table."""
+    """The columns to add or widen before one record can be written.
+
+    `key` names the fields of the primary key, for a table that has to be created.
+    """
 
     added: list[Column]
     widened: list[Column]
     key: tuple[str, ...]
     order: Sequence[str] = ()
-    """The fields of the value's schema, and then those of the key's."""
+    """The field names in schema order: first the value's fields, then the key's."""
 
 
 class Evolution(NamedTuple):
-    """Whether a sink may create tables and add columns, and the settings that allow it."""
+    """Whether a sink may create tables and add columns.
+
+    `create_setting` and `add_setting` are what an error message tells the user to set.
+    """
 
     create: bool = True
     add: bool = True
@@ -126,14 +145,14 @@ class Evolution(NamedTuple):
     add_setting: str = ""
 
     def check_create(self, table: str) -> None:
-        """Raises `ConnectError`."""
+        """Raise `ConnectError` if the sink may not create the table."""
         if not self.create:
             raise ConnectError(
                 f"there is no table {table!r}; create it or set {self.create_setting}"
             )
 
     def check_add(self, table: str, column: str) -> None:
-        """Raises `DataError`."""
+        """Raise `MismatchError`, a `DataError`, if the sink may not add the column."""
         if not self.add:
             raise MismatchError(
                 f"the table {table} has no column {column!r}; add it, or set {self.add_setting}"
@@ -141,29 +160,32 @@ class Evolution(NamedTuple):
 
 
 class Target(Protocol):
-    """The tables of a database."""
+    """The operations on a database's tables that a sink provides to `Loader`."""
 
     case_sensitive: bool
 
     def describe(self, table: str) -> Table | None:
-        """The table as it is now; None if there is none."""
+        """Return the table's current columns, or None if it does not exist."""
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """The type of the column that would be made for values of `kind`."""
+        """Return the column type that this database would create for values of `kind`."""
 
     def java_type(self, schema: Schema | None, value: Any, *, key: bool) -> Type | None:
-        """The type that Java's sink would give a field's column; None where `stored` decides."""
+        """Return the column type that Java's sink would create, or None to use `stored`."""
 
     def alter(self, table: str, alteration: Alteration) -> None:
-        """Create or change the table, after all that `write` has got. Raises `DataError`, and
-        changes nothing, if that is not allowed or would change a stored value."""
+        """Create or change the table. This takes effect after all earlier calls of `write`.
+
+        Raises `DataError`, and changes nothing, if the change is not allowed or would alter a
+        stored value.
+        """
 
     def write(self, changes: list[Change]) -> None:
         """Apply changes to one table in order, and report those that the database refuses."""
 
 
 def cannot_widen(old: Column, new: Column) -> DataError:
-    """The error for a column with values that the type which a record needs can't hold."""
+    """Return the error for a column that can't be widened without losing stored values."""
     return MismatchError(
         f"the value of {old.name!r} does not fit its column's type, {old.type}, and {new.type} can't "
         f"hold what the column has; change its type yourself, or set {ADJUSTMENTS.name}="
@@ -172,7 +194,10 @@ def cannot_widen(old: Column, new: Column) -> DataError:
 
 
 def refused_by_constraint(text: str, *, unique: bool, key_prefix: str = "pk") -> DataError:
-    """The error for a row that a UNIQUE or else a CHECK constraint refuses with this `text`."""
+    """Return the error for a row that violates a UNIQUE or, unless `unique`, a CHECK constraint.
+
+    `text` describes the database's refusal, and advice is added to it.
+    """
     advice = "To store another value, change the field with a transform such as MaskField"
     if unique:
         advice = (
@@ -186,7 +211,7 @@ def refused_by_constraint(text: str, *, unique: bool, key_prefix: str = "pk") ->
 
 
 class Loader:
-    """Takes batches to the tables of a target."""
+    """Converts batches of records, and writes them to the tables of a `Target`."""
 
     def __init__(
         self,
@@ -214,7 +239,10 @@ class Loader:
     def _by_columns(
         self, name: str, table: Table, batch: Batch, rows: list[Row], schemas: Mapping[str, Any]
     ) -> list[Change] | None:
-        """None, or one of `MISFITS`, if any row needs a closer look."""
+        """Convert a batch column by column. This is the fast path.
+
+        If any row needs individual handling, this returns None or raises one of `MISFITS`.
+        """
         shapes: dict[tuple[Action, int, tuple[str, ...]], list[Row]] = {}
         for row in rows:
             shapes.setdefault((row.action, len(row.key), tuple(row.fields)), []).append(row)
@@ -242,8 +270,11 @@ class Loader:
         return changes
 
     def _type(self, field: str, column: Column, key: bool) -> Type:
-        """NOT NULL is left to the database, whose triggers may fill the column, unless the user
-        has asked for a default."""
+        """Return the type that a field's values are checked against.
+
+        NOT NULL is normally left to the database, because a trigger may fill the column. It is
+        checked here only if the adjustment `default` is allowed for the field.
+        """
         if not column.nullable and "default" in self._adjustments.allowed(field, key=key):
             return column.type.but(required=True)
         return column.type
@@ -251,7 +282,11 @@ class Loader:
     def _column(
         self, field: str, column: Column, schema: Schema | None, values: Sequence[Any], key: bool
     ) -> Sequence[Any]:
-        """Raises one of `MISFITS` if a value may change the table or the row's columns."""
+        """Convert all values of one column, with the allowed adjustments.
+
+        Raises one of `MISFITS` if a value does not fit, or might need a wider column or the
+        column's default.
+        """
         kind = self._type(field, column, key)
         try:
             return converted(schema, kind, values, self._zone)
@@ -264,7 +299,11 @@ class Loader:
         return made
 
     def _may_widen(self, field: str, column: Column, schema: Schema | None, key: bool) -> bool:
-        """Not if the user names the field's adjustment, nor beyond Java's type for the schema."""
+        """Whether the sink may widen a column for a value that does not fit.
+
+        The column must be `ours`. It is not widened if the user has set `FIELD:round` or
+        `FIELD:clamp`, or if it already has the type that Java's sink gives this schema.
+        """
         if not column.ours or self._adjustments.allowed(field, key=True) & {"round", "clamp"}:
             return False
         javas = self._target.java_type(schema, None, key=key)
@@ -311,13 +350,16 @@ class Loader:
     def _fit(
         self, table: Table | None, row: Row, schemas: Mapping[str, Schema | None]
     ) -> tuple[dict[str, Any], Alteration | None]:
-        """The row's values by column, and what the table needs first. Raises `DataError`."""
+        """Convert one row. Raises `DataError` if it is a bad record.
+
+        Returns the values by column name, and the `Alteration` that the table needs first, if any.
+        """
         table = table or Table((), self._target.case_sensitive)
         values, alteration = {}, Alteration([], [], row.key)
         for field, column in table.match(row.fields).items():
             schema, value, is_key = schemas.get(field), row.fields[field], field in row.key
             if column is None and schema is None and not self._shows_type(value):
-                continue  # only a value can tell the type
+                continue  # without a schema, the column waits for a value that shows its type
             if column is not None and column.generated and not is_key:
                 continue
             if column is None:
@@ -346,7 +388,11 @@ class Loader:
         return values, alteration._replace(order=list(schemas)) if is_needed else None
 
     def _shows_type(self, value: Any) -> bool:
-        """Where lists and objects get nested types, an empty one shows none."""
+        """Whether a column type can be inferred from a value without a schema.
+
+        It can't from null. If the target creates nested types, it can't from an empty list or
+        object either.
+        """
         if isinstance(value, list | dict) and self._target.java_type(None, [0], key=False):
             return self._target.java_type(None, value, key=False) is not None
         return value is not None
@@ -359,7 +405,10 @@ class Loader:
         return True
 
     def _first_type(self, schema: Schema | None, value: Any, key: bool) -> Type:
-        """A number that is too long for the database's decimals gets a column of text."""
+        """Return the type for a new column.
+
+        A number with too many digits for the database's decimals gets a text column.
+        """
         if (javas := self._target.java_type(schema, value, key=key)) is not None:
             return javas
         need = types.type_of_schema(schema) if schema else types.type_of_value(value)
@@ -375,7 +424,8 @@ class Loader:
         javas = self._target.java_type(schema, value, key=key)
         relaxed = _optional(column.type)
         if schema and javas and not key and self._fits(schema, relaxed, value):
-            return relaxed  # Java's sink follows a field that has become optional
+            # Java's sink makes a column optional when its field is.
+            return relaxed
         if value is None:
             return None
         needs = [javas] if javas else [types.type_of_schema(schema)] if schema else []

@@ -1,4 +1,7 @@
-"""What a column can hold, in terms that all databases share, and which column a field needs."""
+"""Describes which values a column can hold, in the same terms for every database.
+
+It also derives the column type that a schema or a value needs, and widens types.
+"""
 
 from __future__ import annotations
 
@@ -42,12 +45,15 @@ Kind: TypeAlias = Literal[
 ]
 NUMBERS: Final = ("integer", "float32", "float64", "decimal")
 FIRST_DAY, LAST_DAY = -719_162, 2_932_896
-"""Of the years 1 to 9999."""
+"""The first day of the year 1 and the last day of the year 9999, in days since 1970."""
 
 
 @dataclass(frozen=True)
 class Type:
-    """The values that a column stores unchanged. "other" takes text that the database parses."""
+    """The set of values that a column stores unchanged.
+
+    The kind "other" is for any remaining database type, which takes text that the database parses.
+    """
 
     kind: Kind
     low: int | None = None
@@ -55,47 +61,63 @@ class Type:
     """Inclusive bounds of an integer, of a date in days, or of a time or timestamp in microseconds."""
     precision: int | None = None
     scale: int | None = None
-    """Digits in all, and after the point. Without a precision the scale is only a wish."""
+    """The total number of digits, and the number after the point. Without a precision, the scale is
+    not enforced on decimals, and only guides the choice of a new column.
+    """
     step: int = 1
-    """The microseconds that a time, timestamp or interval must be a multiple of."""
+    """A time, timestamp or interval must be a multiple of this many microseconds."""
     floors: bool = False
-    """Its database cuts a finer time, instead of rounding it to the nearest step."""
+    """Whether the database truncates a finer time, instead of rounding it to the nearest `step`."""
     holds_nul: bool = True
     """Whether a text may have the character U+0000."""
     month_step: int = 0
     """If set, an interval holds only a multiple of this many months."""
     length: int | None = None
-    """The most characters, bytes or items; with `fixed`, their exact number."""
+    """The maximum number of characters, bytes or items. With `fixed`, it is the exact number."""
     fixed: bool = False
     octets: int | None = None
-    """The most bytes of a text in UTF-8."""
+    """The maximum size of a text in UTF-8, in bytes."""
     zoned: bool = False
     special: bool = False
-    """Numbers hold NaN and infinity, times infinity, integers booleans, lists several dimensions."""
+    """Whether the column also holds the special values of its kind:
+
+    - floats and decimals: NaN and infinity;
+    - dates, timestamps and intervals: infinity;
+    - integers: booleans;
+    - lists: several dimensions.
+
+    Bytes, intervals and lists with this flag also accept PostgreSQL's text notation.
+    """
     zero: bool = False
-    """A date or timestamp holds MySQL's 0000-00-00."""
+    """Whether a date or timestamp column holds MySQL's zero dates, such as 0000-00-00."""
     labels: tuple[str, ...] = ()
     key: Type | None = None
     item: Type | None = None
     fields: tuple[tuple[str, Type], ...] = ()
     required: bool = False
     name: str = field(default="", compare=False)
-    """As the database spells it."""
+    """The type's name in the database."""
     carries: str | None = None
-    """What an "other" column takes beyond text: the logical types with this prefix undecoded, or
-    one of the `notations`. An integer that carries "year" takes the date with which it begins."""
+    """Names further input that the column accepts. It is one of:
+
+    - "bit", "point" or "hstore": values that `notations.py` rewrites for this type;
+    - a prefix of logical type names: values of those types are passed on undecoded;
+    - "year": an integer column also accepts a date, if that is the first day of a year.
+    """
     fit: Callable[[Any, tzinfo], Any] | None = None
-    """The check of an "other" type that takes more than text. Raises `ValueError`."""
+    """Converts and checks a value for an "other" type that accepts more than text. It raises
+    `ValueError` if the value does not fit.
+    """
 
     def __str__(self) -> str:
         return self.name or self.kind
 
     def but(self, **changes: Any) -> Type:
-        """A copy with other attributes."""
+        """Return a copy with these attributes changed."""
         return replace(self, **changes)
 
     def nested(self, each: Callable[[Type], Type]) -> Type:
-        """A copy in which `each` has replaced the types directly inside."""
+        """Return a copy with `each` applied to its key type, item type and field types."""
         fields = tuple((name, each(kind)) for name, kind in self.fields)
         key, item = self.key and each(self.key), self.item and each(self.item)
         return replace(self, key=key, item=item, fields=fields)
@@ -108,12 +130,12 @@ def integer(bits: int, *, unsigned: bool = False) -> Type:
 
 
 def dates(first: int = FIRST_DAY, last: int = LAST_DAY, **more: Any) -> Type:
-    """The days between two day numbers."""
+    """Return the date type from day `first` to day `last`, counted since 1970."""
     return Type("date", first, last, **more)
 
 
 def timestamps(first: int = FIRST_DAY, last: int = LAST_DAY, **more: Any) -> Type:
-    """The timestamps of the days between two day numbers."""
+    """Return the timestamp type from the start of day `first` to the end of day `last`."""
     return Type("timestamp", first * DAY_US, (last + 1) * DAY_US - 1, **more)
 
 
@@ -126,7 +148,7 @@ TEXT: Final = Type("text")
 BYTES: Final = Type("bytes")
 TIME: Final = Type("time", 0, DAY_US)
 NANO_TIMESTAMPS: Final = timestamps(-106_751, 106_750)
-"""The whole days that 64 bits of nanoseconds hold."""
+"""The timestamps of all complete days that fit in 64 bits of nanoseconds since 1970."""
 _DATE, _LOCAL, _INSTANT = Type("date"), Type("timestamp"), Type("timestamp", zoned=True)
 _PLAIN: Final = {
     **{name: integer(bits) for name, bits in INTEGER_BITS.items()},
@@ -166,7 +188,7 @@ _BY_CLASS: Final = {
 
 
 def type_of_schema(schema: Schema) -> Type:
-    """The column that a field needs. Each sink maps it to the nearest type that it has."""
+    """Return the type that a field needs. Each sink maps it to the nearest type that it has."""
     if schema.name == DECIMAL_NAME:
         scale, digits = logical.scale_of(schema), schema.parameters.get("connect.decimal.precision")
         if digits is None or not digits.isdecimal():
@@ -184,7 +206,10 @@ def type_of_schema(schema: Schema) -> Type:
 
 
 def without_debezium_names(schema: Schema) -> Schema:
-    """The schema as a sink sees it that knows only Connect's own logical types."""
+    """Remove Debezium's logical type names from a schema, at every depth.
+
+    The result is how a sink sees the schema if it knows only Connect's own logical types.
+    """
     return schema.replace(
         name=None if (schema.name or "").startswith("io.debezium.") else schema.name,
         fields=tuple(Field(name, without_debezium_names(each)) for name, each in schema.fields),
@@ -193,7 +218,7 @@ def without_debezium_names(schema: Schema) -> Schema:
 
 
 def type_of_value(value: Any) -> Type:
-    """The column that a value without a schema needs. Lists and objects become JSON text."""
+    """Return the type that a value without a schema needs. Lists and objects need JSON text."""
     if type(value) is int:
         return INT64 if -(2**63) <= value < 2**63 else Type("decimal", scale=0)
     if isinstance(value, Decimal):
@@ -203,9 +228,10 @@ def type_of_value(value: Any) -> Type:
 
 
 def wider(have: Type, need: Type) -> Type:
-    """A type for the values of both, as far as there is one; otherwise `have`.
+    """Return a type that holds the values of both types, or `have` if there is none.
 
-    Not every number of `have` may fit it: the sink checks the column's values before it widens.
+    Some numbers of `have` may not fit the result, such as a large integer in a float. The sink
+    therefore checks the stored values before it widens a column.
     """
     kinds = {have.kind, need.kind}
     if kinds == {"integer"}:
@@ -228,7 +254,7 @@ def wider(have: Type, need: Type) -> Type:
 
 
 def decimal_38(kind: Type) -> Type | None:
-    """The decimal of at most 38 digits for a column that needs `kind`; None if it has more."""
+    """Return a decimal type of at most 38 digits for `kind`, or None if it needs more."""
     if kind.precision is None:
         scale = 9 if kind.scale is None else kind.scale
         return Type("decimal", precision=38, scale=scale) if scale <= 38 else None

@@ -1,8 +1,10 @@
-"""Converts a value for a column so that the column stores exactly that value, or refuses it.
+"""Converts a value so that its column stores exactly that value, or refuses it.
 
-Databases and Arrow round, cut and guess when they cast, so nothing is left to them. The results are
-`bool`, `int`, `float`, `Decimal`, `str`, `bytes`, the types of `temporal`, and lists and dicts of
-these. Messages never quote a value: they end up in logs.
+Databases and Arrow round, truncate and guess when they cast, so no conversion is left to them. A
+converted value is a `bool`, `int`, `float`, `Decimal`, `str`, `bytes`, one of the date and time
+classes of `barnabas.connect.temporal`, or a list or dict of these.
+
+Error messages never quote a value, because they end up in logs.
 """
 
 from __future__ import annotations
@@ -37,14 +39,14 @@ MISFITS: Final = (
     RecursionError,
     DataError,
 )
-"""What a converter raises."""
+"""The exceptions that a converter may raise for a value that does not fit."""
 NUMBER_TEXT: Final = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d{1,6})?|NaN|-?Infinity", re.A)
 _UUID_TEXT: Final = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.I)
 _ZERO_DATE: Final = re.compile(r"\d{4}-(00-\d\d|\d\d-00)( \d\d:\d\d:\d\d(\.0+)?)?", re.A)
 _ARRAY_TOKEN: Final = re.compile(r'"((?:[^"\\]|\\.)*)"|([{}])|([^,{}"]+)', re.S)
 _TRUTHS: Final = {"true": True, "t": True, "false": False, "f": False}
 _NOT_FINITE: Final = {"NAN": "NaN", "POSITIVE_INFINITY": "Inf", "NEGATIVE_INFINITY": "-Inf"}
-"""As Debezium writes a decimal as text."""
+"""The words that Debezium uses for NaN and infinity when it sends a decimal as text."""
 _NONE: Final = type(None)
 _WRONG_KIND: Final = "it is of another kind"
 
@@ -61,7 +63,7 @@ def _nano_timestamp(nanos: int) -> Timestamp:
 
 
 def _instant(value: Any) -> Any:
-    """Connect's Timestamp without a zone is in UTC."""
+    """Convert a value of Connect's Timestamp type. A datetime without a zone is taken as UTC."""
     return Timestamp(Timestamp.of(value).micros, True) if isinstance(value, datetime) else value
 
 
@@ -89,7 +91,7 @@ _WIDE: Final[dict[type, Convert]] = {
 
 
 def meaning(schema: Schema | None, value: Any) -> Any:
-    """A value with its logical types decoded at every depth: a day number becomes a `Date`."""
+    """Decode a value's logical types at every depth, such as a day number to a `Date`."""
     if value is None:
         return None
     if schema is not None and schema.name in _MEANINGS:
@@ -103,7 +105,10 @@ def meaning(schema: Schema | None, value: Any) -> Any:
 
 
 def widened(value: Any) -> Any:
-    """One of Python's dates and times as one of `temporal`; any other value as it is."""
+    """Convert Python's dates, times and timedeltas to the classes of `temporal`.
+
+    Any other value is returned unchanged.
+    """
     wide = _WIDE.get(type(value))
     if wide is None:
         return value
@@ -113,7 +118,11 @@ def widened(value: Any) -> Any:
 
 
 def as_number(value: Any) -> Decimal:
-    """The number that a value is written as. Text counts only in the form that JSON has: not 007."""
+    """Return a number, or its text, as a `Decimal`. Raises `ValueError`.
+
+    Text must be written as JSON writes numbers, so "007" is refused. NaN and infinity are accepted
+    too.
+    """
     if type(value) in (int, Decimal) or (type(value) is str and NUMBER_TEXT.fullmatch(value)):
         number = Decimal(value)
     elif type(value) is str and value in _NOT_FINITE:
@@ -145,7 +154,8 @@ def _boolean(_kind: Type, _zone: tzinfo, value: Any) -> bool:
 
 
 def _integer(kind: Type, _zone: tzinfo, value: Any) -> int:
-    if type(value) is Date and kind.carries == "year":  # Java's drivers read a YEAR as a date
+    # Java's drivers read YEAR as a date.
+    if type(value) is Date and kind.carries == "year":
         value, *month_and_day = value.civil()
         if month_and_day != [1, 1]:
             raise ValueError("it is not the first day of a year")
@@ -159,7 +169,7 @@ def _integer(kind: Type, _zone: tzinfo, value: Any) -> int:
 
 
 def to_float(value: Any) -> float:
-    """The float that has all digits of a number. Raises `ValueError`."""
+    """Convert a number to a float. Raises `ValueError` if that would lose a digit."""
     if type(value) is float:
         return value
     number = as_number(value)
@@ -253,7 +263,7 @@ def _uuid(_kind: Type, _zone: tzinfo, value: Any) -> str:
 
 
 def _json(kind: Type, zone: tzinfo, value: Any) -> str:
-    """Text is taken to be JSON already."""
+    """Convert a value for a JSON column. A string is assumed to be JSON text already."""
     return _text(kind, zone, value if type(value) is str else dumps(value))
 
 
@@ -306,7 +316,8 @@ def _timestamp(kind: Type, zone: tzinfo, value: Any) -> Timestamp | str:
 def _interval(kind: Type, _zone: tzinfo, value: Any) -> Interval | str:
     if type(value) is str:
         if kind.special and kind.step == 1 and not kind.month_step and not value.startswith("P"):
-            return value  # PostgreSQL's own notation, and a column that keeps all of it
+            # This is PostgreSQL's own notation, and the column stores it without loss.
+            return value
         value = Interval.parse(value)
     elif type(value) is Time:
         value = Interval(micros=value.micros)
@@ -353,7 +364,7 @@ _SCALARS: Final[dict[str, Callable[[Type, tzinfo, Any], Any]]] = {
 
 
 def _array_items(text: str) -> list[Any]:
-    """The items of PostgreSQL's text for an array, as text."""
+    """Parse PostgreSQL's text notation for an array into nested lists of strings and None."""
     stack: list[list[Any]] = [[]]
     for quoted, brace, bare in (found.groups() for found in _ARRAY_TOKEN.finditer(text)):
         if brace == "{":
@@ -437,10 +448,13 @@ def _map(schema: Schema | None, kind: Type, zone: tzinfo) -> Convert:
 
 @lru_cache(maxsize=4096)
 def converter(schema: Schema | None, kind: Type, zone: tzinfo = UTC) -> Convert:
-    """The function for one value, None included. It raises one of `MISFITS`.
+    """Return the function that converts one value of `schema` for a column of type `kind`.
 
-    `zone` is that of timestamps without one. A column of a logical type's carrier, such as an integer
-    for Debezium's MicroDuration, gets the carrier's value.
+    That function also takes None, and raises one of `MISFITS` if the value does not fit. `zone` is
+    the time zone of timestamps that have none.
+
+    If the column has a logical type's underlying type, the value is stored undecoded. An integer
+    column, for example, gets the microseconds of Debezium's MicroDuration.
     """
     decode: Convert = widened
     if kind.kind in ("list", "struct", "map"):
@@ -468,14 +482,21 @@ def converter(schema: Schema | None, kind: Type, zone: tzinfo = UTC) -> Convert:
 
 
 def why(error: BaseException) -> str:
-    """The reason in a converter's error. Those of libraries may quote the value."""
+    """Return the reason in a converter's error, in a form that is safe to log.
+
+    Only a plain `ValueError` or `DataError` keeps its text. Other errors come from libraries, whose
+    messages may quote the value.
+    """
     return str(error) if type(error) in (ValueError, DataError) else "it is not valid there"
 
 
 def converted(
     schema: Schema | None, kind: Type, values: Sequence[Any], zone: tzinfo = UTC
 ) -> Sequence[Any]:
-    """`converter` for a whole column. The usual types are checked without a call for each value."""
+    """Convert all values of one column, as `converter` would.
+
+    Common types are checked in bulk, without a function call for each value.
+    """
     if schema is None or schema.name not in _MEANINGS:
         classes = set(map(type, values))
         present = [v for v in values if v is not None] if _NONE in classes else values

@@ -1,4 +1,4 @@
-"""MySQL's binary JSON as text without spaces, as Debezium sends it from the log. Pure."""
+"""Converts MySQL's binary JSON to compact JSON text, as Debezium does for the log. Pure."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _DECIMAL, _TIMESTAMP, _DATE, _TIME, _DATETIME = 246, 7, 10, 11, 12
 
 
 def json_text(data: bytes) -> str:
-    """Raises one of `MALFORMED`. The server takes a value without any bytes for null."""
+    """Return the JSON text of a binary value. Raises one of `MALFORMED`.
+
+    Empty data means JSON null, as it does to the server.
+    """
     return _value(data, data[0], 1) if data else "null"
 
 
@@ -32,7 +35,7 @@ def _value(data: bytes, kind: int, at: int) -> str:
 
 
 def _content(data: bytes, at: int) -> bytes:
-    """After its length, which has seven bits in each byte."""
+    """Return the length-prefixed bytes at `at`. The length is a varint, seven bits per byte."""
     length = shift = 0
     while True:
         byte, at = data[at], at + 1
@@ -42,7 +45,11 @@ def _content(data: bytes, at: int) -> bytes:
 
 
 def _container(data: bytes, start: int, *, is_object: bool, width: int) -> str:
-    """Entries for the keys, then for the values. Places count from `start`."""
+    """Decode an object or an array.
+
+    After the count and the size come an entry for each key, and then an entry for each value. The
+    offsets in these entries are relative to `start`.
+    """
 
     def number(at: int, size: int = width) -> int:
         return int.from_bytes(data[at : at + size], "little")
@@ -63,7 +70,7 @@ def _container(data: bytes, start: int, *, is_object: bool, width: int) -> str:
 
 
 def _opaque(code: int, data: bytes) -> str:
-    """A value of one of SQL's types, as the server prints it."""
+    """Decode an embedded SQL value, such as a decimal or a date, as the server prints it."""
     if code == _DECIMAL:
         return f"{decimal_reader(data[0], data[1])(data, 2)[0]:f}"
     if code not in (_TIMESTAMP, _DATE, _TIME, _DATETIME):

@@ -1,6 +1,7 @@
-"""The events of the binary log, apart from the rows in them. Pure.
+"""Parses the events of the binary log. Pure.
 
-A damaged event raises one of `MALFORMED`.
+The rows inside a row event are decoded in `cells.py`. Parsing a damaged event raises one of
+`MALFORMED`.
 """
 
 from __future__ import annotations
@@ -18,21 +19,29 @@ EXECUTE_LOAD, PARTIAL_UPDATE = 18, 39
 OPERATIONS: Final = {
     code: op for first in (23, 30, 166, 169) for code, op in enumerate("cud", first)
 } | {PARTIAL_UPDATE: "u"}
-"""The events with rows: versions 1 and 2, and MariaDB's compressed forms of them."""
+"""Maps the type of each row event to its operation: "c", "u" or "d". The types cover versions 1 and
+2 of the format, and MariaDB's compressed variants of both.
+"""
 WITHOUT_ROWS: Final = frozenset((3, 5, 9, 11, 13, 14, 17, 28, 35, 36, 37, 41, 161, 163, 164))
-"""Notes on the log itself, and values for a statement that follows."""
+"""The event types that can be ignored. They describe the log itself, or set values for the
+statement that follows.
+"""
 HEADER: Final = struct.Struct("<IBIIIH")
 _SECOND_VERSION: Final = (30, 31, 32, PARTIAL_UPDATE, 169, 170, 171)
 _SIZES_BEFORE_CHARSET: Final = {0: 4, 1: 8, 3: 4}
 
 Event: TypeAlias = tuple[int, int, int, int, bytes]
-"""Its type, its time in seconds, the server that first wrote it, its place in the file, its body.
+"""One event: (type, time in seconds, id of the originating server, position in the file, body).
 
-A plain tuple, since large transactions are written to a file with `marshal`."""
+It is a plain tuple, because large transactions are written to a file with `marshal`.
+"""
 
 
 class BinlogPosition(NamedTuple):
-    """A place in one server's log. Later places are greater."""
+    """A position in one server's binary log. Positions compare in log order.
+
+    `number` is the numeric suffix of the file's name, and `pos` is the byte offset in that file.
+    """
 
     number: int
     pos: int
@@ -40,7 +49,7 @@ class BinlogPosition(NamedTuple):
 
     @staticmethod
     def of(file: str, pos: int) -> BinlogPosition:
-        """Raises `ValueError` for a name that does not end in a number."""
+        """Build a position. Raises `ValueError` if the file's name does not end in a number."""
         return BinlogPosition(int(file.rpartition(".")[2]), pos, file)
 
     def __str__(self) -> str:
@@ -48,7 +57,10 @@ class BinlogPosition(NamedTuple):
 
 
 class Query(NamedTuple):
-    """A statement in the client's `collation`, with the session's default database."""
+    """A statement in the log.
+
+    `text` is encoded in the client's `collation`, and `database` is the session's default database.
+    """
 
     thread: int
     database: str
@@ -57,7 +69,10 @@ class Query(NamedTuple):
 
 
 class Start(NamedTuple):
-    """What the first event of a transaction says. `is_single`: it has one statement and no COMMIT."""
+    """The content of the GTID event that starts a transaction.
+
+    `is_single` is true if the transaction consists of one statement and has no COMMIT.
+    """
 
     gtid: str | None
     time_us: int | None = None
@@ -65,7 +80,11 @@ class Start(NamedTuple):
 
 
 class Rows(NamedTuple):
-    """`data` has the rows, each with `width` columns if the images are `complete`."""
+    """The undecoded rows of a row event.
+
+    `width` is the table's number of columns. `complete` is true if each row image in `data` has all
+    of them.
+    """
 
     width: int
     complete: bool
@@ -73,7 +92,7 @@ class Rows(NamedTuple):
 
 
 def packed_integer(data: bytes, at: int) -> tuple[int, int]:
-    """The protocol's length-encoded integer, and the place after it."""
+    """Read a length-encoded integer at `at`. Returns it and the index after it."""
     if (first := data[at]) < 251:
         return first, at + 1
     end = at + {252: 3, 253: 4, 254: 9}[first]
@@ -81,12 +100,15 @@ def packed_integer(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _inflated(data: bytes) -> bytes:
-    """MariaDB's compression: a byte that says how long the length is, the length, and zlib."""
+    """Decompress part of a MariaDB event.
+
+    The first byte gives the size of a length field. That field follows, and then the zlib data.
+    """
     return zlib.decompress(data[1 + (data[0] & 7) :])
 
 
 def query_of(code: int, body: bytes) -> Query:
-    """For QUERY, COMPRESSED_QUERY and EXECUTE_LOAD."""
+    """Parse the body of a QUERY, COMPRESSED_QUERY or EXECUTE_LOAD event."""
     thread, _, length, _, status_length = struct.unpack_from("<IIBHH", body)
     at = 26 if code == EXECUTE_LOAD else 13
     end = at + status_length
@@ -100,7 +122,7 @@ def query_of(code: int, body: bytes) -> Query:
 
 
 def start_of(event: Event) -> Start:
-    """For the four kinds of GTID event."""
+    """Parse a GTID, ANONYMOUS_GTID, TAGGED_GTID or MARIADB_GTID event."""
     code, _, server_id, _, body = event
     if code == MARIADB_GTID:
         number, domain, flags = struct.unpack_from("<QIB", body)
@@ -108,7 +130,7 @@ def start_of(event: Event) -> Start:
     if code == TAGGED_GTID:
         return _tagged_start(body)
     time_us = int.from_bytes(body[42:49], "little")
-    if time_us >> 55:  # this server is a replica, and the time of the first commit follows
+    if time_us >> 55:  # the top bit marks a replica, and the original commit time follows
         time_us = int.from_bytes(body[49:56], "little")
     if code == ANONYMOUS_GTID:
         return Start(None, time_us or None)
@@ -118,7 +140,10 @@ def start_of(event: Event) -> Start:
 
 
 def _tagged_start(body: bytes) -> Start:
-    """Numbered fields of integers whose low bits say how many bytes they have."""
+    """Parse the body of a TAGGED_GTID event, which is a sequence of numbered fields.
+
+    Its integers have a variable length. The low bits of the first byte give the number of bytes.
+    """
     at = 0
 
     def number() -> int:
@@ -127,7 +152,7 @@ def _tagged_start(body: bytes) -> Start:
         at += size
         return int.from_bytes(body[at - size : at], "little") >> min(size, 8)
 
-    number(), number(), number()  # the format's version, the size, the last required field
+    number(), number(), number()  # skip the version, the size and the last required field
     uuid, tag, fields = b"", "", dict[int, int]()
     while (field := number()) <= 7:
         if field == 1:
@@ -142,7 +167,7 @@ def _tagged_start(body: bytes) -> Start:
 
 
 def payload_of(body: bytes) -> tuple[bytes, bool]:
-    """The events in a PAYLOAD, and whether they are compressed, which is by zstd."""
+    """Return the events inside a PAYLOAD event, and whether they are compressed with zstd."""
     at, algorithm = 0, 0
     while kind := body[at]:
         length, at = packed_integer(body, at + 1)
@@ -153,7 +178,10 @@ def payload_of(body: bytes) -> tuple[bytes, bool]:
 
 
 def rows_of(code: int, body: bytes) -> Rows:
-    """For the events of `OPERATIONS`. The body begins with the six bytes of its table map's id."""
+    """Parse a row event, whose type is one of `OPERATIONS`.
+
+    The first six bytes of `body` are the id of the event's table map, which the caller looks up.
+    """
     at = 8 + (int.from_bytes(body[8:10], "little") if code in _SECOND_VERSION else 0)
     width, at = packed_integer(body, at)
     size, everything, complete = (width + 7) // 8, (1 << width) - 1, code != PARTIAL_UPDATE

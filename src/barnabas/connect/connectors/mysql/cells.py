@@ -1,14 +1,20 @@
-"""Decodes values into cells, which are the same whether they come from the log or a query. Pure.
+"""Decodes MySQL's values into cells. Pure.
 
-| family | cell |
-|---|---|
-| integers, year, bit | `int` |
-| float, double; decimal | `float`; `Decimal` |
-| date; time, datetime, timestamp | days; microseconds |
-| text, enum, set, json, uuid, inet4, inet6 | `str` |
-| bytes, binary, geometry, point, vector | `bytes` |
+A cell is a Python value that is the same whether it comes from the binary log or from a query.
+Streamed changes and snapshots can therefore share the conversion to Debezium's types.
 
-A date of zeros is None. Another date that no calendar has, such as 2024-02-00, stays text.
+| column family                             | cell                      |
+|-------------------------------------------|---------------------------|
+| integers, year, bit                       | `int`                     |
+| float, double                             | `float`                   |
+| decimal                                   | `Decimal`                 |
+| date                                      | days since 1970           |
+| time                                      | microseconds              |
+| datetime, timestamp                       | microseconds since 1970   |
+| text, enum, set, json, uuid, inet4, inet6 | `str`                     |
+| bytes, binary, geometry, point, vector    | `bytes`                   |
+
+The zero date 0000-00-00 becomes None. Any other invalid date, such as 2024-02-00, stays text.
 """
 
 from __future__ import annotations
@@ -30,7 +36,7 @@ from barnabas.connect.connectors.mysql.columns import INTEGERS, OWN_BINARIES, Co
 from barnabas.connect.connectors.mysql.decimals import decimal_reader
 
 Reader: TypeAlias = Callable[[bytes, int], tuple[Any, int]]
-"""Gives the cell at a place in a row event, and the place after it."""
+"""Decodes one value at an index in a row event's data. Returns the cell and the next index."""
 Decode: TypeAlias = Callable[[bytes], str]
 _DAY_US: Final = 86_400_000_000
 _EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
@@ -38,7 +44,10 @@ _FORMATS: Final = {"tinyint": "b", "smallint": "h", "int": "i", "bigint": "q"}
 
 
 def _inet6(data: bytes) -> str:
-    """As MariaDB prints it. Unlike `inet_ntop`, it shortens a single group of zeros too."""
+    """Format an IPv6 address as MariaDB does.
+
+    Unlike `inet_ntop`, MariaDB also shortens a single group of zeros to `::`.
+    """
     groups = struct.unpack(">8H", data)
     if not any(groups[:5]) and (groups[5] == 0xFFFF or (not groups[5] and groups[6])):
         return f"::{'ffff:' * bool(groups[5])}{socket.inet_ntoa(data[12:])}"
@@ -58,7 +67,8 @@ _AS_TEXT: Final[dict[str, Decode]] = {
 @lru_cache(maxsize=4096)
 def _day(year: int, month: int, day: int) -> int | str | None:
     try:
-        if year == 0 and month and day:  # the calendar repeats after 400 years
+        # Python has no year 0, but the calendar repeats every 400 years.
+        if year == 0 and month and day:
             return date(400, month, day).toordinal() - _EPOCH_DAY - 146_097
         return date(year, month, day).toordinal() - _EPOCH_DAY
     except ValueError:
@@ -99,7 +109,11 @@ def _fixed(size: int, order: Any, convert: Callable[[int], Any]) -> Reader:
 
 
 def _temporal(column: Column) -> Reader:
-    """A whole part, then a fraction with a byte for every two digits, as one big-endian number."""
+    """Return the reader for a TIME, DATETIME or TIMESTAMP column.
+
+    The value is one big-endian number. The whole seconds come first, and then the fraction, with
+    one byte for every two digits.
+    """
     extra = (column.scale + 1) // 2
     bits, unit = 8 * extra, (0, 10_000, 100, 1)[extra]
     fraction = (1 << bits) - 1
@@ -127,9 +141,10 @@ def _temporal(column: Column) -> Reader:
 
 
 def _inflated(data: bytes) -> bytes:
-    """A value of MariaDB's COMPRESSED columns. Its first byte is 0 if the rest is stored as it is.
+    """Decompress a value of one of MariaDB's COMPRESSED columns.
 
-    Otherwise that byte has the method, a bit for zlib without its header, and the length's size.
+    If the first byte is 0, the rest is not compressed. Otherwise that byte holds the compression
+    method, a flag for zlib data without a header, and the size of the length field that follows.
     """
     if not data or not data[0]:
         return data[1:]
@@ -139,7 +154,10 @@ def _inflated(data: bytes) -> bytes:
 
 
 def log_reader(column: Column, width: int, decode: Decode, *, compressed: bool = False) -> Reader:
-    """`width` and `compressed` are the table map's. `decode` is for the column's character set."""
+    """Return the function that decodes a column's values in row events.
+
+    `width` and `compressed` come from the `TableMap`. `decode` decodes the column's character set.
+    """
     if compressed:
         convert = decode if column.family == "text" else bytes
         return _sized(width, lambda data: convert(_inflated(data)))
@@ -154,7 +172,7 @@ def log_reader(column: Column, width: int, decode: Decode, *, compressed: bool =
         return _temporal(column)
     if family == "decimal":
         return decimal_reader(size, column.scale)
-    if family == "binary" or family in OWN_BINARIES:  # the log leaves out trailing zeros
+    if family == "binary" or family in OWN_BINARIES:  # the log omits trailing zero bytes
         show = _AS_TEXT.get(family, bytes)
         return _sized(width, lambda data: show(data.ljust(size, b"\0")))
     fixed = {
@@ -171,7 +189,7 @@ def log_reader(column: Column, width: int, decode: Decode, *, compressed: bool =
 
 
 def read_rows(data: bytes, readers: Sequence[Reader]) -> list[Cells]:
-    """All row images of an event. Raises one of `MALFORMED`."""
+    """Decode all row images in a row event's data. Raises one of `MALFORMED`."""
     rows, at, end = [], 0, len(data)
     size, everything = (len(readers) + 7) // 8, (1 << len(readers)) - 1
     while at < end:
@@ -191,7 +209,10 @@ def read_rows(data: bytes, readers: Sequence[Reader]) -> list[Cells]:
 
 
 def selected(column: Column) -> str:
-    """The expression that gives all of a column's value; the text of a FLOAT has six digits only."""
+    """Return the SQL expression that selects a column's value without loss.
+
+    The server prints a FLOAT with only six digits, so it is converted to DOUBLE first.
+    """
     name = quoted(column.name)
     return f"{name} + 0e0" if column.family in ("float", "double") else name
 
@@ -222,5 +243,8 @@ _FROM_TEXT: Final[dict[str, Callable[[bytes], Any]]] = {
 
 
 def text_reader(column: Column) -> Callable[[bytes], Any]:
-    """For the result of `selected`, in a session with UTC and UTF-8."""
+    """Return the function that converts the query result of `selected(column)` to a cell.
+
+    The session must use UTC and UTF-8.
+    """
     return _FROM_TEXT.get(column.family, bytes.decode)

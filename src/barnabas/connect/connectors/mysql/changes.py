@@ -1,4 +1,4 @@
-"""Makes the records of committed transactions."""
+"""Turns committed transactions into records: row changes, TRUNCATEs and schema changes."""
 
 from __future__ import annotations
 
@@ -34,16 +34,24 @@ from barnabas.host.clock import wall_ms
 
 
 def undecodable(file: str, event: Event, error: Exception) -> ConnectError:
-    """The error for an event that may carry rows. The task must not go past it."""
+    """Return the error for a log event that can't be decoded.
+
+    The event may contain rows, so the task must fail instead of skipping it.
+    """
     return ConnectError(f"the event at {file}:{event[3]} can't be decoded: {error}. {WAY_OUT}")
 
 
 class Changes:
-    """`progress` must be set before the first record is made."""
+    """Builds a task's records, and owns the helpers that this needs.
+
+    The task must set `progress` before the first record is built.
+    """
 
     progress: BinlogProgress
     ending: list[Record]
-    """The END of the transaction whose `records` have just run out. It goes with the commit."""
+    """The END record of the transaction that `records` has just finished, if it has one. The task
+    sends it in the poll whose offset marks the transaction as complete.
+    """
 
     def __init__(
         self,
@@ -56,7 +64,7 @@ class Changes:
         notices: Notices,
         warn: Callable[[str], object],
     ) -> None:
-        """`connector` is Debezium's name for the database, and `warn` logs each text once."""
+        """`connector` is "mysql" or "mariadb". `warn` logs each distinct text only once."""
         self._config, self._context, self._server = config, context, server
         self._selection, self._jobs, self._notices, self._warn = selection, jobs, notices, warn
         self._skipped, source = config["skipped.operations"], source_schema(connector)
@@ -75,7 +83,10 @@ class Changes:
         self.incremental = IncrementalReader(config, context, server, jobs, self.types, self.facts)
 
     def facts(self, table: Table | None, time_us: int, snapshot: str | None) -> dict[str, Any]:
-        """An envelope's source and times, for a row that a query gave."""
+        """Return an envelope's `source` and timestamps, at the stream's current position.
+
+        Snapshot rows use the result as it is. `_streamed` adds the details of a log event.
+        """
         place = self.progress.place
         source = {
             **self._constant,
@@ -104,11 +115,15 @@ class Changes:
         return facts
 
     def signal(self, cells: Cells) -> None:
-        """From the table, or from the topic."""
+        """Carry out a signal from the signal table or the signal topic."""
         obey_signal(self._context, self._jobs, cells, self._server.captured())
 
     def records(self, transaction: Transaction) -> Iterator[list[Record]]:
-        """Those of each event. Whenever it yields, `progress` has counted exactly what was yielded."""
+        """Yield the records of a transaction, one list for each of its log events.
+
+        At every yield, `progress` has counted exactly the rows yielded so far. A poll can therefore
+        end in the middle of a transaction, with a correct offset.
+        """
         is_new, notices = self.progress.begin(transaction), self._notices
         maps: dict[bytes, Mapped | None] = {}
         has_boundaries = notices.counts_events and not transaction.is_single
@@ -210,7 +225,11 @@ class Changes:
         )
 
     def _check_unlogged(self, statement: Statement, captured: list[Name], place: str) -> None:
-        """Tools such as pt-table-checksum log their own tables' changes as statements."""
+        """Handle a write that was logged as a statement, without its rows.
+
+        Raises `ConnectError` if it may change a captured table. Writes to other tables are allowed,
+        because tools such as pt-table-checksum log the changes of their own tables this way.
+        """
         if captured or not statement.tables:
             what = captured[0].full_name if captured else "captured tables"
             raise ConnectError(

@@ -1,7 +1,9 @@
-"""One description of a table for the catalog and for the log's table maps. Pure.
+"""Describes a table in one way, whether it is read from the catalog or from the log. Pure.
 
-A table map is exact for the rows that follow it. The catalog is today's, so it adds only what a
-map lacks, such as defaults, and only for columns that still have the map's name and type.
+The catalog is `information_schema`, and shows a table as it is today. A table map is the log event
+that describes a table before its row events, and it is exact for those rows. The table map
+therefore takes precedence. The catalog only adds details that a map lacks, such as defaults, and
+only for columns that still match the map.
 """
 
 from __future__ import annotations
@@ -13,9 +15,9 @@ from typing import Final, NamedTuple
 from barnabas.connect.connectors.mysql.binlog import packed_integer
 
 INTEGERS: Final = {"tinyint": 1, "smallint": 2, "mediumint": 3, "int": 4, "bigint": 8}
-"""With their sizes in bytes."""
+"""The integer types, with their sizes in bytes."""
 OWN_BINARIES: Final = {"uuid": 16, "inet6": 16, "inet4": 4}
-"""MariaDB's types that a table map shows as BINARY of this size."""
+"""MariaDB's own types that appear as BINARY in a table map, with their sizes in bytes."""
 _SHAPES: Final = ("geometry", "linestring", "polygon", "geomcollection", "geometrycollection")
 _BY_NAME: Final = {
     **dict.fromkeys(("char", "varchar", "tinytext", "mediumtext", "longtext"), "text"),
@@ -46,7 +48,7 @@ _META_SIZES: Final = dict.fromkeys((4, 5, 17, 18, 19, 242, 245, 252, 255), 1) | 
     (15, 16, 246, 254), 2
 )
 _COMPRESSED: Final = {140: 252, 141: 15}
-"""MariaDB's compressed BLOB and VARCHAR, with the codes of the plain types."""
+"""Maps the type codes of MariaDB's compressed BLOB and VARCHAR to those of the plain types."""
 _SIGNED: Final = (*INTEGERS, "float", "double", "decimal", "year")
 _LABEL: Final = re.compile(r"'((?:[^']|'')*)'")
 _ESCAPES: Final = {"0": "\0", "n": "\n", "r": "\r", "Z": "\x1a"}
@@ -55,34 +57,38 @@ NOW: Final = "1970-01-01 00:00:00"
 
 
 def quoted(*names: str) -> str:
-    """A qualified identifier."""
+    """Quote each name as an SQL identifier, and join them with dots."""
     return ".".join("`" + name.replace("`", "``") + "`" for name in names)
 
 
 def unescaped(text: str) -> str:
-    """The content of a string constant as the catalog prints it."""
+    """Undo the escaping in a string constant that the catalog has printed."""
     return re.sub(r"''|\\(.)", lambda m: _ESCAPES.get(m[1], m[1] or "'"), text, flags=re.DOTALL)
 
 
 class Name(NamedTuple):
-    """A table."""
+    """The qualified name of a table."""
 
     database: str
     table: str
 
     @property
     def full_name(self) -> str:
-        """As the lists match it."""
+        """The name as `database.table`, which is the form that the include lists match."""
         return f"{self.database}.{self.table}"
 
     @property
     def oid(self) -> str:
-        """Quoted: for statements, and to identify it in the offset."""
+        """The quoted name. It is used in SQL statements, and identifies the table in the offset."""
         return quoted(*self)
 
 
 class Declared(NamedTuple):
-    """What only the catalog knows of a column. `text` is its type, such as `int(6) unsigned`."""
+    """The details of a column that only the catalog has.
+
+    `text` is the declared type, such as `int(6) unsigned`. `automatic` is true for AUTO_INCREMENT
+    and, on MySQL, for ON UPDATE.
+    """
 
     text: str = ""
     default: str | None = None
@@ -91,21 +97,24 @@ class Declared(NamedTuple):
 
     @property
     def type_name(self) -> str:
-        """In capitals, without its numbers or labels."""
+        """The declared type in upper case, without the part in parentheses."""
         return re.sub(r"(?s)\(.*\)| /\*.*", "", self.text).upper()
 
     @property
     def numbers(self) -> list[int]:
-        """Those in the type's parentheses."""
+        """The numbers in the type's parentheses, such as [10, 2] for `decimal(10,2)`."""
         found = re.match(r"\w+\(([\d,]+)\)", self.text)
         return list(map(int, found[1].split(","))) if found else []
 
 
 class Column(NamedTuple):
-    """`family` is the type, or text, bytes or geometry for all types of that sort.
+    """One column of a MySQL table.
 
-    `size` is the number of digits of a decimal, of bits, or of the bytes of a BINARY. `scale` is
-    the number of digits after the point, in a decimal or a time.
+    `family` is the name of its type. All text types share the family "text", all BLOB types and
+    VARBINARY share "bytes", and all shapes except POINT share "geometry".
+
+    `size` is the number of digits of a DECIMAL, of bits of a BIT, or of bytes of a BINARY. `scale`
+    is the number of digits after the point, in a decimal or a time.
     """
 
     name: str
@@ -120,7 +129,7 @@ class Column(NamedTuple):
 
     @property
     def storage(self) -> tuple[str, int, int]:
-        """What even a table map without names tells of it."""
+        """The family, size and scale, reduced to what a table map without column names shows."""
         family = {"point": "geometry"}.get(self.family, self.family)
         if family in ("text", "bytes", "binary", *OWN_BINARIES):
             return "text", 0, 0
@@ -128,7 +137,11 @@ class Column(NamedTuple):
 
 
 class TableInfo(NamedTuple):
-    """`key` is the primary key, or the unique index of NOT NULL columns that stands in for it."""
+    """One MySQL table.
+
+    `key` has the columns of the primary key. If there is none, it has those of the unique index on
+    NOT NULL columns that the server uses instead.
+    """
 
     name: Name
     columns: tuple[Column, ...]
@@ -138,7 +151,7 @@ class TableInfo(NamedTuple):
 
 
 def catalog_column(name: str, declared: Declared, charset: str | None, *, nullable: bool) -> Column:
-    """From a row of `information_schema.COLUMNS`."""
+    """Build a `Column` from a row of `information_schema.COLUMNS`."""
     kind, numbers = declared.type_name.split()[0].lower(), [*declared.numbers, 0, 0]
     family = _BY_NAME.get(kind, kind)
     size = numbers[0] if family in ("decimal", "bit", "binary") else 0
@@ -158,10 +171,14 @@ def catalog_column(name: str, declared: Declared, charset: str | None, *, nullab
 
 
 class TableMap(NamedTuple):
-    """`widths` has the size of each column's length, or of an ENUM's or SET's number.
+    """A parsed TABLE_MAP event.
 
-    Without `binlog_row_metadata=FULL` it is not `described`: the columns have only their `storage`.
-    `labels` are still in their columns' character sets. `compressed` has the places of such columns.
+    `widths` has a size in bytes for each column: that of its length prefix, or of the number that
+    stores an ENUM or SET. `labels` has the ENUM and SET labels by column index, not yet decoded
+    from the column's character set. `compressed` has the indexes of MariaDB's COMPRESSED columns.
+
+    `described` is false if the event was logged without `binlog_row_metadata=FULL`. The columns
+    then have no names, and only their `storage` is reliable.
     """
 
     columns: list[Column]
@@ -173,7 +190,7 @@ class TableMap(NamedTuple):
 
 
 def mapped_name(body: bytes) -> tuple[Name, int]:
-    """The table of a TABLE_MAP event, and the place after its name."""
+    """Return the table's name in a TABLE_MAP event, and the index of the byte after it."""
     middle = 10 + body[8]
     end = middle + 1 + body[middle]
     return Name(body[9 : middle - 1].decode(), body[middle + 1 : end].decode()), end + 1
@@ -218,7 +235,11 @@ def _texts(data: bytes, at: int, count: int) -> tuple[list[bytes], int]:
 
 
 def _collations(fields: Mapping[int, bytes], default: int, places: Sequence[int]) -> dict[int, int]:
-    """Either a default with its exceptions, or, in the next field, one for each column."""
+    """Return the collation of each column whose index is in `places`.
+
+    A table map has one of two encodings. The field numbered `default` has a default collation with
+    exceptions. If it is absent, the next field has one collation for each column.
+    """
     if default not in fields:
         return dict(zip(places, _integers(fields.get(default + 1, b"")), strict=True))
     usual, *pairs = _integers(fields[default])
@@ -227,7 +248,10 @@ def _collations(fields: Mapping[int, bytes], default: int, places: Sequence[int]
 
 
 def parse_table_map(body: bytes, charsets: Mapping[int, str], *, mariadb: bool) -> TableMap:
-    """`charsets` has the character set of each collation. Raises one of `MALFORMED`."""
+    """Parse the body of a TABLE_MAP event. Raises one of `MALFORMED`.
+
+    `charsets` maps the id of each collation to its character set.
+    """
     count, at = packed_integer(body, mapped_name(body)[1])
     codes, (_, at) = body[at : at + count], packed_integer(body, at + count)
     columns, widths = [], []
@@ -274,7 +298,10 @@ def parse_table_map(body: bytes, charsets: Mapping[int, str], *, mariadb: bool) 
 
 
 def completed(columns: Sequence[Column], known: Sequence[Column]) -> list[Column]:
-    """A table map's columns, with what the catalog's `known` columns add."""
+    """Add the catalog's details to a table map's columns, where the types still match.
+
+    `known` has the catalog's columns. They are matched by name, or by position after a rename.
+    """
     by_name, names = {each.name: each for each in known}, {each.name for each in columns}
     renamed = known if len(known) == len(columns) else ()
     by_name = {

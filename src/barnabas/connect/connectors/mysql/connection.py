@@ -1,7 +1,8 @@
-"""Connections to MySQL and MariaDB, and the two long responses: the log, and a table's rows.
+"""Connects to MySQL and MariaDB, and streams the binary log and large query results.
 
-PyMySQL logs in and runs ordinary queries. It can't wait for a packet for a while and then go on, and
-it has no command for the log, so these responses are read from its socket directly.
+PyMySQL handles the login and ordinary queries. It has no command for the binary log, and it can't
+resume reading after a timeout. The two long responses, the log and a table's rows, are therefore
+read directly from its socket.
 """
 
 from __future__ import annotations
@@ -38,7 +39,9 @@ _SESSION: Final = (
     "SET time_zone = '+00:00', sql_mode = '', sql_select_limit = 18446744073709551615, "
     "sql_big_selects = 1, net_write_timeout = 86400, wait_timeout = 86400"
 )
-"""Fixes the text form of values, and lets the connector take its time while Kafka is slow."""
+"""The settings of every session. They pin the text format of values. The long timeouts keep the
+server from disconnecting while the connector waits for a slow Kafka cluster.
+"""
 _QUERY, _DUMP, _DUMP_BY_GTID = 0x03, 0x12, 0x1E
 _END_AT_LAST_EVENT, _WITH_STATEMENTS, _THROUGH_GTID = 1, 2, 4
 _LONGEST_PACKET: Final = 0xFFFFFF
@@ -53,7 +56,10 @@ class LogGone(ConnectError):
 
 
 def explain(error: Any) -> ConnectError:
-    """`Unavailable`, which restarts the task, or a final `ConnectError`."""
+    """Translate a driver error into a Connect error.
+
+    The result is `Unavailable`, which restarts the task, or a `ConnectError` that fails it.
+    """
     text = str(error.args[-1]) if error.args else ""
     if _SAME_ID.search(text):
         return ConnectError(f"{text}. Give each connector a database.server.id of its own.")
@@ -64,7 +70,7 @@ def explain(error: Any) -> ConnectError:
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """Turn the driver's errors into those of `explain`."""
+    """Translate PyMySQL's errors in the block with `explain`."""
     try:
         yield
     except pymysql.Error as error:
@@ -72,7 +78,7 @@ def explained() -> Iterator[None]:
 
 
 def literal(text: str) -> str:
-    """A string constant."""
+    """Quote text as an SQL string constant."""
     return f"'{pymysql.converters.escape_string(text)}'"
 
 
@@ -88,7 +94,7 @@ def _tls_mode(config: Config) -> str:
 
 
 def tls_options(config: Config, context: Context) -> dict[str, Any]:
-    """PyMySQL's arguments. Raises `ConnectError`."""
+    """Return the TLS arguments for `pymysql.connect`. Raises `ConnectError`."""
     if (mode := _tls_mode(config)) in ("disable", "prefer") and not config["database.ssl.keystore"]:
         return {"ssl_disabled": mode == "disable"}
     keys, trusted = (config[f"database.ssl.{store}store"] for store in ("key", "trust"))
@@ -107,7 +113,10 @@ def tls_options(config: Config, context: Context) -> dict[str, Any]:
 
 
 class Connection:
-    """A session in which all values arrive as bytes. Methods raise PyMySQL's errors."""
+    """A session whose driver converts no values: all of them arrive as bytes.
+
+    Methods raise PyMySQL's errors.
+    """
 
     def __init__(self, config: Config, context: Context) -> None:
         self._driver = pymysql.connect(
@@ -142,7 +151,7 @@ class Connection:
             self._driver.close()
 
     def rows(self, query: str) -> list[Any]:
-        """Run a statement whose values are text."""
+        """Run a statement, and return its rows with each value as text, or None for NULL."""
         with self._driver.cursor() as cursor:
             cursor.execute(query)
             return [
@@ -157,11 +166,14 @@ class Connection:
             return [each[0] for each in cursor.description]
 
     def send(self, command: int, data: bytes) -> None:
-        """Begin a command whose response is read with `packet`."""
+        """Send a protocol command. Its response must be read with `packet`."""
         self._driver._execute_command(command, data)
 
     def packet(self, wait_s: float) -> bytes | None:
-        """The next packet, unless nothing arrives for that long. One with an error is raised."""
+        """Return the next packet, or None if nothing arrives for `wait_s` seconds.
+
+        An error packet is raised as PyMySQL's exception.
+        """
         buffer = self._buffer
         while True:
             start = self._at + 4
@@ -202,11 +214,15 @@ class Connection:
     def batches(
         self, query: str, readers: Sequence[Callable[[bytes], Any]], size: int
     ) -> Iterator[list[Cells]]:
-        """A query's rows as cells, without holding them all. A batch is empty while the server works."""
+        """Yield a query's rows in batches of at most `size`, decoded with `readers`.
+
+        The result is never held in memory as a whole. While the server is busy, empty batches are
+        yielded, so that the task's poll can return.
+        """
         self.send(_QUERY, query.encode())
         rows: list[Cells] = []
         ends = taken = 0
-        while ends < 2:  # one end follows the columns' descriptions, and one the rows
+        while ends < 2:  # one EOF packet ends the column definitions, a second ends the rows
             if (data := self.packet(0.5)) is None:
                 self._check_alive(10 * _SILENCE_MS)
             elif data[0] == 0xFE and len(data) < 9:
@@ -238,10 +254,14 @@ def _cells(data: bytes, readers: Sequence[Callable[[bytes], Any]]) -> Cells:
 
 
 class Dump(Connection):
-    """The events of the log from a place on, or those that are not in a set of GTIDs.
+    """A connection that streams the binary log, as a replica does.
 
-    `file` and `pos` are the place after the last event, and `created` is the time of that file.
-    With the `server_id` 0 it displaces no other reader, and has `ended` at the end of the log.
+    The stream starts at a position, or with the first transaction that is not in a set of GTIDs.
+    `file` and `pos` are the position after the last event that was read. `created` is the creation
+    time of that file, or 0 until the file's FORMAT event has been read.
+
+    A dump with `server_id` 0 does not disconnect any other reader. It stops at the end of the log
+    and sets `ended`, instead of waiting for new events.
     """
 
     def __init__(
@@ -270,7 +290,7 @@ class Dump(Connection):
             self.send(_DUMP, struct.pack("<IHI", pos, flags, server_id) + file.encode())
 
     def read(self, wait_s: float) -> Event | None:
-        """The next event, if one arrives in time."""
+        """Return the next event, or None if none arrives within `wait_s` or the dump has ended."""
         if (data := self.packet(wait_s)) is None:
             self._check_alive(_SILENCE_MS)
             return None
@@ -284,7 +304,8 @@ class Dump(Connection):
         is_intact = zlib.crc32(data[1:-4]) == int.from_bytes(data[-4:], "little")
         if code == binlog.FORMAT:
             self._trailer, self.created = 4 * data[-5], seconds
-        elif code in (binlog.ROTATE, binlog.HEARTBEAT):  # the server also makes these up
+        elif code in (binlog.ROTATE, binlog.HEARTBEAT):
+            # The server also synthesises these events, so they may or may not have a checksum.
             trailer = 4 * is_intact
         elif trailer and not is_intact:
             raise ConnectError(f"the event at {self.file}:{self.pos} is damaged. {WAY_OUT}")
@@ -299,6 +320,7 @@ class Dump(Connection):
             self.pos = max(self.pos, end) if body.decode() == self.file else self.pos
         elif end:
             self.pos = max(self.pos, end)
-        elif seconds and code != binlog.FORMAT:  # MariaDB 11.4 has no places inside a transaction
+        elif seconds and code != binlog.FORMAT:
+            # MariaDB 11.4 omits the end position of events inside a transaction.
             self.pos += size
         return code, seconds, server_id, self.pos - size, body

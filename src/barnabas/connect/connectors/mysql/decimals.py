@@ -1,4 +1,7 @@
-"""MySQL's binary decimals: groups of nine digits on both sides of the point. Pure."""
+"""Decodes MySQL's binary DECIMAL format. Pure.
+
+The digits on each side of the point are stored in groups of up to nine.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,14 @@ from decimal import Decimal
 from typing import Final
 
 _BYTES: Final = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
-"""For a group of this many digits."""
+"""The bytes that a group takes, indexed by its number of digits."""
 
 
 def decimal_reader(precision: int, scale: int) -> Callable[[bytes, int], tuple[Decimal, int]]:
-    """Gives the number at a place, and the place after it."""
+    """Return a function that decodes a DECIMAL(precision, scale) at an index in some data.
+
+    That function returns the number and the index after it.
+    """
     whole = precision - scale
     digits = [n for n in (whole % 9, *[9] * (whole // 9 + scale // 9), scale % 9) if n]
     size, groups = sum(_BYTES[n] for n in digits), []

@@ -1,7 +1,10 @@
-"""Sets of global transaction ids, which name a position on every server of a topology. Pure.
+"""Sets of global transaction ids (GTIDs). Pure.
 
-MySQL's have ranges of numbers for each source, `uuid[:tag]:1-5:7`. MariaDB's have the last
-transaction of each domain, `domain-server-number`.
+Unlike a file and position, a GTID set identifies the same point in the log on a primary and on all
+of its replicas.
+
+MySQL's sets have ranges of transaction numbers for each source server, as in `uuid[:tag]:1-5:7`.
+MariaDB's have only the last transaction of each replication domain, as `domain-server-number`.
 """
 
 from __future__ import annotations
@@ -12,10 +15,10 @@ from uuid import UUID
 
 
 class MySqlGtids:
-    """Invariant: each source's ranges are sorted, and neither touch nor overlap."""
+    """A MySQL GTID set. The ranges of each source are sorted, and neither touch nor overlap."""
 
     def __init__(self, text: str) -> None:
-        """Raises `ValueError`."""
+        """Parse a set. Raises `ValueError`."""
         self._ranges: dict[str, list[list[int]]] = {}
         for part in filter(None, "".join(text.lower().split()).split(",")):
             uuid, *items = part.split(":")
@@ -41,12 +44,12 @@ class MySqlGtids:
         ranges[:] = merged
 
     def add(self, gtid: str) -> None:
-        """One transaction."""
+        """Add one transaction to the set."""
         source, _, number = gtid.rpartition(":")
         self._add(source, int(number), int(number))
 
     def covers(self, other: Self) -> bool:
-        """Whether it has all transactions of `other`."""
+        """Whether this set contains every transaction of `other`."""
         return all(
             any(low <= first and last <= high for low, high in self._ranges.get(source, ()))
             for source, ranges in other._ranges.items()
@@ -60,7 +63,11 @@ class MySqlGtids:
         )
 
     def encoded(self) -> bytes:
-        """For the request of the log. Servers before 8.3 know only the format without tags."""
+        """Encode the set for the COM_BINLOG_DUMP_GTID command.
+
+        The format with tags is used only if the set has a tag, because servers before 8.3 can't
+        read it.
+        """
         tagged, count = any(":" in source for source in self._ranges), len(self._ranges)
         parts = [struct.pack("<Q", 1 << 56 | count << 8 | 1 if tagged else count)]
         for source, ranges in sorted(self._ranges.items()):
@@ -72,22 +79,29 @@ class MySqlGtids:
 
 
 class MariaDbGtids:
-    """The last transaction of each domain."""
+    """A MariaDB GTID position, which holds the last transaction of each replication domain."""
 
     def __init__(self, text: str) -> None:
-        """Raises `ValueError`. Debezium may list a domain once for each server."""
+        """Parse a position. Raises `ValueError`.
+
+        Debezium may list a domain once for each server. The highest number is then kept.
+        """
         self._last: dict[int, tuple[int, int]] = {}
         for part in filter(None, "".join(text.split()).split(",")):
             domain, server, number = map(int, part.split("-"))
             self._last[domain] = max((number, server), self._last.get(domain, (0, 0)))
 
     def add(self, gtid: str) -> None:
-        """One transaction."""
+        """Record a transaction as the last one of its domain."""
         domain, server, number = map(int, gtid.split("-"))
         self._last[domain] = number, server
 
     def covers(self, other: Self) -> bool:
-        """Whether it has reached `other` in each domain that both have; old ones can be deleted."""
+        """Whether this position has reached `other` in every domain that both have.
+
+        Other domains are ignored, because old domains can be deleted. The two must share at least
+        one domain, unless `other` is empty.
+        """
         shared = self._last.keys() & other._last.keys()
         return all(self._last[domain][0] >= other._last[domain][0] for domain in shared) and (
             bool(shared) or not other._last
@@ -101,12 +115,12 @@ Gtids: TypeAlias = MySqlGtids | MariaDbGtids
 
 
 def parse_gtids(text: str, *, mariadb: bool) -> Gtids:
-    """Raises `ValueError`."""
+    """Parse MariaDB's or MySQL's GTIDs. Raises `ValueError`."""
     return MariaDbGtids(text) if mariadb else MySqlGtids(text)
 
 
 def covers(whole: Gtids, part: Gtids) -> bool:
-    """False too if they are of different kinds of server."""
+    """Whether `whole` includes `part`. False if one is MySQL's and the other MariaDB's."""
     if isinstance(whole, MySqlGtids):
         return isinstance(part, MySqlGtids) and whole.covers(part)
     return isinstance(part, MariaDbGtids) and whole.covers(part)

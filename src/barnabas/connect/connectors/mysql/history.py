@@ -1,4 +1,7 @@
-"""Reads other parts of the log than the stream is at, each on a connection of its own."""
+"""Searches the binary log before or after the stream's position.
+
+Each search opens a separate connection, so the stream is not disturbed.
+"""
 
 from __future__ import annotations
 
@@ -19,17 +22,17 @@ from barnabas.connect.errors import ConnectError, Unavailable
 
 
 def read_statement(server: Server, event: Event) -> tuple[Statement, str, str]:
-    """What a statement's event does, its text, and its session's default database."""
+    """Parse a statement event. Returns the `Statement`, its text and its default database."""
     query = binlog.query_of(event[0], event[4])
     try:
         text = server.decoder(server.charsets.get(query.collation))(query.text)
-    except UnicodeDecodeError:  # a binary constant
+    except UnicodeDecodeError:  # the statement contains a binary constant
         text = query.text.decode(errors="replace")
     return statement_of(text, query.database, fold=server.folds_names), text, query.database
 
 
 class History:
-    """Methods raise PyMySQL's errors and `ConnectError`."""
+    """Looks up facts in the binary log. Methods raise PyMySQL's errors and `ConnectError`."""
 
     def __init__(self, config: Config, context: Context, server: Server) -> None:
         self._config, self._context, self._server = config, context, server
@@ -45,11 +48,19 @@ class History:
                     yield event, dump
 
     def created(self, start: BinlogPosition | Gtids) -> int:
-        """The time of the file that the log goes on in. Raises `LogGone` if it can't go on."""
+        """Return the creation time of the log file in which streaming from `start` begins.
+
+        If the server can't stream from there, this raises the error that `explain` turns into
+        `LogGone`.
+        """
         return next((dump.created for _, dump in self._events(start) if dump.created), 0)
 
     def find_prepared(self, xid: bytes, commit: BinlogPosition) -> Spool:
-        """The events of the XA transaction that commits at this place."""
+        """Find the events of the prepared XA transaction `xid`, which commits at `commit`.
+
+        The log files are searched from newest to oldest. Raises `ConnectError` if the events were
+        purged.
+        """
         for file in reversed(self._server.files()):
             if (start := BinlogPosition.of(file, 4)) > commit:
                 continue
@@ -66,7 +77,11 @@ class History:
         )
 
     def is_altered_after(self, name: Name, place: BinlogPosition) -> bool:
-        """Whether the catalog, as it was read before this call, may differ from the table then."""
+        """Whether the log has DDL for a table after the position `place`.
+
+        If it has none, a description that was read from the catalog before this call also holds at
+        `place`.
+        """
         for event, dump in self._events(self._searched or place):
             if event[0] in STATEMENTS:
                 statement = read_statement(self._server, event)[0]

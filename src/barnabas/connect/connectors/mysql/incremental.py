@@ -1,9 +1,21 @@
-"""Incremental snapshots: a table is read in chunks, in key order, beside the stream.
+"""Incremental snapshots, which read a table in chunks, in key order, while streaming continues.
 
-A chunk is read between two transactions, and only if the database shows all that was streamed. It
-then waits until the stream has passed the end that the log had after the query. Rows that the
-stream sends meanwhile are dropped from it, so no row can overwrite a newer event. Nothing is
-written to the database.
+The danger is that a row from a chunk is sent after a newer change of that row, and overwrites it in
+every copy. Each chunk goes through three steps that prevent this without writing to the database:
+
+1. `read` runs the chunk's query between two streamed transactions. It does so only if the query
+   will see every transaction that has been streamed, so the rows are not older than any event
+   already sent. It then notes where the log ends, as `end_of_log`.
+2. The chunk is held while the stream catches up with `end_of_log`. If the stream sends a change of
+   one of its rows, `note_sent` drops that row from the chunk. The streamed events give that row its
+   current state.
+3. `reached` sends the remaining rows once the stream has passed `end_of_log`.
+
+DDL discards the held chunk, which is then read again.
+
+The job's position advances only when its chunk is sent, and is saved in the same offset as the log
+position. After a restart, a chunk that was still held is simply read again. A job stops at the
+largest key that the table had when the job began, because the stream delivers all later rows.
 """
 
 from __future__ import annotations
@@ -34,18 +46,21 @@ from barnabas.host.clock import wall_ms
 
 _TABLE_IS_BUSY: Final = (1205, 1412, 3572)
 _NUMBERED: Final = ("enum", "set", "bit")
-"""An index has them in the order of their numbers."""
+"""The column families that an index orders by their numeric value, not by their text."""
 
 
 def _position(column: Column) -> str:
-    """The expression whose text says where a row is in the order of this column."""
+    """Return the SQL expression that selects a column's value as text for a job's position."""
     if column.family in ("bytes", "binary"):
         return f"HEX({quoted(column.name)})"
     return f"{quoted(column.name)} + 0" if column.family in _NUMBERED else selected(column)
 
 
 def _constant(column: Column, text: str) -> str:
-    """Numbers have no quotes, since the server would compare them with text as doubles."""
+    """Turn the result of `_position` back into an SQL constant.
+
+    Numbers are not quoted, because the server would then compare them as doubles.
+    """
     if column.family in ("bytes", "binary"):
         return f"x{literal(text)}"
     is_number = column.family in (*INTEGERS, *_NUMBERED, "decimal", "float", "double")
@@ -53,7 +68,10 @@ def _constant(column: Column, text: str) -> str:
 
 
 def bound(order: Sequence[Column], sign: str, values: Sequence[str]) -> str:
-    """Compares the key with `>` or `<=`. The server would use no index for `(a, b) > (1, 2)`."""
+    """Return the SQL condition that compares the key `order` with `values`, by `>` or `<=`.
+
+    It is expanded column by column, because the server would use no index for `(a, b) > (1, 2)`.
+    """
     name, value = quoted(order[0].name), _constant(order[0], values[0])
     if len(order) == 1:
         return f"{name} {sign} {value}"
@@ -63,7 +81,12 @@ def bound(order: Sequence[Column], sign: str, values: Sequence[str]) -> str:
 
 
 class _Chunk(NamedTuple):
-    """`rows` are found by their cells of the columns `identity`. `following` is None after the last."""
+    """Rows of an incremental snapshot that have been read, but not sent yet.
+
+    `rows` is keyed by the values of the columns `identity`, so that a streamed change can find its
+    row. `following` is the job with its position after these rows, or None if this is the last
+    chunk.
+    """
 
     job: SnapshotJob
     following: SnapshotJob | None
@@ -74,13 +97,17 @@ class _Chunk(NamedTuple):
 
 
 def _identities(table: Table, names: Sequence[str], rows: Iterable[Cells]) -> list[tuple[Any, ...]]:
-    """Raises `ValueError` if the table lacks one of the columns."""
+    """Return each row's values of the columns `names`. Raises `ValueError` if one is missing."""
     places = list(map([each.name for each in table.shape.columns].index, names))
     return [tuple(row[at] for at in places) for row in rows]
 
 
 class IncrementalReader:
-    """Holds at most one chunk. A job moves on only when its chunk is handed out."""
+    """Reads the chunks of incremental snapshots, and releases each at its point in the stream.
+
+    It holds at most one chunk. A job's position advances only when its chunk is returned as
+    records.
+    """
 
     def __init__(
         self,
@@ -97,7 +124,10 @@ class IncrementalReader:
         self.chunk: _Chunk | None = None
 
     def read(self, progress: BinlogProgress) -> None:
-        """Read the next chunk, if one is due and the table is free."""
+        """Read the next chunk, unless one is still held or no job is active.
+
+        If the table is busy, nothing is read and a later call tries again.
+        """
         jobs, server = self._jobs, self._server
         if self.chunk is not None or jobs.paused or not jobs.queue:
             return
@@ -118,15 +148,21 @@ class IncrementalReader:
             server.rows("ROLLBACK")
 
     def _give_up(self, name: Name, reason: Exception) -> None:
-        """A bad signal stays in the log, so it must not stop the task."""
+        """Log the error and drop the job, instead of failing the task.
+
+        The signal stays in the database's log, so it would otherwise fail the task after every
+        restart.
+        """
         text = "The incremental snapshot has failed: the rows of %s can't be read: %s"
         self._context.log.error(text, name.full_name, reason)
         self._jobs.queue.pop(0)
 
     def _begin(self, progress: BinlogProgress) -> str | None:
-        """Open a transaction, and return the end of its queries; None if it would see too little.
+        """Begin the chunk's transaction, and return the suffix for its SELECT.
 
-        A commit is in the log before it shows. Without GTIDs only its row locks tell of that.
+        Returns None if the transaction would not see everything that has been streamed. That can
+        happen because the server logs a commit before making it visible. On MySQL without GTIDs,
+        only the commit's row locks reveal this, so the suffix is FOR SHARE NOWAIT.
         """
         server = self._server
         if server.is_mariadb:
@@ -146,7 +182,7 @@ class IncrementalReader:
 
     def _read(self, job: SnapshotJob, name: Name, suffix: str) -> _Chunk:
         server = self._server
-        server.rows(f"SELECT 1 FROM {name.oid} LIMIT 0")  # no DDL can change it from here on
+        server.rows(f"SELECT 1 FROM {name.oid} LIMIT 0")  # its metadata lock keeps out DDL
         if not server.captures(name) or (info := server.describe(name)) is None:
             raise ValueError("it is not captured any more")
         table = self._types.table(info)
@@ -179,7 +215,8 @@ class IncrementalReader:
             begun._replace(last=rows[-1][-len(order) :]) if len(rows) >= self._size else None
         )
         if following and following.last and tuple(each.name for each in order) != info.key:
-            rows = fetch(following.last, "")  # with all rows that have the last value
+            # The order may not be unique, so fetch again with all rows that tie with the last.
+            rows = fetch(following.last, "")
         identity = (
             info.key if info.key and table.needed.issuperset(info.key) else sorted(table.needed)
         )
@@ -189,21 +226,23 @@ class IncrementalReader:
         return _Chunk(job, following, table, identity, found, server.status().place)
 
     def note_sent(self, table: Table, rows: Iterable[Cells | None]) -> None:
-        """The stream has sent a change with these rows."""
+        """Drop from the held chunk the rows whose change the stream has just sent."""
         if self.chunk is not None and self.chunk.table.shape[:2] == table.shape[:2]:
             try:
                 for key in _identities(table, self.chunk.identity, filter(None, rows)):
                     self.chunk.rows.pop(key, None)
-            except ValueError:  # the change is older than some DDL, so the chunk is read again
+            except ValueError:
+                # The change predates DDL and lacks an `identity` column, so the chunk must be read
+                # again.
                 self.chunk = None
 
     def reached(self, place: BinlogPosition) -> list[Record]:
-        """The chunk, if the stream has passed all that it sees."""
+        """Return the held chunk's events if the stream has passed the chunk's `end_of_log`."""
         chunk, queue = self.chunk, self._jobs.queue
         if chunk is None or place < chunk.end_of_log:
             return []
         self.chunk = None
-        if not queue or queue[0] is not chunk.job:  # stopped, or started over
+        if not queue or queue[0] is not chunk.job:  # a signal stopped or restarted the job
             return []
         queue[:1] = [chunk.following] if chunk.following else []
         if chunk.following is None:
@@ -214,7 +253,10 @@ class IncrementalReader:
 
 
 def _order_of(info: TableInfo, job: SnapshotJob, table: Table) -> list[Column]:
-    """The columns by which the table is cut into chunks. Raises `ValueError`."""
+    """Return the columns that order the table's rows into chunks.
+
+    Raises `ValueError` if the table has no suitable NOT NULL columns.
+    """
     names = (job.surrogate,) if job.surrogate else info.key or table.key
     usable = {each.name: each for each in info.columns if not each.nullable}
     if not names or not usable.keys() >= set(names):

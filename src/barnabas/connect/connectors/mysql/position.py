@@ -1,9 +1,31 @@
-"""Where capture stands, and whether a stored offset belongs to the server that it finds. Pure.
+"""Tracks the position in the binary log, and checks a stored offset against the server. Pure.
 
-`gtids`, or else `file` and `pos`, say which transactions have been sent whole. Files belong to the
-server `server`, and `created` tells a file from a later one of the same name. `sent` counts, for each
-table, the rows of a transaction that was sent in part; these counts hold on a replica too, whose
-events may be cut differently. Debezium's offsets have `event` and `row` instead.
+The rule is that streaming resumes exactly at the stored offset, or the task fails. These fields of
+the offset give the position:
+
+| field          | meaning                                                                  |
+|----------------|--------------------------------------------------------------------------|
+| `gtids`        | The transactions that have been sent completely. Valid on any replica.   |
+| `file`, `pos`  | The same point as a position in one file. Used if there are no GTIDs.    |
+| `server`       | The server that `file` and `pos` belong to.                              |
+| `created`      | When `file` was created. A log that was reset reuses the file names.     |
+| `sent`         | For a partly sent transaction, the number of rows sent for each table.   |
+| `event`, `row` | Only in Debezium's offsets, which have these in place of `sent`.         |
+
+`gtids`, `file` and `pos` move only between transactions, so a restart always reads a transaction
+from its start. `BinlogProgress` moves them as follows:
+
+- `begin` starts a committed transaction, and looks up its counts in `sent`.
+- `old_rows` counts the rows of each event, and tells the caller how many to skip.
+- `commit` moves the position past the transaction, and removes its counts.
+- `advance` moves the position past events that belong to no transaction.
+
+`sent` counts rows rather than events, because a replica may divide the same rows into events
+differently. The counts therefore stay valid after a failover.
+
+The server purges old log files whether or not the connector has read them. Before streaming starts,
+`mismatch` therefore checks that the server has the same history as the offset, and still has
+everything after it.
 """
 
 from __future__ import annotations
@@ -19,7 +41,11 @@ from barnabas.connect.records import Position
 
 
 class ServerBinlog(NamedTuple):
-    """A server's log. `created` is the time of the offset's file there, or 0 if it has none."""
+    """The state of a server's binary log, for `mismatch`.
+
+    `files` maps each log file to its size. `created` is the creation time of the file that the
+    offset names, or 0 if the server has no such file.
+    """
 
     server: str
     files: Mapping[str, int]
@@ -29,9 +55,10 @@ class ServerBinlog(NamedTuple):
 
 
 def mismatch(stored: Position, gtids: Gtids | None, log: ServerBinlog) -> str | None:
-    """Why streaming can't go on from a stored offset without a gap; None if it can.
+    """Return why streaming can't resume at a stored offset without a gap, or None if it can.
 
-    `gtids` are the offset's, if the server uses them. An offset without `server` is Debezium's.
+    `gtids` is the offset's GTID set, or None if the offset or the server has no GTIDs. An offset
+    without the field `server` was written by Debezium.
     """
     file, pos = stored["file"], stored["pos"]
     by_file = gtids is None or not str(gtids)
@@ -60,12 +87,16 @@ def mismatch(stored: Position, gtids: Gtids | None, log: ServerBinlog) -> str | 
 
 
 class BinlogProgress:
-    """Follows the stream, and says which rows are new."""
+    """Tracks the position in the stream, and decides which rows have not been sent yet.
+
+    `place` and `gtids` cover only transactions that have been sent completely. `last_commit` is the
+    end of the last transaction that this task has sent.
+    """
 
     def __init__(
         self, stored: Position, gtids: Gtids | None, sent: str | None, server: str
     ) -> None:
-        """`sent` is what `dump_sent` gave. Raises one of `MALFORMED`."""
+        """`sent` is the text that `dump_sent` returned, or None. Raises one of `MALFORMED`."""
         self.place, self.gtids, self._server = (
             BinlogPosition.of(stored["file"], int(stored["pos"])),
             gtids,
@@ -81,7 +112,7 @@ class BinlogProgress:
         self._skips = 0, 0
 
     def begin(self, transaction: Transaction) -> bool:
-        """Returns whether nothing of it was sent before."""
+        """Start sending a transaction. Returns whether no part of it was sent before."""
         place, event, row = self._debezium
         is_debeziums = (transaction.place[0], transaction.begin) == (place.file, place.pos)
         self._skips = (event, row) if is_debeziums else (0, 0)
@@ -91,7 +122,11 @@ class BinlogProgress:
         return is_new
 
     def old_rows(self, table: str, event: int, count: int) -> int:
-        """Count the rows of the event with this number. Returns how many were sent before."""
+        """Count `count` rows of `table`, and return how many of them were sent before.
+
+        `event` is the number of their event within the transaction, which Debezium's offsets refer
+        to.
+        """
         before, sent = self._seen.get(table, 0), self._counts.get(table, 0)
         self._seen[table] = before + count
         self._counts[table] = max(sent, before + count)
@@ -99,26 +134,26 @@ class BinlogProgress:
         return max(sent - before, count if event < last else row if event == last else 0)
 
     def commit(self, transaction: Transaction, end: BinlogPosition, created: int) -> None:
-        """All of it has been sent."""
+        """Record that the whole transaction has been sent, and move the position to `end`."""
         del self._sent[transaction.id]
         if self.gtids is not None and transaction.gtid:
             self.gtids.add(transaction.gtid)
-        elif not transaction.gtid:  # the server has stopped giving them
+        elif not transaction.gtid:  # the server has stopped assigning GTIDs
             self.gtids = None
         self.last_commit, self.place = end, end
         self._notes = {"server": self._server, "created": created}
 
     def advance(self, place: BinlogPosition, created: int) -> None:
-        """The server has sent all before this place, and no transaction is open."""
+        """Move the position to `place`. Call it only while no transaction is open."""
         if "event" not in self._notes or place > self.place:
             self.place, self._notes = place, {"server": self._server, "created": created}
 
     def dump_sent(self) -> str | None:
-        """For the offset."""
+        """Serialise the row counts for the offset's `sent` field. Returns None if it is empty."""
         return json.dumps(self._sent) if self._sent else None
 
     def offset(self) -> dict[str, Any]:
-        """The fields that say where to go on, apart from `sent`."""
+        """Return the fields of the offset that say where to resume, except `sent`."""
         offset = {"file": self.place.file, "pos": self.place.pos}
         offset |= {name: value for name, value in self._notes.items() if value}
         return offset if self.gtids is None else offset | {"gtids": str(self.gtids)}

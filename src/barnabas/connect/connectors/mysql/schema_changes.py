@@ -1,4 +1,4 @@
-"""Debezium's records of DDL, for the topic that is named as the prefix."""
+"""Builds Debezium's schema change records, which go to the topic named by `topic.prefix`."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ _JDBC_TYPES: Final = {
     "varbinary": -3,
     "bytes": 2004,
 }
-"""The numbers of `java.sql.Types`, by the type's name or else by its family."""
+"""The constants of `java.sql.Types`. A column is looked up by type name, and then by family."""
 _OTHER: Final = 1111
 _ONLY: Final = "schema.history.internal.store.only.captured.{}.ddl"
 
@@ -108,7 +108,11 @@ def _change(kind: str, name: Name, info: TableInfo | None = None) -> dict[str, A
 
 
 class SchemaChanges:
-    """A change describes its table as the catalog has it when the statement is read."""
+    """Builds the records for DDL statements.
+
+    A record describes its table as the catalog has it when the connector reads the statement. If
+    the connector is behind, that description may already include later DDL.
+    """
 
     def __init__(
         self, config: Config, server: Server, selection: Selection, connector: str, source: Schema
@@ -153,7 +157,10 @@ class SchemaChanges:
     def of_statement(
         self, statement: Statement, text: str, database: str, facts: dict[str, Any]
     ) -> list[Record]:
-        """`database` is the session's default. A statement about several tables has a record each."""
+        """Return the records for one DDL statement, one for each table that it affects.
+
+        `database` is the default database of the session that ran the statement.
+        """
         kind, names = statement.kind, [each for each in statement.tables if self._wants(*each)]
         if kind == "database" and self._wants(database := statement.database or database):
             table = "" if text[:5].upper() == "ALTER" else None
@@ -174,7 +181,10 @@ class SchemaChanges:
         return records
 
     def of_snapshot(self, facts: dict[str, Any], warn: Callable[[str], object]) -> Iterator[Record]:
-        """The statements that would make all databases and tables again, as Debezium sends them."""
+        """Yield the schema change records that Debezium sends at the start of a snapshot.
+
+        They hold the statements that would drop and recreate the databases and tables.
+        """
         if not self._config["include.schema.changes"]:
             return
         server, names = self._server, [each for each in self._server.tables() if self._wants(*each)]

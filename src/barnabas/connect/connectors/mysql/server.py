@@ -1,4 +1,4 @@
-"""What the server says about its log and its tables, and whether it is set up for capture."""
+"""Queries the server's binary log status and catalog, and checks its setup for capture."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ from barnabas.connect.connectors.mysql.settings import SYSTEM_DATABASES
 from barnabas.connect.errors import ConnectError
 
 _SERVER_ERRORS: Final = range(1000, 2000)
-"""The codes of a statement that the server refused. Those of a lost connection begin at 2000."""
+"""The error codes for a statement that the server refused. Client errors, such as a lost
+connection, start at 2000.
+"""
 NO_RIGHT: Final = (1044, 1045, 1142, 1143, 1227)
 _REQUIRED: Final = {
     "binlog_format": "ROW",
@@ -47,11 +49,14 @@ _CHARACTERS: Final = {
     **dict.fromkeys(("big5", "euckr", "gb2312", "gbk"), rb"[\x81-\xfe].|."),
     "gb18030": rb"[\x81-\xfe][0-9]..|[\x81-\xfe].|.",
 }
-"""How the character sets with more than one byte for a character are divided."""
+"""For each older multi-byte character set, a pattern that matches one character."""
 
 
 class Status(NamedTuple):
-    """The end of the log. `gtids` is None if the server does not give each transaction one."""
+    """A point in the binary log, as a position and as a GTID set.
+
+    `gtids` is None if the server does not assign a GTID to every transaction.
+    """
 
     place: BinlogPosition
     gtids: Gtids | None
@@ -62,7 +67,11 @@ def _only(name: Name) -> str:
 
 
 class Server(Connection):
-    """An ordinary connection. `identity` names the server that files and places belong to."""
+    """An ordinary connection, with the queries that capture needs.
+
+    `identity` is the server's UUID, or its `server_id` if it has none. The offset records it,
+    because file positions are valid on only one server.
+    """
 
     def __init__(self, config: Config, context: Context, selection: Selection) -> None:
         super().__init__(config, context)
@@ -82,7 +91,11 @@ class Server(Connection):
         self.decoder = cache(self._decoder)
 
     def _decoder(self, charset: str | None) -> Callable[[bytes], str]:
-        """Python's tables for older character sets are not the server's, so the server is asked."""
+        """Return a function that decodes text in one of the server's character sets.
+
+        Python's codecs for the older character sets differ from the server's. The server therefore
+        converts each distinct character once, and the result is cached.
+        """
         if (codec := _CODECS.get(charset or "utf8")) is not None:
             return bytes.decode if codec == "utf-8" else partial(bytes.decode, encoding=codec)
         split = re.compile(_CHARACTERS.get(str(charset), b"."), re.DOTALL).findall
@@ -102,7 +115,10 @@ class Server(Connection):
         return list(self.rows("SHOW MASTER STATUS" if older else "SHOW BINARY LOG STATUS")[0])
 
     def status(self) -> Status:
-        """Unless writers are locked out, `gtids` may lack the last transactions before `place`."""
+        """Return the current end of the binary log.
+
+        Unless writes are locked, `gtids` may lack the last transactions before `place`.
+        """
         if self.is_mariadb:
             ((text,),) = self.rows("SELECT @@gtid_binlog_pos")
             file, pos, *_ = self._log_status()
@@ -111,11 +127,15 @@ class Server(Connection):
         return Status(BinlogPosition.of(file, int(pos)), self.gtids(text))
 
     def gtids(self, text: str) -> Gtids | None:
-        """A set of this server's kind."""
+        """Parse GTIDs in this server's format. Returns None if the server does not use GTIDs."""
         return parse_gtids(text, mariadb=self.is_mariadb) if self.has_gtids else None
 
     def status_at(self, place: BinlogPosition) -> Status:
-        """For any place of MariaDB, and for the start of MySQL's oldest file."""
+        """Return the `Status` at a position.
+
+        On MariaDB this works for any position. On MySQL the GTIDs are those that were purged, which
+        is correct only for the start of the oldest file.
+        """
         what = (
             f"BINLOG_GTID_POS({literal(place.file)}, {place.pos})"
             if self.is_mariadb
@@ -124,7 +144,7 @@ class Server(Connection):
         return Status(place, self.gtids(self.rows(f"SELECT {what}")[0][0] or ""))
 
     def snapshot_place(self) -> BinlogPosition:
-        """The place that MariaDB's open consistent snapshot stands for."""
+        """Return the log position of the consistent snapshot that is open. MariaDB only."""
         found = {k.lower(): v for k, v in self.rows("SHOW STATUS LIKE 'binlog_snapshot_%'")}
         return BinlogPosition.of(
             found["binlog_snapshot_file"], int(found["binlog_snapshot_position"])
@@ -135,12 +155,12 @@ class Server(Connection):
         return {name: int(size) for name, size, *_ in self.rows("SHOW BINARY LOGS")}
 
     def grant(self, rights: str) -> str:
-        """The statement that gives the connector's user these rights."""
+        """Return the GRANT statement that gives the connector's user these privileges."""
         user, _, host = self.rows("SELECT CURRENT_USER()")[0][0].rpartition("@")
         return f"GRANT {rights} ON *.* TO {literal(user)}@{literal(host)}"
 
     def check_setup(self) -> None:
-        """Raises `ConnectError`, with the statements that mend the server."""
+        """Raise `ConnectError` if the server is not set up for capture, saying how to fix it."""
         variables = self.variables
         if "binlog_row_metadata" not in variables:
             raise ConnectError(
@@ -180,7 +200,7 @@ class Server(Connection):
             )
 
     def lacks_rights(self) -> ConnectError:
-        """The error for a user who may not read the log."""
+        """Return the error for a user who lacks the privileges to read the binary log."""
         statement = self.grant("SELECT, REPLICATION SLAVE, REPLICATION CLIENT")
         return ConnectError(f"the user may not read the log. Run: {statement};")
 
@@ -193,7 +213,11 @@ class Server(Connection):
             return bool(self.rows("SELECT @@gtid_slave_pos")[0][0]) if self.is_mariadb else False
 
     def check_tables(self, names: Sequence[Name]) -> None:
-        """Raises `ConnectError` for a captured table whose changes the log lacks or distorts."""
+        """Raise `ConnectError` if a captured table is not logged, or is system-versioned.
+
+        Also warn of tables with cascading foreign keys, if the server does not log cascaded
+        changes.
+        """
         only, ignored = (set(filter(None, text.split(","))) for text in self._log_status()[2:4])
         for database in {each.database for each in names}:
             if database not in only if only else database in ignored:
@@ -220,7 +244,10 @@ class Server(Connection):
                 )
 
     def check_unversioned(self, name: Name) -> None:
-        """Raises `ConnectError`. A system-versioned table logs a deleted row as a new old version."""
+        """Raise `ConnectError` if a table is system-versioned, which only MariaDB supports.
+
+        Such a table keeps deleted rows as history, so its log mixes old versions with current rows.
+        """
         if self.is_mariadb and name in self._tables("SYSTEM VERSIONED", f"AND {_only(name)}"):
             raise ConnectError(
                 f"{name.full_name} is system-versioned, and its log mixes old versions with its "
@@ -228,7 +255,10 @@ class Server(Connection):
             )
 
     def is_users(self, database: str) -> bool:
-        """Whether it is not one of the server's own databases that the config leaves out."""
+        """Whether a database counts as a user's database.
+
+        The server's own databases count only with `table.ignore.builtin=false`.
+        """
         return database.lower() not in SYSTEM_DATABASES or not self._config["table.ignore.builtin"]
 
     def captures(self, name: Name) -> bool:
@@ -240,7 +270,7 @@ class Server(Connection):
         return sorted(Name(*row) for row in self.rows(f"{query} {rest}") if self.is_users(row[0]))
 
     def tables(self) -> list[Name]:
-        """All that the user may see, captured or not."""
+        """Return all tables that the user can see, whether or not they are captured."""
         return self._tables("BASE TABLE") + self._tables("SYSTEM VERSIONED")
 
     def captured(self) -> list[Name]:
@@ -248,16 +278,20 @@ class Server(Connection):
         return list(filter(self.captures, self.tables()))
 
     def wait_for_ddl(self, name: Name) -> None:
-        """MySQL logs DDL a moment before its catalog shows it. A query of the table waits for that."""
+        """Wait until the catalog shows a table's DDL that was just read from the log.
+
+        MySQL logs DDL a moment before its catalog shows it. A query of the table blocks until then.
+        """
         try:
             self.rows(f"SELECT 1 FROM {name.oid} LIMIT 0")
         except pymysql.Error as error:
-            # The table may be gone, hidden or locked by later DDL. The wait is then over, too.
+            # The table may be dropped, inaccessible, or locked by later DDL. In each of these cases
+            # there is nothing more to wait for.
             if error.args[0] not in _SERVER_ERRORS:
                 raise
 
     def describe(self, name: Name) -> TableInfo | None:
-        """None if the table is gone, or hidden from the user."""
+        """Read a table from the catalog. Returns None if it is gone or the user can't see it."""
 
         def rows(view: str, columns: str, rest: str = "") -> list[list[str]]:
             return self.rows(
@@ -296,7 +330,11 @@ class Server(Connection):
         )
 
     def _default(self, text: str | None, extra: str) -> str | None:
-        """A constant as text. MariaDB quotes those of text, and MySQL marks expressions."""
+        """Return a column's default as text if it is a constant, and otherwise None.
+
+        CURRENT_TIMESTAMP becomes `NOW`. MariaDB's catalog puts text constants in quotes. MySQL's
+        does not, and marks expressions with DEFAULT_GENERATED instead.
+        """
         if text is None:
             return None
         if self.is_mariadb and text.startswith("'") and text.endswith("'"):

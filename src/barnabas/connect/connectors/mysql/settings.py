@@ -1,4 +1,4 @@
-"""Debezium's settings for MySQL and MariaDB: those that work, the tuning, and those refused."""
+"""Debezium's settings for MySQL and MariaDB: the supported, ignored and refused ones."""
 
 from __future__ import annotations
 
@@ -24,17 +24,21 @@ SSL_MODES: Final = {
     **dict.fromkeys(("verify_ca", "verify-ca"), "verify-ca"),
     **dict.fromkeys(("verify_identity", "verify-full"), "verify-full"),
 }
-"""The words of MySQL's driver and of MariaDB's, with libpq's for each."""
+"""Maps the TLS modes of MySQL's and MariaDB's drivers to libpq's names, which the code uses."""
 
 SETTINGS: Final = (
     *SHARED,
     Setting("database.port", "int", 3306, "The server's port."),
-    Setting("database.user", doc="A user with SELECT, REPLICATION SLAVE and REPLICATION CLIENT."),
+    Setting(
+        "database.user",
+        doc="The user to connect as. It needs SELECT, REPLICATION SLAVE and REPLICATION CLIENT.",
+    ),
     Setting(
         "database.server.id",
         "long",
         None,
-        "A number that no other reader of the log has. Unset: one made from topic.prefix.",
+        "The server id with which the connector reads the log. No replica or other "
+        "connector may have the same id. If unset, it is derived from topic.prefix.",
         minimum=1,
         maximum=2**32 - 1,
     ),
@@ -42,48 +46,87 @@ SETTINGS: Final = (
         "database.ssl.mode",
         "string",
         None,
-        "Unset: preferred.",
+        "Whether to use TLS and verify the server. The default is preferred, or required "
+        "if a key store or trust store is set.",
         choices=tuple(SSL_MODES),
         aliases=("database.sslMode",),
     ),
     *(
-        Setting(f"database.{name}", "boolean", None, "Older: database.ssl.mode.")
+        Setting(
+            f"database.{name}",
+            "boolean",
+            None,
+            "An older TLS setting. It applies only if database.ssl.mode is unset.",
+        )
         for name in ("useSSL", "requireSSL", "verifyServerCertificate")
     ),
     Setting(
         "database.ssl.truststore",
         "path",
         None,
-        "The authorities to trust, as JKS, PKCS #12 or PEM.",
+        "A file with the certificate authorities to trust, as JKS, PKCS #12 or PEM.",
         aliases=("database.sslrootcert",),
     ),
-    Setting("database.ssl.keystore", "path", None, "The client's key and certificate."),
+    Setting("database.ssl.keystore", "path", None, "A file with the client's key and certificate."),
     *(
-        Setting(f"database.ssl.{store}.password", "password", None, "That store's password.")
+        Setting(
+            f"database.ssl.{store}.password",
+            "password",
+            None,
+            f"The password of database.ssl.{store}.",
+        )
         for store in ("truststore", "keystore")
     ),
     Setting(
         "database.initial.statements",
         "string",
         "",
-        "Run on each connection. ';' separates them, and ';;' is a semicolon.",
+        "SQL statements to run on each new connection, separated by ';'. Write ';;' for a "
+        "semicolon inside a statement.",
     ),
-    Setting("connect.timeout.ms", "int", 30_000, "The longest wait for a connection.", minimum=1),
-    Setting("output.form", "string", JAVA, "There is only Debezium's.", choices=(JAVA,)),
+    Setting(
+        "connect.timeout.ms",
+        "int",
+        30_000,
+        "How long to wait for a connection to the server.",
+        minimum=1,
+    ),
+    Setting(
+        "output.form",
+        "string",
+        JAVA,
+        "The format of the records. This connector has only Debezium's format, java.",
+        choices=(JAVA,),
+    ),
     *lists("database"),
-    Setting("table.ignore.builtin", "boolean", True, "Leave out the server's own databases."),
+    Setting(
+        "table.ignore.builtin",
+        "boolean",
+        True,
+        "Leave out the server's own databases, such as mysql and sys.",
+    ),
     choice(
         "snapshot.mode",
         "initial initial_only always when_needed no_data schema_only never recovery "
         "schema_only_recovery",
-        "When rows are read. never begins at the oldest log; recovery only goes on from an offset.",
+        "When a snapshot is taken. initial takes one at the first start, and always at "
+        "every start. when_needed also takes one after a gap in the log. initial_only "
+        "takes one and does not stream. The other modes read no rows: no_data and "
+        "schema_only start at the end of the log, never starts at the oldest log file, "
+        "and the recovery modes need a stored offset.",
     ),
     choice(
         "snapshot.locking.mode",
         "minimal extended none minimal_percona minimal_percona_no_table_locks",
-        "MySQL's writers wait while a snapshot begins (minimal), until it ends, or not at all.",
+        "How long a snapshot blocks writes. The minimal modes block them while it begins, "
+        "and only on MySQL. extended blocks them until it ends, and none takes no lock.",
     ),
-    Setting("include.schema.changes", "boolean", True, "Send DDL to the topic named topic.prefix."),
+    Setting(
+        "include.schema.changes",
+        "boolean",
+        True,
+        "Send DDL statements to the topic whose name is the value of topic.prefix.",
+    ),
     *(
         Setting(
             f"schema.history.internal.store.only.captured.{what}.ddl",
@@ -99,22 +142,43 @@ SETTINGS: Final = (
     Setting(
         "include.schema.comments", "boolean", False, "Send the comments of tables and columns."
     ),
-    Setting("include.query", "boolean", False, "Fill source.query, if the server logs statements."),
-    Setting("skipped.operations", "list", ("t",), "What is not sent.", choices=(*"cudt", "none")),
+    Setting(
+        "include.query",
+        "boolean",
+        False,
+        "Put the SQL statement that made a change in source.query, if the server logs it.",
+    ),
+    Setting(
+        "skipped.operations",
+        "list",
+        ("t",),
+        "The operations that are not sent: c (insert), u (update), d (delete) or t (TRUNCATE).",
+        choices=(*"cudt", "none"),
+    ),
     choice(
         "time.precision.mode",
         "adaptive_time_microseconds connect",
-        "connect uses Connect's types, with milliseconds.",
+        "How dates and times are sent. connect uses Connect's logical types, which hold "
+        "only milliseconds.",
     ),
-    choice("bigint.unsigned.handling.mode", "long precise", "precise sends it as a Decimal."),
+    choice(
+        "bigint.unsigned.handling.mode",
+        "long precise",
+        "How BIGINT UNSIGNED is sent. long sends an int64, which can't hold the largest "
+        "values. precise sends a Decimal.",
+    ),
     Setting(
-        "converters", "list", (), "Aliases, each with ALIAS.type=...TinyIntOneToBooleanConverter."
+        "converters",
+        "list",
+        (),
+        "The aliases of custom converters. Each needs ALIAS.type, and the only supported "
+        "type is Debezium's TinyIntOneToBooleanConverter.",
     ),
     Setting(
         "status.update.interval.ms",
         "int",
         10_000,
-        "How often the offset moves on while no captured table changes.",
+        "How often the offset advances while no captured table changes.",
         minimum=1,
     ),
 )
@@ -164,14 +228,17 @@ REFUSED: Final = (
 
 
 class BooleanRule(NamedTuple):
-    """Debezium's TinyIntOneToBooleanConverter. Without a `selector` it takes all columns."""
+    """The configuration of one TinyIntOneToBooleanConverter, which sends TINYINT as boolean.
+
+    An empty `selector` matches all columns. With `only_width_one`, only TINYINT(1) is converted.
+    """
 
     selector: list[Pattern]
     only_width_one: bool
 
 
 def boolean_rules(config: Config) -> list[BooleanRule]:
-    """The `converters` of a config. Raises `ConfigError`."""
+    """Parse the `converters` setting. Raises `ConfigError` for any other kind of converter."""
     rules = []
     for alias in config["converters"]:
         own = config.prefixed(f"{alias}.")

@@ -1,8 +1,15 @@
-"""Reads all rows of the captured tables as of one place in the log.
+"""The initial snapshot, which reads all captured tables in one transaction.
 
-MariaDB tells the place of a consistent snapshot. MySQL does not, so its writers are locked out for
-the moment in which the snapshot begins. Without the lock the place is taken first: the changes
-in between are then sent after the rows that already have them, and copies still end up right.
+Streaming must start at the log position that this transaction sees. That position is found in one
+of three ways:
+
+- MariaDB reports the position of a consistent snapshot.
+- MySQL does not, so writes are locked briefly while the transaction begins and the position is
+  read.
+- With `snapshot.locking.mode=none` on MySQL, the position is read before the transaction begins.
+  Changes made in between are then in the rows and are also streamed after them, so copies still end
+  up correct. Without GTIDs, a commit that is logged but not yet visible at that instant can be
+  missed.
 """
 
 from __future__ import annotations
@@ -29,12 +36,19 @@ NO_TABLE: Final = 1146
 
 
 def select_list(info: TableInfo, table: Table) -> str:
-    """Columns that no event has are null, so that the user needs no right to them."""
+    """Return the SELECT list for a table's rows.
+
+    Columns that no event needs are selected as NULL, so the user needs no privilege on them.
+    """
     return ", ".join(selected(c) if c.name in table.needed else "NULL" for c in info.columns)
 
 
 def snapshot_query(server: Server, config: Config, info: TableInfo, table: Table) -> str:
-    """A table's rows, or those of its override. Columns that an override lacks are null."""
+    """Return the query that reads a table in the initial snapshot.
+
+    It uses the query in `snapshot.select.statement.overrides` if the table has one. Columns that
+    such a query lacks are null.
+    """
     if (query := select_overrides(config).get(info.name.full_name)) is None:
         return f"SELECT {select_list(info, table)} FROM {info.name.oid}"
     present = {each.lower() for each in server.column_names(query)}
@@ -50,12 +64,12 @@ def snapshot_query(server: Server, config: Config, info: TableInfo, table: Table
 
 
 class Snapshot:
-    """Holds a transaction until it is closed. `status` is the place to stream from."""
+    """An open snapshot transaction. `status` is the position at which streaming must start."""
 
     def __init__(
         self, config: Config, context: Context, selection: Selection, resources: ExitStack
     ) -> None:
-        """`resources` closes its connections."""
+        """Begin the transaction. Closing `resources` closes the connections, which ends it."""
         self._config, self._context, self._selection = config, context, selection
         self._server = server = resources.enter_context(closing(Server(config, context, selection)))
         mode = config["snapshot.locking.mode"]
@@ -76,7 +90,11 @@ class Snapshot:
         self._names = sorted(names, key=lambda each: selection.rank(each.full_name))
 
     def _lock(self, connection: Connection) -> None:
-        """Hosted servers refuse the global lock, so the captured tables are locked there."""
+        """Block writes until `connection` is closed.
+
+        Hosted servers refuse the global read lock. In that case only the captured tables are
+        locked.
+        """
         tables = ", ".join(f"{each.oid} READ" for each in self._server.captured())
         for statement in (
             "FLUSH TABLES WITH READ LOCK",
@@ -95,7 +113,7 @@ class Snapshot:
         )
 
     def batches(self, types: Types, facts_of: Facts) -> Iterator[list[Record]]:
-        """The events of all rows."""
+        """Yield the events of all rows, a batch at a time."""
         began_us = wall_ms() * 1000
 
         def of_table(
@@ -104,9 +122,8 @@ class Snapshot:
             server, context = self._server, self._context
             context.progress = done, len(names)
             try:
-                server.rows(
-                    f"SELECT 1 FROM {name.oid} LIMIT 0"
-                )  # no DDL can change it from here on
+                # This takes a metadata lock, so no DDL can change the table from here on.
+                server.rows(f"SELECT 1 FROM {name.oid} LIMIT 0")
             except pymysql.Error as error:
                 if error.args[0] != NO_TABLE:
                     raise

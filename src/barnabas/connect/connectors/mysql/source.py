@@ -1,8 +1,29 @@
-"""A consistent snapshot, then the changes from the binary log.
+"""The MySQL and MariaDB source task: a consistent snapshot, then the binary log's changes.
 
-A start checks the server, the tables and the stored offset, and changes nothing in the database. A
-task is then in one of three states: reading the snapshot, collecting the log's next transaction, or
-sending one that has committed. Each poll ends with the offset that its records lead to.
+`start` checks the server, the tables and the stored offset, and changes nothing in the database. It
+then chooses the position to stream from, and stores it before any row is sent. After that the task
+is in one of three states:
+
+| state      | fields              | next state                                       |
+|------------|---------------------|--------------------------------------------------|
+| snapshot   | `_snapshot` is set  | collecting, when all rows are sent               |
+| collecting | neither is set      | sending, when a transaction in the log ends      |
+| sending    | `_sending` is set   | collecting, when all of its records are sent     |
+
+Snapshot. This state is skipped if no snapshot is due. Every offset in it has `snapshot: true`, and
+an interrupted snapshot starts over. The position from the first attempt is kept, so the stream
+repeats the changes since then. Copies therefore end up correct, and lose no delete. With
+`snapshot.mode=initial_only` the task is idle after the snapshot.
+
+Collecting. The task buffers the log's events until their transaction commits, because the log also
+has rows that were rolled back (`transactions.py`).
+
+Sending. A large transaction takes several polls. The log is not read meanwhile, and the offset
+counts the rows that have been sent.
+
+Each poll that has records ends with the offset that covers exactly those records. `position.py`
+explains how a restart resumes there. Chunks of incremental snapshots are read and sent only while
+collecting, so they never land inside a transaction (`incremental.py`).
 """
 
 from __future__ import annotations
@@ -59,10 +80,14 @@ _LARGE_FIELDS: Final = ("sent", "incremental", "counts")
 
 
 class MySqlSource(CaptureSource):
-    """One task reads one server, MySQL or MariaDB. In the lists, SCHEMA is the database.
+    """Sends a snapshot of a MySQL or MariaDB server's tables, and then every logged change.
 
-    The key is the primary key, or else the first unique index whose columns are NOT NULL. Masks and
-    signals are as for `PostgresConnector`, but a mask on a key column leaves the key as it is.
+    One task reads one server. Where a setting's description says SCHEMA, use the name of the
+    database.
+
+    A record's key is the table's primary key. Without one, it is the first unique index whose
+    columns are all NOT NULL. Masks and signals work as in `PostgresConnector`, except that a mask
+    on a key column leaves the record's key unmasked.
     """
 
     settings = SETTINGS
@@ -75,7 +100,7 @@ class MySqlSource(CaptureSource):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Check the settings whose names hold parameters, and the key stores."""
+        """Check the signal consumer, masks, snapshot overrides, converters and TLS key stores."""
         if "kafka" in config["signal.enabled.channels"]:
             consumer_settings(config, context)
         Selection(config), boolean_rules(config), tls_options(config, context)
@@ -84,7 +109,7 @@ class MySqlSource(CaptureSource):
     def alter_offsets(
         cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
     ) -> bool:
-        """After a reset a new snapshot is taken."""
+        """Check the offsets that a user sets. A reset leads to a new snapshot."""
         del config, context
         for offset in (offset for partition, offset in offsets if offset and PART not in partition):
             plain = {name: value for name, value in offset.items() if not is_packed(value)}
@@ -102,7 +127,7 @@ class MySqlSource(CaptureSource):
         return False
 
     def start(self) -> None:
-        """See the module."""
+        """Connect, check the server and the stored offset, and choose where to start."""
         config, context = self.config, self.context
         self._resources, self._snapshot_resources = ExitStack(), ExitStack()
         self._partition, self._mode = {"server": config["topic.prefix"]}, config["snapshot.mode"]
@@ -163,8 +188,8 @@ class MySqlSource(CaptureSource):
                 self.config, self.context, self._selection, self._snapshot_resources
             )
         if stored:
-            # An older position is kept even for a snapshot, and the log is replayed over it. That
-            # keeps the deletes of rows that an interrupted snapshot has sent.
+            # The stored position is kept even if a snapshot is due. Streaming from there delivers
+            # the deletes of rows that an interrupted snapshot has already sent.
             sent = None if snapshot else self._large["sent"].load()
             position = {**stored, "event": 0, "row": 0} if snapshot else stored
             self._progress = BinlogProgress(position, self._gtids_of(stored), sent, server.identity)
@@ -219,7 +244,10 @@ class MySqlSource(CaptureSource):
         return None
 
     def _check_tables(self, *, reading: bool) -> None:
-        """Find now what would stop the task later."""
+        """Check the tables at the start, to find problems that would otherwise fail the task later.
+
+        With `reading`, each snapshot query is tried too.
+        """
         server, log, config = self._server, self.context.log, self.config
         names, columns = server.captured(), {}
         check_own_topics((each.oid, table_topic(config, *each)) for each in names)
@@ -257,13 +285,13 @@ class MySqlSource(CaptureSource):
             yield from snapshot.batches(changes.types, changes.facts) if snapshot else ()
 
     def stop(self) -> None:
-        """Disconnect. Nothing stays behind on the server."""
+        """Disconnect. The connector leaves no state on the server."""
         with self._resources, self._snapshot_resources:
             if self._sending is not None:
                 self._sending[0].events.close()
 
     def poll(self) -> Polled:
-        """Rows of the snapshot, then changes."""
+        """Return the next batch of the snapshot or, once that is done, the next changes."""
         with explained():
             if self._snapshot is not None:
                 if (records := next(self._snapshot, None)) is None:
@@ -301,7 +329,9 @@ class MySqlSource(CaptureSource):
     def _poll_stream(self, dump: Dump) -> Polled:
         changes, progress, jobs, now = self._changes, self._progress, self._jobs, monotonic_ms()
         if now >= self._sampled_ms + _SAMPLE_MS:
-            # The goal is a second old, so that keeping up with a busy server is no backlog.
+            # The task has a backlog if it is behind `_goal`, the end of the log about a second ago.
+            # With the current end, a task that keeps up with a busy server would always seem
+            # behind.
             self._goal, self._sample, self._sampled_ms = self._sample, self._server.status(), now
             goal, sample = self._goal, self._sample
             if (
@@ -309,9 +339,9 @@ class MySqlSource(CaptureSource):
                 and goal.place == sample.place == progress.place
                 and dump.created
             ):
-                progress.gtids = self._server.gtids(
-                    str(sample.gtids)
-                )  # the server has begun to give them
+                # The task is at the end of an idle log. If the server has turned GTIDs on, its
+                # current set therefore matches the task's position.
+                progress.gtids = self._server.gtids(str(sample.gtids))
             for signal in self._signals.read() if self._signals else ():
                 changes.signal(signal)
         if self._sending is None and dump.created:
@@ -326,7 +356,8 @@ class MySqlSource(CaptureSource):
         offset, last = self._position(), self._offset
         if records or any(offset.get(n) != last.get(n) for n in ("sent", "incremental", "signals")):
             return [*records, self._checkpoint()]
-        # Moving past other tables' changes is not work, so the worker is not told of it.
+        # Nothing captured has changed. A new position is stored directly instead of returned from
+        # the poll, so that the worker still counts the task as idle.
         if (
             offset != last
             and now >= self._status_ms
@@ -371,7 +402,8 @@ class MySqlSource(CaptureSource):
         if query := self.config["heartbeat.action.query"]:
             try:
                 self._server.rows(query)
-            except pymysql.Error as error:  # if the connection is gone, the next query notices
+            except pymysql.Error as error:
+                # A lost connection is not handled here, because the next query raises it.
                 self.context.log.error("heartbeat.action.query failed: %s", explain(error))
         return [self._notices.heartbeat(wall_ms())]
 
@@ -386,6 +418,9 @@ class MySqlSource(CaptureSource):
 
 
 class MariaDbSource(MySqlSource):
-    """As `MySqlConnector`, with `mariadb` in the names of schemas and in `source.connector`."""
+    """Works like `MySqlConnector`, but writes the records of Debezium's MariaDB connector.
+
+    They have `mariadb` in the names of their schemas and in `source.connector`.
+    """
 
     debeziums_name = "mariadb"

@@ -1,7 +1,7 @@
-"""Tells what a statement in the log does, and to which tables. Pure.
+"""Classifies an SQL statement from the log, and finds the tables that it affects. Pure.
 
-Only the first words and the names are read. A statement that is not known to be harmless counts as
-one that changes rows, so a new kind of statement stops the task instead of being skipped.
+Only keywords and names are parsed. A statement that is not known to be harmless is assumed to
+change rows. An unknown kind of statement therefore stops the task instead of being skipped.
 """
 
 from __future__ import annotations
@@ -39,13 +39,15 @@ _MOVES_ROWS: Final = {
 
 
 class Statement(NamedTuple):
-    """`kind` is one of:
+    """What an SQL statement does, and to which tables.
 
-    - `create`, `alter`, `rename`, `drop`, `index`, `truncate`: of `tables`. A rename's are the new
-      names, and `former` has the old ones.
-    - `database`: of `database`.
-    - `rows`: it may write rows, to `tables` if they are known.
-    - `other`: users, views, routines, maintenance.
+    `kind` is one of:
+
+    - `create`, `alter`, `drop`, `index`, `truncate`: DDL on `tables`.
+    - `rename`: `tables` has the new names, and `former` has the old ones.
+    - `database`: DDL on `database`.
+    - `rows`: the statement may write rows. `tables` is empty if the target is not known.
+    - `other`: a statement about users, views, routines or maintenance, which capture ignores.
     """
 
     kind: str
@@ -53,14 +55,17 @@ class Statement(NamedTuple):
     former: tuple[Name, ...] = ()
     database: str = ""
     moves_rows: bool = False
-    """It adds or removes rows without an event for them."""
+    """Whether the statement adds or removes rows without row events, as DROP TABLE does."""
     renamed_columns: tuple[tuple[str, str], ...] = ()
     partners: tuple[Name, ...] = ()
     """The tables that an ALTER exchanges with a partition, or converts from or into one."""
 
 
 class _Words:
-    """The tokens of a statement. `word` is the next one in capitals, or empty at the end."""
+    """A cursor over a statement's tokens.
+
+    `word` is the next token in upper case, or empty at the end.
+    """
 
     def __init__(self, text: str, database: str, *, fold: bool) -> None:
         self._tokens = (each[0] for each in _TOKEN.finditer(text) if each.lastgroup)
@@ -95,13 +100,17 @@ class _Words:
 
 
 def statement_of(text: str, database: str, *, fold: bool = False) -> Statement:
-    """`database` is the session's default. With `fold` the server stores names in lower case."""
+    """Classify a statement. `database` is the session's default database.
+
+    Pass `fold` if the server stores names in lower case.
+    """
     words = _Words(text, database, fold=fold)
     verb = words.take().upper()
     if verb == "SET" and words.word == "STATEMENT":
         any(word == "FOR" for word in words.rest())
         verb = words.take().upper()
-    if verb == "ANALYZE":  # MariaDB runs the UPDATE or DELETE that it analyzes
+    # MariaDB's ANALYZE also executes its UPDATE or DELETE.
+    if verb == "ANALYZE":
         writes = (word for word in words.rest() if word in ("TABLE", "TABLES", *_WRITES))
         verb = found if (found := next(writes, "")) in _WRITES else verb
     if not verb or verb in _HARMLESS or (verb == "SET" and words.word in ("PASSWORD", "DEFAULT")):
@@ -114,7 +123,7 @@ def statement_of(text: str, database: str, *, fold: bool = False) -> Statement:
         return Statement("truncate", (words.name(),))
     if verb in ("CREATE", "ALTER", "DROP", "RENAME"):
         found_ddl = _definition(verb, words)
-        # CREATE OR REPLACE drops the table, and ALTER IGNORE the rows that a new key refuses.
+        # CREATE OR REPLACE drops the old table. ALTER IGNORE drops rows that violate a new key.
         if drops_rows and found_ddl.kind in ("create", "alter", "database"):
             return found_ddl._replace(moves_rows=True)
         return found_ddl
@@ -138,7 +147,8 @@ def _definition(verb: str, words: _Words) -> Statement:
     if what == "INDEX":
         any(word == "ON" for word in words.rest())
         return Statement("index", (words.name(),))
-    if what not in ("TABLE", "TABLES"):  # a temporary table is never captured
+    # This includes TEMPORARY TABLE, because a temporary table is never captured.
+    if what not in ("TABLE", "TABLES"):
         return Statement("other")
     names = [words.name()]
     if verb == "CREATE":

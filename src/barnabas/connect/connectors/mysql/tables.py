@@ -1,4 +1,8 @@
-"""Turns the log's table maps into what decodes their rows and makes their events."""
+"""Builds row decoders and event converters from the log's table maps.
+
+A table map is the log event that describes a table before its row events. `columns.py` explains how
+it is combined with the catalog.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +33,15 @@ from barnabas.connect.errors import ConnectError
 from barnabas.connect.patterns import check_own_topics
 
 _HASH_COLUMN: Final = re.compile(r"DB_ROW_HASH_\d+")
-"""MariaDB adds one after the others for each unique index of long values."""
+"""The name of a hidden column that MariaDB appends for each unique index on long values."""
 
 
 class Mapped(NamedTuple):
-    """A table that is captured, or has signals, or both."""
+    """The decoders for a table that is captured, is the signal table, or both.
+
+    `readers` has one decoder for each column. `table` builds the events, and is None if the table
+    is not captured.
+    """
 
     name: Name
     readers: list[Reader]
@@ -42,7 +50,7 @@ class Mapped(NamedTuple):
 
 
 class Tables:
-    """Remembers each table map until DDL changes what the catalog would add to it."""
+    """Builds a `Mapped` for each table map, and caches it until the next DDL statement."""
 
     def __init__(
         self,
@@ -61,11 +69,14 @@ class Tables:
         self._signals = config["signal.data.collection"] if from_table else None
 
     def forget(self) -> None:
-        """After DDL."""
+        """Clear the cache. Call it after DDL, which may have changed the catalog's details."""
         self._known.clear()
 
     def of(self, body: bytes, file: str, pos: int) -> Mapped | None:
-        """None for a table that is not wanted. Raises `ConnectError` or one of `MALFORMED`."""
+        """Return the `Mapped` for a TABLE_MAP event, or None if the table's rows are not needed.
+
+        Raises `ConnectError` or one of `MALFORMED`.
+        """
         if (key := body[8:]) not in self._known:
             name = mapped_name(body)[0]
             captured, signals = self._server.captures(name), name.full_name == self._signals
@@ -120,11 +131,11 @@ class Tables:
         ]
 
     def remember(self, info: TableInfo) -> None:
-        """What the catalog says now serves for changes that are read after the table is gone."""
+        """Keep a table's description, for changes that are read after the table is dropped."""
         self._earlier[info.name] = info
 
     def check_renames(self, statement: Statement) -> None:
-        """Raises `ConnectError` if DDL gives a masked or excluded column a name that exposes it."""
+        """Raise `ConnectError` if DDL renames a masked or excluded column so that it is exposed."""
         for former, name in zip(
             statement.former or statement.tables, statement.tables, strict=True
         ):
@@ -135,13 +146,17 @@ class Tables:
                 self._selection.check_alias((former.full_name, old), (name.full_name, new))
 
     def remembered(self, name: Name) -> TableInfo | None:
-        """The last description of a table."""
+        """Return the last known description of a table, or None."""
         return self._earlier.get(name)
 
     def _unchanged(
         self, name: Name, found: TableMap, now: TableInfo | None, place: BinlogPosition
     ) -> TableInfo:
-        """For a map from before `binlog_row_metadata=FULL`, as when Debezium has read up to here."""
+        """Return the catalog's description `now`, for a table map that has no column names.
+
+        Such a map was logged before `binlog_row_metadata=FULL` was set, as is usual after a switch
+        from Debezium. Raises `ConnectError` if the table has been altered or dropped since.
+        """
         if (
             now is None
             or _storage(now.columns) != _storage(found.columns)

@@ -1,13 +1,32 @@
-"""Collects the log's events into the transactions that have committed.
+"""Groups the binary log's events into transactions, and releases each when it ends.
 
-The log also has rows that never took effect: those before a ROLLBACK or a ROLLBACK TO, those of an
-XA transaction that is prepared and then rolled back, and the last ones before a crash. Nothing is
-therefore handed on before its commit. A large transaction waits in a temporary file.
+The log also contains rows that never took effect:
 
-Between transactions nothing is open. A GTID event opens one, as does a statement if the reader has
-started after that event. It has a single statement, unless BEGIN, XA START or MariaDB's GTID event
-says that it lasts until XID, COMMIT, ROLLBACK or XA PREPARE. A prepared one is set aside, and takes
-the place of the later transaction that has its XA COMMIT.
+- rows before a ROLLBACK or a ROLLBACK TO;
+- the rows of an XA transaction that was prepared and then rolled back;
+- the last rows before a server crash.
+
+No row is therefore passed on before its commit. Until then the events wait in a `Spool`, which
+moves to a temporary file if the transaction is large.
+
+`Assembler.open` is the transaction being collected, or None between transactions. A transaction
+starts as a single statement without a COMMIT (`is_single`), as DDL is. BEGIN, XA START or a flag in
+MariaDB's GTID event makes it last until an explicit end.
+
+| event                  | effect                                                           |
+|------------------------|------------------------------------------------------------------|
+| GTID                   | Opens a transaction, and discards one that is still open.        |
+| statement              | Is added, and ends the transaction if that `is_single`.          |
+| table map, rows        | Is added.                                                        |
+| SAVEPOINT, ROLLBACK TO | Marks the events between the two as undone.                      |
+| XID, COMMIT            | Ends the transaction.                                            |
+| ROLLBACK, XA ROLLBACK  | Ends the transaction without its events.                         |
+| XA PREPARE             | Ends the transaction, and sets its events aside in `prepared`.   |
+| XA COMMIT              | Ends its own transaction, with the events that were set aside.   |
+| FORMAT                 | Starts a new file. An open transaction was cut off by a crash.   |
+
+A statement also opens a transaction if none is open, because the reader may have started just after
+the GTID event. Transactions without events are returned too, so that the position moves past them.
 """
 
 from __future__ import annotations
@@ -30,11 +49,16 @@ _CONTENT: Final = frozenset(
 )
 _BETWEEN: Final = frozenset((binlog.ROTATE, binlog.FORMAT, binlog.HEARTBEAT, *binlog.WITHOUT_ROWS))
 _MARK: Final = 0
-"""The type that stands for BEGIN, SAVEPOINT and the like, which only count as events."""
+"""The event type that stands in for BEGIN, SAVEPOINT and similar statements. They produce no
+record, but keep their number in the transaction, as Debezium's offsets count them.
+"""
 
 
 class Spool:
-    """Events in their order, in bounded memory."""
+    """A transaction's events in order. Above 4 MiB they are moved to a temporary file.
+
+    `undone` has the ranges of event numbers that a ROLLBACK TO has undone.
+    """
 
     def __init__(self) -> None:
         self._events: list[Event] = []
@@ -43,7 +67,7 @@ class Spool:
         self.undone: list[range] = []
 
     def add(self, event: Event) -> None:
-        """Append one."""
+        """Append an event."""
         self._events.append(event)
         self.count += 1
         self._size += len(event[4]) + 200
@@ -61,20 +85,24 @@ class Spool:
         yield from self._events
 
     def numbered(self) -> Iterator[tuple[int, Event]]:
-        """Those that no ROLLBACK TO has undone, each with its number among all."""
+        """Yield the events that were not undone, each with its number among all events."""
         pairs = enumerate(self._all() if self._file else self._events)
         return (
             (p for p in pairs if not any(p[0] in r for r in self.undone)) if self.undone else pairs
         )
 
     def close(self) -> None:
-        """Remove the file."""
+        """Delete the temporary file, if there is one."""
         if self._file:
             self._file.close()
 
 
 class Transaction:
-    """`place` is that of its first event, and `begin` the place at which Debezium counts from 0."""
+    """One transaction of the binary log, with its buffered events.
+
+    `place` is the file and position of its first event. `begin` is the position from which Debezium
+    numbers the transaction's events.
+    """
 
     __slots__ = (
         "begin",
@@ -99,12 +127,16 @@ class Transaction:
 
     @property
     def id(self) -> str:
-        """Debezium's name for it."""
+        """The id that Debezium gives the transaction: its GTID, or else its file and position."""
         return self.gtid or f"file={self.place[0]},pos={self.begin or self.place[1]}"
 
 
 class Assembler:
-    """`find_prepared` looks for an XA transaction that was prepared before the first event."""
+    """Collects events into transactions, as the module's docstring describes.
+
+    An XA transaction may have been prepared before the stream started. `find_prepared` is then
+    called at its XA COMMIT, to fetch its events from the older log.
+    """
 
     def __init__(self, find_prepared: Callable[[bytes, BinlogPosition], Spool]) -> None:
         self._find_prepared = find_prepared
@@ -112,7 +144,7 @@ class Assembler:
         self.prepared: dict[bytes, Spool] = {}
 
     def close(self) -> None:
-        """Remove the files."""
+        """Discard the open and the prepared transactions, and delete their temporary files."""
         self._abandon()
         for events in self.prepared.values():
             events.close()
@@ -123,7 +155,10 @@ class Assembler:
             self.open = None
 
     def feed(self, event: Event, file: str) -> Transaction | None:
-        """Returns the transaction that the event ends. Raises one of `MALFORMED`."""
+        """Process one event, and return the transaction that it ends, if any.
+
+        Raises one of `MALFORMED` for an unknown or damaged event.
+        """
         code, current = event[0], self.open
         if code in _STARTS:
             self._abandon()
@@ -135,7 +170,8 @@ class Assembler:
         if code in STATEMENTS:
             return self._statement(event, file)
         if code in _BETWEEN:
-            if code == binlog.FORMAT:  # the server crashed before the commit
+            # A new file begins, so the server crashed before any open transaction could commit.
+            if code == binlog.FORMAT:
                 self._abandon()
             return None
         if code not in _CONTENT and code not in (binlog.XID, binlog.XA_PREPARE, binlog.PAYLOAD):
@@ -151,7 +187,8 @@ class Assembler:
             return None
         if code == binlog.PAYLOAD:
             return self._payload(event, file)
-        if code == binlog.XA_PREPARE and not event[4][0]:  # else it commits in one phase
+        # If the first byte is set, this is XA COMMIT ONE PHASE, and the transaction has committed.
+        if code == binlog.XA_PREPARE and not event[4][0]:
             self.prepared[current.xa], current.events = current.events, Spool()
         self.open = None
         return current
@@ -205,7 +242,10 @@ class Assembler:
 
 
 def _unpack(data: bytes, target: IO[bytes], *, compressed: bool) -> None:
-    """A payload may hold gigabytes, so only a small one is inflated in memory."""
+    """Write a payload's events to `target`, decompressing them if necessary.
+
+    A payload may expand to gigabytes, so only a small one is decompressed in memory.
+    """
     library: Any = cramjam
     try:
         if not compressed or len(data) < 1 << 13:

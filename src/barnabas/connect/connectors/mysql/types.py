@@ -1,4 +1,4 @@
-"""MySQL's types as Debezium's schemas, and the events of a table. Pure."""
+"""Maps MySQL's types to Debezium's schemas, and builds a table's event converter. Pure."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _AS_NULL: Final = "event.converting.failure.handling.mode=warn sends it as null"
 
 
 def source_schema(connector: str) -> Schema:
-    """The `source` of the events of Debezium's connector with that name."""
+    """Return the schema of the envelope's `source`. `connector` is "mysql" or "mariadb"."""
     text, number = Schema.STRING.as_optional(), Schema.INT64.as_optional()
     fields = {
         **dict.fromkeys(("version", "connector", "name"), Schema.STRING),
@@ -86,7 +86,7 @@ def _zoned(digits: int) -> Kind:
 
 
 def _shape(data: bytes) -> dict[str, Any]:
-    """The server stores the number of the reference system before the well-known binary."""
+    """Convert a geometry, which MySQL stores as a 4-byte SRID and then well-known binary."""
     return {"wkb": data[4:], "srid": int.from_bytes(data[:4], "little") or None}
 
 
@@ -111,7 +111,10 @@ _PLAIN: Final = {
 
 
 def source_type(column: Column) -> dict[str, str]:
-    """Its type, length and scale as Debezium reports them. Without the catalog, only its family."""
+    """Return a column's type, length and scale as Debezium reports them.
+
+    If the catalog has no details of the column, its family is used as the type.
+    """
     numbers = column.declared.numbers
     if column.family in ("enum", "set"):
         numbers = [1 if column.family == "enum" else 2 * len(column.labels) - 1]
@@ -120,7 +123,7 @@ def source_type(column: Column) -> dict[str, str]:
 
 
 class Types:
-    """Makes the `Table` of a description."""
+    """Chooses each column's schema and parser, according to the config."""
 
     def __init__(
         self, config: Config, selection: Selection, source: Schema, warn: Callable[[str], object]
@@ -129,7 +132,7 @@ class Types:
         self._booleans = boolean_rules(config)
 
     def table(self, info: TableInfo) -> Table:
-        """Raises `ConnectError`."""
+        """Return the converter that builds a table's events. Raises `ConnectError`."""
         name, key = info.name.full_name, info.key
         if (chosen := self._selection.key_columns(name)) is not None:
             key = chosen_key(name, [each.name for each in info.columns], chosen)

@@ -1,7 +1,13 @@
-"""The published tables whose updates and deletes PostgreSQL refuses.
+"""Finds the published tables on which PostgreSQL refuses UPDATE and DELETE.
 
-It needs a replica identity for each, which is all in the publication, and has all columns of the row
-filter. The catalog is asked, because trying a DELETE would need rights and locks.
+PostgreSQL allows these statements on a published table only if:
+
+- the table has a replica identity;
+- the publication sends every column of that identity;
+- the publication's row filter uses only columns of that identity.
+
+This module checks the conditions in the catalog, because a trial DELETE would need privileges and
+take locks.
 """
 
 from __future__ import annotations
@@ -35,7 +41,11 @@ _WORD: Final = re.compile(r"""'(?:[^']|'')*'|::[\w ]+|"((?:[^"]|"")+)"|([\w$]+)(
 
 
 class Blocked(NamedTuple):
-    """`published_as` is the oid of the table, or of its partitioned table. `reason` has the remedy."""
+    """A table on which PostgreSQL refuses updates and deletes because of a publication.
+
+    `published_as` is the oid under which it is published: its own, or that of the partitioned table
+    that it belongs to. `reason` is a message for the user, with the remedy where there is one.
+    """
 
     table: str
     published_as: int
@@ -44,7 +54,7 @@ class Blocked(NamedTuple):
 
 
 class _Column(NamedTuple):
-    """`generated` is s or v, for stored or virtual."""
+    """A column of a published table. `generated` is "s" (stored), "v" (virtual) or empty."""
 
     name: str
     generated: str
@@ -52,7 +62,7 @@ class _Column(NamedTuple):
 
 
 def blocked_writes(catalog: Catalog) -> list[Blocked]:
-    """Under all publications of the database."""
+    """Return the blocked tables of every publication in the database, not only the connector's."""
     found = []
     for table, root, publication, full, sent, row_filter, listed, rows in catalog.rows(_PUBLISHED):
         columns = [_Column(*each) for each in rows or ()]

@@ -1,4 +1,7 @@
-"""What PostgreSQL's catalog says about tables, types and the slot, and queries for rows."""
+"""Reads tables, types and the replication slot from PostgreSQL's system catalog.
+
+The same class also runs the queries that read table rows for snapshots.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ from barnabas.connect.connectors.postgres.types import Described, Types
 from barnabas.connect.errors import ConnectError, Unavailable
 
 GENERATED_IN_LOG: Final = 180000
-"""From this version on a publication can have generated columns."""
+"""The first server version (18) whose publications can include generated columns."""
 _TABLES: Final = """
     SELECT c.oid, nspname, relname, relkind = 'p', relreplident,
         EXISTS (SELECT FROM pg_constraint WHERE conrelid = c.oid AND contype = 'p' AND condeferrable),
@@ -64,9 +67,10 @@ class Published(NamedTuple):
 
 
 class Catalog:
-    """Queries on an ordinary connection. They raise psycopg2's errors.
+    """An ordinary (not replication) connection. Failed queries raise psycopg2's errors.
 
-    Each transaction brings its own settings, since a pooler may give the session to others after it.
+    Every transaction applies its settings with SET LOCAL, because a connection pooler may give the
+    session to another client between transactions.
     """
 
     def __init__(self, config: Config, context: Context, selection: Selection) -> None:
@@ -83,13 +87,13 @@ class Catalog:
         self._connection.close()
 
     def rows(self, query: str, *arguments: object) -> list[Any]:
-        """Run a statement."""
+        """Run a statement and return its rows, if it has any."""
         with self._connection.cursor() as cursor:
             cursor.execute(self._preamble + query, arguments or None)
             return list(cursor.fetchall()) if cursor.description else []
 
     def texts(self, query: str) -> list[Cells]:
-        """Rows in the text form that the log has."""
+        """Run a query and return its values as text, in the same format as the log has them."""
         types = psycopg2.extensions
         with self._connection.cursor() as cursor:
             as_text = types.new_type(tuple(types.string_types), "TEXT", types.UNICODE)
@@ -105,7 +109,10 @@ class Catalog:
 
     @contextmanager
     def transaction(self, mode: str = "") -> Iterator[None]:
-        """It is rolled back at the end of the block, unless the block runs COMMIT last."""
+        """Run the block in a transaction. `mode` is appended to BEGIN.
+
+        The transaction is rolled back at the end, unless the block's last statement is COMMIT.
+        """
         self._preamble = ""
         try:
             self.rows(f"BEGIN {mode}; {self._settings}")
@@ -132,13 +139,13 @@ class Catalog:
         return Described(*found[0]) if found else Described(0, -1, 0, None)
 
     def database_oid(self) -> int:
-        """It changes when a database is dropped and created again."""
+        """Return the database's oid, which changes if it is dropped and created again."""
         return int(
             self.rows("SELECT oid FROM pg_database WHERE datname = current_database()")[0][0]
         )
 
     def end_of_log(self) -> int:
-        """How far the stream can get at this moment."""
+        """Return the LSN up to which the server can stream its log right now."""
         ((end,),) = self.rows(
             "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()"
             " ELSE pg_current_wal_flush_lsn() END - '0/0'"
@@ -164,7 +171,7 @@ class Catalog:
         return Slot(int(confirmed), bool(lost), reader)
 
     def drop_slot(self) -> None:
-        """Fails while something reads it."""
+        """Drop the connector's slot. This fails while a process is streaming from it."""
         self.rows("SELECT pg_drop_replication_slot(%s)", self._config["slot.name"])
 
     def published(self) -> list[Published]:
@@ -172,7 +179,7 @@ class Catalog:
         return [Published(*row) for row in self.rows(_PUBLISHED, self._config["publication.name"])]
 
     def describe(self, tables: Sequence[Published]) -> list[TableInfo]:
-        """Those of the tables that still exist, in their order."""
+        """Return the full description of each table, in order. Dropped tables are left out."""
         wanted = {each.oid: each for each in tables}
         columns: dict[int, list[Attribute]] = {oid: [] for oid in wanted}
         for oid, generated, default, *rest in self.rows(_ATTRIBUTES, list(wanted)):
@@ -202,7 +209,10 @@ class Catalog:
         return [found[oid] for oid in wanted if oid in found]
 
     def table(self, info: TableInfo | None, relation: Relation) -> RelationTable:
-        """What makes the events of a relation. Raises `ConnectError`."""
+        """Return the converter that builds the events of a relation. Raises `ConnectError`.
+
+        `info` is the table's current description, or None if the table no longer exists.
+        """
         chosen = self._selection.key_columns(f"{relation.schema}.{relation.name}")
         key = key_of(relation, info, chosen)
         self._described.cache_clear()  # an enum may have new values

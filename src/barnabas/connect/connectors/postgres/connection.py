@@ -1,4 +1,4 @@
-"""Connections to PostgreSQL, and which of their errors are worth a restart."""
+"""Opens connections to PostgreSQL, and sorts its errors into retriable and fatal ones."""
 
 from __future__ import annotations
 
@@ -23,12 +23,16 @@ _SETTINGS: Final = {
     "idle_in_transaction_session_timeout": "0",
     "standard_conforming_strings": "on",
     "row_security": "off",
-    "jit": "off",  # compiling a query of the catalog takes seconds
+    "jit": "off",  # with JIT, compiling a catalog query takes seconds
 }
-"""Fixes the text form of values, in the snapshot and in the log. Without row security a query
-fails where a policy would hide rows."""
+"""The settings of every session. They pin the text format of values, so that a snapshot and the log
+agree. With `row_security` off, a query fails instead of silently omitting the rows that a policy
+hides.
+"""
 _NEWER_TIMEOUTS: Final = {"idle_session_timeout": 140000, "transaction_timeout": 170000}
-"""With the first version that has each. Either would end a long snapshot again and again."""
+"""Timeouts that only newer servers have, each with the first version that has it. They are turned
+off, because either would abort a long snapshot on every attempt.
+"""
 _ADVICE: Final = {
     "row-level security": "give the connector's user BYPASSRLS, or the snapshot would miss rows",
     "replication slots are in use": "drop a slot that nobody reads, or raise max_replication_slots",
@@ -40,20 +44,24 @@ _ADVICE: Final = {
     "slot and reset the connector's offsets",
 }
 TABLE_IS_CHANGING: Final = ("55P03", "42P01")
-"""It is locked, or was just renamed or dropped."""
+"""The SQLSTATEs that mean a table is locked, or was just renamed or dropped."""
 
 
 def explain(error: Exception) -> ConnectError:
-    """`Unavailable`, which restarts the task, or a final `ConnectError` with advice."""
+    """Translate a driver error into a Connect error, with advice where there is some.
+
+    The result is `Unavailable`, which restarts the task, or a `ConnectError` that fails it.
+    """
     found = failures.explain(error)
-    if "while in recovery" in str(found):  # a standby that a failover has yet to promote
+    # This is a standby that a failover has not promoted yet, so a restart may succeed.
+    if "while in recovery" in str(found):
         return Unavailable(str(found))
     advice = next((f"; {each}" for words, each in _ADVICE.items() if words in str(found)), "")
     return type(found)(f"{found}{advice}")
 
 
 def stream_error(message: str, code: str | None) -> ConnectError:
-    """As `explain`, for what libpq says when it is called directly."""
+    """Like `explain`, for the message and SQLSTATE of a direct call to libpq."""
     error = psycopg2.OperationalError(message)
     error.__setstate__({"pgcode": code})
     return explain(error)
@@ -61,7 +69,7 @@ def stream_error(message: str, code: str | None) -> ConnectError:
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """Turn the driver's errors into those of `explain`."""
+    """Translate psycopg2's errors in the block with `explain`."""
     try:
         yield
     except psycopg2.Error as error:
@@ -73,7 +81,7 @@ def _settings(version: int) -> dict[str, str]:
 
 
 def local_settings(config: Config, version: int) -> str:
-    """The statements that begin each transaction of an ordinary connection."""
+    """Return the SET LOCAL statements that begin each transaction of an ordinary connection."""
     settings = _settings(version) | {
         "lock_timeout": str(max(config["snapshot.lock.timeout.ms"], 0))
     }
@@ -81,7 +89,7 @@ def local_settings(config: Config, version: int) -> str:
 
 
 def connect(config: Config, context: Context, *, replication: bool = False) -> Any:
-    """A psycopg2 connection without an open transaction."""
+    """Open a psycopg2 connection, either in autocommit mode or for logical replication."""
     files = {name: config[f"database.{name}"] for name in ("sslrootcert", "sslcert", "sslkey")}
     connection = psycopg2.connect(
         host=config["database.hostname"],
@@ -97,8 +105,10 @@ def connect(config: Config, context: Context, *, replication: bool = False) -> A
         connection_factory=extras.LogicalReplicationConnection if replication else None,
         **{name: str(context.path(path)) for name, path in files.items() if path},
     )
-    if replication:  # no pooler shares such a session
-        # Creating a slot waits for all open transactions, which counts as waiting for a lock.
+    # No pooler shares a replication session, so the settings can be made once for all of it.
+    if replication:
+        # Creating a slot waits for all open transactions. `lock_timeout` would apply to that wait,
+        # so it is turned off.
         settings = _settings(connection.server_version) | {"lock_timeout": "0"}
         connection.cursor().execute("".join(f"SET {n} = '{v}'; " for n, v in settings.items()))
     else:

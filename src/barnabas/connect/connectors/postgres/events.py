@@ -1,4 +1,4 @@
-"""The events of one of PostgreSQL's relations, and of its logical decoding messages. Pure."""
+"""Builds the events for PostgreSQL's tables and for its logical decoding messages. Pure."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from barnabas.connect.records import Record
 from barnabas.connect.schema import Schema
 
 _SIZED_TEXT: Final = (1042, 1043)
-"""char(n) and varchar(n)"""
+"""The type oids of char(n) and varchar(n)."""
 _TEXT, _NUMBER = Schema.STRING.as_optional(), Schema.INT64.as_optional()
 _SOURCE: Final = Schema.struct(
     {
@@ -51,7 +51,7 @@ _MESSAGE_KEY: Final = struct_named("postgresql.MessageKey", prefix=_TEXT)
 
 
 class RelationTable(Table):
-    """Makes the events of one relation."""
+    """Builds the events of one table, with the columns that a `Relation` message lists."""
 
     def __init__(
         self,
@@ -63,7 +63,10 @@ class RelationTable(Table):
         attributes: Sequence[Attribute] = (),
         warn: Callable[[str], object] = lambda _text: None,
     ) -> None:
-        """`attributes` may be newer than `relation`. Raises `ConnectError`."""
+        """`attributes` are the table's columns in the catalog, which may be newer than `relation`.
+
+        They supply NOT NULL and the defaults. Raises `ConnectError`.
+        """
         self.relation, known = relation, {each.name: each for each in attributes}
 
         def described(column: Column) -> SourceColumn:
@@ -90,7 +93,7 @@ class RelationTable(Table):
 
 
 class Messages:
-    """Makes the events of `pg_logical_emit_message`."""
+    """Builds the events for messages that were written with `pg_logical_emit_message`."""
 
     def __init__(self, config: Config) -> None:
         self._topic = f"{config['topic.prefix']}.message"
@@ -106,7 +109,7 @@ class Messages:
         )
 
     def event(self, message: Logical, facts: dict[str, Any]) -> Record:
-        """`facts` has the envelope's source and times."""
+        """Return the event for one message. `facts` has the envelope's `source` and timestamps."""
         key = {"prefix": message.prefix}
         body = key | {"content": self._content.parse(f"\\x{message.content.hex()}")}
         value = {"op": "m", "ts_ms": facts["ts_ms"], "source": facts["source"], "message": body}

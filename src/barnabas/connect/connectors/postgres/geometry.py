@@ -1,4 +1,4 @@
-"""PostgreSQL's and PostGIS's shapes, and pgvector's vectors, as Debezium's structs. Pure."""
+"""Converts geometric types, PostGIS types and pgvector's vectors to Debezium's types. Pure."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ def _numbers(text: str) -> list[float]:
 
 
 def _wkb(header: Sequence[int], numbers: Sequence[float]) -> bytes:
-    """Well-known binary, little-endian. The header has the type and the counts."""
+    """Encode a shape as little-endian well-known binary (WKB).
+
+    `header` has the geometry type and the counts, and `numbers` has the coordinates.
+    """
     return struct.pack(f"<B{len(header)}I{len(numbers)}d", 1, *header, *numbers)
 
 
@@ -100,4 +103,4 @@ KINDS: Final = {
     "halfvec": _vector("Float", Schema.FLOAT32),
     "sparsevec": Kind(_SPARSE, _sparse, _sparse("{}/0")),
 }
-"""By the type's name."""
+"""The `Kind` of each type, by its name in PostgreSQL."""

@@ -1,4 +1,7 @@
-"""The types and defaults that Debezium gives columns, where they differ from Barnabas's. Pure."""
+"""Debezium's mapping of PostgreSQL's types and defaults, for `output.form=java`. Pure.
+
+This module has only the differences from Barnabas's mapping in `types.py`.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,9 @@ _ZEROS: Final = {
     "timestamptz": f"{_EPOCH}+00",
     "interval": "PT0S",
 }
-"""The types that have defaults in the schema, and the text that stands for a function's result."""
+"""The types whose column defaults appear in the schema, each with its zero value as text. The zero
+stands in for a default that calls a function, such as `now()`.
+"""
 _EMPTY: Final[dict[str, Any]] = {
     "string": "",
     "bytes": b"",
@@ -125,7 +130,7 @@ _TIMES: Final = {
 
 
 class JavaTypes(Types):
-    """For `output.form=java`. Every kind has its `empty` value."""
+    """Maps types as Debezium does. Every `Kind` that `captured` returns has an `empty` value."""
 
     def __init__(self, describe: Callable[[int], Described], config: Config) -> None:
         super().__init__(describe, config)
@@ -149,7 +154,7 @@ class JavaTypes(Types):
         }
 
     def captured(self, oid: int, modifier: int) -> Kind | None:
-        """None for a type that Debezium leaves out."""
+        """Return the `Kind` of a column, or None for a type that Debezium leaves out."""
         described = self.describe(oid)
         if described.base:
             return self.captured(described.base, described.modifier)
@@ -227,7 +232,10 @@ class JavaTypes(Types):
         return kind._replace(empty=kind.parse(_at_scale("0", modifier)))
 
     def _money(self, scale: int) -> Kind:
-        """The session's lc_monetary decides the text, so only its digits and sign are read."""
+        """Return the `Kind` for MONEY, with `scale` decimal places.
+
+        The text format depends on the session's `lc_monetary`, so only digits and sign are read.
+        """
         kind, places = self._numeric(4 + scale), self.describe(_MONEY).modifier
 
         def parse(text: str) -> Any:
@@ -239,7 +247,11 @@ class JavaTypes(Types):
         return Kind(schema, parse, kind.parse(f"{0:.{scale}f}"))
 
     def default(self, oid: int, modifier: int, kind: Kind, expression: str | None) -> Any:
-        """A literal's value, or the type's zero for a function. Other expressions give None."""
+        """Return the schema's default for a column with the DEFAULT `expression`.
+
+        A literal gives its value, and a function call gives the type's zero. Other expressions give
+        None.
+        """
         described = self.describe(oid)
         name, zero = described.name, "" if described.labels else _ZEROS.get(described.name)
         if not expression or expression.startswith("NULL") or zero is None or kind.schema.fields:
@@ -256,12 +268,13 @@ class JavaTypes(Types):
                 logical.unscaled(value, logical.scale_of(kind.schema))
         except (ValueError, ArithmeticError, DataError):
             return None
-        is_nan = isinstance(value, float) and text == "NaN"  # a schema must equal itself
+        # NaN is not used as a default, because the schema would then not equal itself.
+        is_nan = isinstance(value, float) and text == "NaN"
         return None if is_nan or (name == "timestamptz" and "inf" in text) else value
 
 
 def _at_scale(text: str, modifier: int) -> str:
-    """A number with at least the places of its column."""
+    """Pad a number's text with zeros to the scale of its NUMERIC column."""
     scale = (modifier - 4) & 0x7FF
     return f"{Decimal(text):.{scale}f}" if len(text.partition(".")[2]) < scale < 0x400 else text
 

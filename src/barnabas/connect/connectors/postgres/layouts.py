@@ -1,8 +1,11 @@
-"""Notices changes of the schema that alter rows without an event in the log. Pure.
+"""Detects schema changes that alter a table's rows without any event in the log. Pure.
 
-A new column's default, a renamed column or enum value and a table that joins the publication are
-such changes. The offset keeps a short fingerprint of each column, so that they are also noticed
-after a stop.
+Examples are a new column with a default, a renamed column or enum value, and a table that joins the
+publication. After such a change the topic no longer matches the table, so the source sends the rows
+again or warns.
+
+A table's layout is a set of short fingerprints ("marks") of its name and columns. The layouts are
+saved in the offset, so a change is also detected if it was made while the connector was stopped.
 """
 
 from __future__ import annotations
@@ -25,20 +28,26 @@ def _mark(*parts: object) -> str:
 
 
 class Layout(NamedTuple):
-    """A published table's highest column number, and its fingerprints: none if not captured."""
+    """The fingerprints of one published table.
+
+    `highest` is the highest column number, so any column above it was added later. `marks` is empty
+    if the table is published but not captured.
+    """
 
     highest: int = 0
     marks: frozenset[str] = frozenset()
     names: frozenset[str] = frozenset()
-    """Fingerprints of all names that its columns have had. Copies still have those columns."""
+    """Fingerprints of every name that the table's columns have ever had. Downstream copies of the
+    table still have columns with these names.
+    """
 
     def is_of(self, info: TableInfo) -> bool:
-        """Whether it was captured under this table's name and row filter."""
+        """Whether this layout was recorded under the table's current name and row filter."""
         return _mark(info.full_name, info.row_filter) in self.marks
 
 
 def dump_layouts(layouts: Mapping[int, Layout]) -> str:
-    """For the offset."""
+    """Serialise the layouts, by table oid, for the offset's `tables` field."""
     return " ".join(
         f"{oid}:{highest}:{''.join(sorted(marks))}:{''.join(sorted(names))}"
         for oid, (highest, marks, names) in layouts.items()
@@ -55,7 +64,11 @@ def load_layouts(text: str) -> dict[int, Layout]:
 
 
 def check_former_names(relation: Relation, info: TableInfo, selection: Selection) -> None:
-    """Raise `ConnectError` if the log has a protected column under a name that no setting has."""
+    """Raise `ConnectError` if the log would expose a protected column under an old name.
+
+    `relation` is the table as the log describes it, and `info` is the table today. A column that is
+    masked or excluded today must also be masked or excluded under its name in the log.
+    """
     table, now = f"{relation.schema}.{relation.name}", info.relation().columns
     names = {each.name for each in info.attributes}
     for at, column in enumerate(relation.columns):
@@ -71,7 +84,11 @@ def layouts_of(
     selection: Selection,
     before: Mapping[int, Layout],
 ) -> dict[int, Layout]:
-    """The layouts of the captured tables, and of the other published ones."""
+    """Compute the current layout of every published table, by oid.
+
+    `others` has the oids of the published tables, and those that are not captured get an empty
+    layout. `before` supplies the former column names.
+    """
     layouts = dict.fromkeys(others, Layout())
     for info in captured:
         marks = {_mark(info.full_name, info.row_filter)}
@@ -91,11 +108,14 @@ def layouts_of(
 def silent_change(
     info: TableInfo, before: Layout | None, selection: Selection, *, all_tables: bool
 ) -> str | None:
-    """Why the rows in the topic differ from the table's; None if they don't.
+    """Return why the rows in the topic no longer match the table, or None if they still do.
 
-    Raises `ConnectError` if a masked or excluded column would be sent under a new name.
+    `before` is the table's previous layout. Raises `ConnectError` if a masked or excluded column
+    would be sent in clear under a new name.
     """
-    if before is None:  # a publication of all tables has had each of its rows from the start
+    # The table is new to the publication. FOR ALL TABLES has published it since its creation, so in
+    # that case no row was missed.
+    if before is None:
         return None if all_tables else "it has joined the publication"
     reason, moved = None, not before.is_of(info)
     if moved:
@@ -122,7 +142,11 @@ def silent_change(
 
 
 def _has_renamed_label(column: Attribute, before: Layout) -> bool:
-    """Values that were only added come after the former ones."""
+    """Whether a value of the column's enum was renamed since the layout `before`.
+
+    Labels are listed oldest first. If values were only added, the old list is a prefix of the new
+    one.
+    """
     starts = (column.labels[:end] for end in range(len(column.labels), 0, -1))
     return _mark(column.number, "enum") in before.marks and not any(
         _mark(column.number, "enum", *each) in before.marks for each in starts

@@ -12,7 +12,7 @@ _LENGTH: Final = struct.Struct(">i").unpack_from
 
 
 class Column(NamedTuple):
-    """`identifies`: it is part of the replica identity."""
+    """A column in a `Relation`. `identifies` is true if it is part of the replica identity."""
 
     name: str
     oid: int
@@ -21,7 +21,7 @@ class Column(NamedTuple):
 
 
 class Relation(NamedTuple):
-    """Comes before a table's first change, and again after its columns have changed."""
+    """Describes a table. It is sent before the table's first change, and after it is altered."""
 
     oid: int
     schema: str
@@ -32,7 +32,7 @@ class Relation(NamedTuple):
 
 
 class Begin(NamedTuple):
-    """`lsn` is the place of the transaction's commit record."""
+    """The start of a transaction. `lsn` is the position of its commit record."""
 
     lsn: int
     time_us: int
@@ -40,13 +40,13 @@ class Begin(NamedTuple):
 
 
 class Commit(NamedTuple):
-    """Streaming from `end_lsn` gives the transactions after this one."""
+    """The end of a transaction. Streaming from `end_lsn` gives the transactions after it."""
 
     end_lsn: int
 
 
 class Change(NamedTuple):
-    """`op` is c, u or d."""
+    """A change of one row. `op` is "c" for an insert, "u" for an update or "d" for a delete."""
 
     op: str
     oid: int
@@ -55,13 +55,13 @@ class Change(NamedTuple):
 
 
 class Truncate(NamedTuple):
-    """These tables were emptied."""
+    """A TRUNCATE of the tables with these oids."""
 
     oids: tuple[int, ...]
 
 
 class Logical(NamedTuple):
-    """What `pg_logical_emit_message` wrote. `lsn` is where it ends."""
+    """A message written with `pg_logical_emit_message`. `lsn` is the end of its log record."""
 
     transactional: bool
     lsn: int
@@ -70,7 +70,7 @@ class Logical(NamedTuple):
 
 
 class Replicated(NamedTuple):
-    """The open transaction came from a replication origin, where it was committed at `lsn`."""
+    """Says that the open transaction was replicated from `origin`, where it committed at `lsn`."""
 
     origin: str
     lsn: int
@@ -80,7 +80,7 @@ Message: TypeAlias = Relation | Begin | Commit | Change | Truncate | Logical | R
 
 
 def decode(data: bytes) -> Message | None:
-    """One message; None for those that say nothing about rows."""
+    """Decode one message. Returns None for the message types that capture does not need."""
     tag = chr(data[0])
     if tag in "IUD":
         old, new, at = None, None, 5
@@ -109,12 +109,14 @@ def _cells(data: bytes, at: int) -> tuple[Cells, int]:
     count, at = int.from_bytes(data[at : at + 2]), at + 2
     for _ in range(count):
         kind = data[at]
-        if kind == 116:  # t: text
+        # "t": a value as text.
+        if kind == 116:
             end = at + 5 + _LENGTH(data, at + 1)[0]
             cells.append(data[at + 5 : end].decode())
             at = end
         else:
-            cells.append(None if kind == 110 else UNCHANGED)  # n: null
+            # "n" is NULL, "u" is unchanged.
+            cells.append(None if kind == 110 else UNCHANGED)
             at += 1
     return cells, at
 

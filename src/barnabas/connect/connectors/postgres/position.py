@@ -1,9 +1,35 @@
-"""Where capture stands, and whether a stored offset belongs to the server that it finds. Pure.
+"""Tracks the position in PostgreSQL's log, and checks a stored offset against the server. Pure.
 
-`lsn_commit` is the place in the log before which everything has been sent. Inside a transaction the
-offset also has `lsn_tx`, the place of its commit record, and `changes`, how many of its changes
-were sent. The slot is confirmed only up to stored offsets, so a slot that is ahead of the offset is
-another slot, or has another reader.
+The rule is that streaming resumes exactly at the stored offset, or the task fails. These fields of
+the offset give the position (an LSN is a byte position in the log):
+
+| field              | meaning                                                              |
+|--------------------|----------------------------------------------------------------------|
+| `lsn_commit`       | Every transaction that commits before this LSN has been sent.        |
+| `lsn_tx`           | The commit LSN of a transaction that has been sent only in part.     |
+| `changes`          | How many changes of that transaction have been sent.                 |
+| `messages`         | How many of its logical decoding messages have been sent.            |
+| `last_tx`          | The LSN and time of the last complete transaction that had changes.  |
+| `lsn`, `lsn_proc`  | The LSN of the last message, under Debezium's field names.           |
+| fields of `Origin` | The cluster, timeline, database and slot that these LSNs belong to.  |
+
+No change is lost, because the slot is confirmed only up to offsets that are stored. The server
+therefore keeps everything after the stored offset. It also follows that a slot which is ahead of
+the offset was created again, or was read by something else. `mismatch` detects this and the other
+causes of a gap before streaming starts.
+
+No change that the offset covers is sent again. The stream starts at the slot's confirmed position,
+which may be before the offset, and `WalProgress` takes it through three stages:
+
+1. Replaying (`replaying` is true), until the stream reaches `lsn_commit`. Nothing is sent.
+2. Resuming, inside the transaction `lsn_tx`. The server always sends a transaction from its start,
+   so the first `changes` changes are skipped.
+3. Streaming. Every change is new.
+
+The replay also verifies the log. A server that was restored from a copy of its disk keeps its
+identity and timeline, so it can pass `mismatch`, but its log holds other transactions. The last
+transaction of the replay must therefore be `last_tx`. If it is not, `WalProgress` raises
+`Diverged`.
 """
 
 from __future__ import annotations
@@ -16,7 +42,7 @@ from barnabas.connect.records import Position
 
 
 def parse_lsn(text: str) -> int:
-    """From PostgreSQL's form, 16/B374D848."""
+    """Parse an LSN in PostgreSQL's notation, such as 16/B374D848."""
     high, low = text.split("/")
     return int(high, 16) << 32 | int(low, 16)
 
@@ -27,7 +53,7 @@ def lsn_text(lsn: int) -> str:
 
 
 class Origin(NamedTuple):
-    """What a position is a position in. The names are fields of the offset."""
+    """Identifies the log that an LSN belongs to. Each field is also a field of the offset."""
 
     system_id: str
     timeline: int
@@ -36,7 +62,11 @@ class Origin(NamedTuple):
 
 
 class Server(NamedTuple):
-    """`end` is the end of its log, and `forks` are the ends of its earlier timelines."""
+    """The server that the task has connected to.
+
+    `end` is the end of its log. `forks` maps each earlier timeline to the LSN at which the server
+    left it.
+    """
 
     origin: Origin
     end: int
@@ -44,7 +74,11 @@ class Server(NamedTuple):
 
 
 class Slot(NamedTuple):
-    """`lost`: the server has invalidated it. `reader` is the process that streams from it."""
+    """The state of a replication slot.
+
+    Streaming starts at the LSN `confirmed`. `lost` is true if the server has invalidated the slot.
+    `reader` is the pid of the server process that is streaming from it, if any.
+    """
 
     confirmed: int
     lost: bool = False
@@ -52,17 +86,21 @@ class Slot(NamedTuple):
 
 
 def has_position(stored: Position) -> bool:
-    """False for no offset, and for one that only holds an intent."""
+    """Whether an offset has a log position.
+
+    The offset that is stored before the slot is created has none.
+    """
     return bool(stored.get("lsn_commit") or stored.get("lsn"))
 
 
 def mismatch(
     stored: Position, server: Server, slot: Slot | None, *, trust_slot: bool
 ) -> str | None:
-    """Why streaming can't go on from a stored offset without a gap; None if it can.
+    """Return why streaming can't resume at a stored offset without a gap, or None if it can.
 
-    An offset that names no origin is from Debezium or an early version, or was set by a user. Their
-    slots move ahead of the offset while tables are quiet, so that is no sign of a gap.
+    An offset without the `Origin` fields was written by Debezium, by an early release or by a user.
+    With such an offset the slot may have moved ahead while the tables were idle. A slot that is
+    ahead of it is therefore not treated as a gap.
     """
     origin, committed = server.origin, stored.get("lsn_commit") or 0
     if not has_position(stored):
@@ -104,19 +142,20 @@ def mismatch(
 
 
 class Diverged(Exception):
-    """The log before the stored offset is not the log that was read."""
+    """The server's log before the stored offset differs from the log that was read earlier."""
 
 
 class WalProgress:
-    """Follows the stream, and says which changes are new.
+    """Tracks the position in the stream, and decides which changes have not been sent yet.
 
-    The stream begins at the slot's position, which may be before the stored offset. That stretch is
-    not sent again, but its last transaction must be the one that the offset names: a server that
-    was put back to a copy of its disk keeps its identity and timeline, and differs only there.
+    `committed` is the LSN before which all transactions have been sent, and it never decreases.
+    `lsn` is the position of the latest message. `inside` is true between the BEGIN and the COMMIT
+    of `transaction`. `replaying` is true until the stream reaches the stored offset; the module's
+    docstring explains why that part is read and checked.
     """
 
     def __init__(self, stored: Position, confirmed: int, publication: str) -> None:
-        """`confirmed` is where the stream begins."""
+        """`confirmed` is the slot's confirmed LSN, at which the stream starts."""
         self.committed: int = max(stored.get("lsn_commit") or 0, confirmed)
         self.lsn = self.committed
         self.transaction = Begin(0, 0, 0)
@@ -126,29 +165,35 @@ class WalProgress:
         self._resume: tuple[int | None, int] = stored.get("lsn_tx"), stored.get("changes", 0)
         self._messages, self._messages_sent = 0, stored.get("messages", 0)
         self._debezium: tuple[int | None, int] = stored.get("txId"), stored.get("lsn_proc") or 0
-        """The transaction in which Debezium stopped, and the place of its last event."""
+        """From an offset that Debezium wrote: the id of the transaction in which it stopped, and
+        the LSN of its last event.
+        """
         self._last = ""
         self._expected: str | None = None
         last, _, scope = str(stored.get("last_tx", "")).partition("@")
-        if scope == self._scope():  # else a user has moved the offset, or changed the publication
+        # `last_tx` can't be checked if a user has moved the offset or changed the publication.
+        if scope == self._scope():
             self._expected = last if last and int(last.partition(":")[0]) >= confirmed else ""
 
     def _scope(self) -> str:
         return f"{self.committed}:{self._publication}"
 
     def begin(self, transaction: Begin) -> None:
-        """Raises `Diverged`."""
+        """Record the start of a transaction. Raises `Diverged` if the replay fails its check."""
         self._reach(transaction.lsn)
         self.transaction, self._changes, self.inside = transaction, 0, True
         self._messages = 0
 
     @property
     def is_unsent(self) -> bool:
-        """Whether nothing of the open transaction was sent before the start."""
+        """Whether no part of the open transaction was sent before this task started."""
         return not self.replaying and self._resume[0] != self.transaction.lsn
 
     def is_new_message(self, message: Logical) -> bool:
-        """As `is_new`. Messages are counted apart, because only Java's form asks for them."""
+        """Like `is_new`, for a logical decoding message.
+
+        Messages have a separate count, because the server sends them only with `output.form=java`.
+        """
         if not message.transactional:
             new = message.lsn > self.committed
             self.advance(message.lsn)
@@ -157,23 +202,28 @@ class WalProgress:
         return self.is_unsent or (not self.replaying and self._messages > self._messages_sent)
 
     def is_new(self) -> bool:
-        """Count a change of the open transaction. False if it was sent before."""
+        """Count one change of the open transaction, and return False if it was sent before."""
         self._changes += 1
         if self.replaying:
             return False
         if self.transaction.xid == self._debezium[0] and self.lsn < self._debezium[1]:
-            return False  # those at that place are sent again: several events can share one
+            # Debezium has sent this change. Changes at exactly its last LSN are sent again, because
+            # several events can share an LSN.
+            return False
         return self._resume[0] != self.transaction.lsn or self._changes > self._resume[1]
 
     def commit(self, end: int) -> None:
-        """The open transaction ends before `end`."""
+        """Record the commit of the open transaction, whose commit record ends at `end`."""
         if self._changes:
             self._last = f"{self.transaction.lsn}:{self.transaction.time_us}"
         self.inside = False
         self.advance(end)
 
     def advance(self, lsn: int) -> None:
-        """The server has sent all before `lsn`. Raises `Diverged`."""
+        """Record that the server has sent everything before `lsn`. Raises `Diverged`.
+
+        This has no effect inside a transaction.
+        """
         if not self.inside:
             self._reach(lsn)
             self.committed = max(self.committed, lsn)
@@ -185,7 +235,7 @@ class WalProgress:
             self.replaying = False
 
     def offset(self) -> dict[str, Any]:
-        """The fields of the offset that say where to go on."""
+        """Return the fields of the offset that say where to resume."""
         offset: dict[str, Any] = dict.fromkeys(("lsn", "lsn_proc"), self.lsn)
         offset["lsn_commit"] = self.committed
         place, sent = self._resume

@@ -1,8 +1,10 @@
-"""The publication: creating it, adding tables, and checking it against the connector's lists.
+"""Creates the publication, adds tables to it, and checks it against the include lists.
 
-Others may read the same publication, so no table is ever removed from it. PostgreSQL refuses the
-application's updates and deletes of some published tables. Each change made here is therefore tried
-in a transaction, and undone if it would add one to them.
+Other subscribers may use the same publication, so no table is ever removed from it.
+
+Publishing a table can make PostgreSQL refuse the application's updates and deletes, for example if
+the table has no key (see `blocked_writes.py`). Each change to the publication is therefore made in
+a transaction, which is rolled back if the change would block another table.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from barnabas.connect.errors import ConnectError
 
 _MODE: Final = "publication.autocreate.mode"
 _SIGNATURE: Final = "Barnabas reads it through the slot"
-"""The start of the comment on a publication that this connector has created."""
+"""The start of the SQL comment that marks a publication as created by a Barnabas connector."""
 _USER_TABLES: Final = """
     SELECT c.oid, nspname, relname, relkind = 'p', relpersistence = 'p',
         CASE WHEN relispartition THEN ARRAY(
@@ -51,12 +53,15 @@ def _refusal(blocked: Sequence[Blocked], cause: str) -> str:
 
 
 def _is_own_list(all_tables: bool, comment: str | None) -> bool:
-    """Whether a publication lists its tables, and was created by this connector."""
+    """Whether a publication was created by Barnabas with a table list, not FOR ALL TABLES."""
     return not all_tables and (comment or "").startswith(_SIGNATURE)
 
 
 class Publication:
-    """The one that the config names. Methods raise psycopg2's errors and `ConnectError`."""
+    """The publication that `publication.name` names, which may not exist yet.
+
+    Methods raise psycopg2's errors and `ConnectError`.
+    """
 
     def __init__(
         self, config: Config, context: Context, selection: Selection, catalog: Catalog
@@ -73,7 +78,9 @@ class Publication:
         self._mode = self._chosen_mode(is_own_list=bool(found) and _is_own_list(*found[0][::2]))
         self._warned: set[Blocked] = set()
         self._waiting: list[TableInfo] = []
-        """The tables that can't be added yet. They are tried again when they change, or at a start."""
+        """The tables that can't be added yet, because publishing them would block their writes.
+        They are tried again when their definition changes, or when the task restarts.
+        """
         self.all_tables: bool = found[0][0] if found else self._mode == "all_tables"
         self._via_root: bool = found[0][1] if found else config["publish.via.partition.root"]
         if not found and self._mode == "disabled" and config["snapshot.mode"] != "initial_only":
@@ -89,12 +96,13 @@ class Publication:
             )
 
     def _chosen_mode(self, *, is_own_list: bool) -> str:
-        """The mode that the config names, or else the one that publishes no more than it needs.
+        """Return `publication.autocreate.mode`. If it is unset, publish no more than needed.
 
-        A publication of all tables blocks the writes to every table that lacks a key, also to those
-        that are created later. Its one advantage is that it has each change of a future table. So
-        a config that lists its tables by name gets a publication of just these. That publication
-        grows with the list, whatever the list becomes.
+        A publication FOR ALL TABLES blocks updates and deletes of every table without a key,
+        including tables that are created later. Its one advantage is that it has every change of a
+        future table. A config that lists existing tables by name therefore gets the mode
+        `filtered`. A publication that was created that way stays `filtered`, and grows with the
+        include list even if the list later has patterns.
         """
         if self._config.raw.get(_MODE, "").strip():
             return str(self._config[_MODE])
@@ -109,7 +117,11 @@ class Publication:
         return f"{_SIGNATURE} {self._config['slot.name']} for {prefix}"
 
     def check_slot_is_ours(self) -> None:
-        """For a connector without an offset: the slot may be that of one that is stopped."""
+        """Raise `ConnectError` if the slot belongs to a connector with another `topic.prefix`.
+
+        A connector without an offset calls this, because an idle slot may belong to a connector
+        that is stopped. The owner is recorded in the comment on its publication.
+        """
         start = self._signature("")
         comments = self._catalog.rows(
             "SELECT obj_description(oid, 'pg_publication') FROM pg_publication"
@@ -127,7 +139,11 @@ class Publication:
         return [_Existing(*row) for row in self._catalog.rows(_USER_TABLES)]
 
     def _wanted(self) -> list[Published]:
-        """The tables that a filtered publication needs, as it would name them."""
+        """Return the tables that a `filtered` publication needs.
+
+        A partitioned table appears as its root or as its partitions, whichever the publication
+        sends.
+        """
         signals = self._config["signal.data.collection"]
         listed = {
             each.oid: each
@@ -139,7 +155,7 @@ class Publication:
         return [Published(*t[:3]) for t in listed.values() if listed.keys().isdisjoint(t.ancestors)]
 
     def planned(self) -> list[Published]:
-        """The tables that it has after `ensure`."""
+        """Return the tables that the publication will have after `ensure`, changing nothing."""
         published = self._catalog.published()
         if self.exists and (self.all_tables or self._mode != "filtered"):
             return published
@@ -149,7 +165,11 @@ class Publication:
         return published + [each for each in self._wanted() if each.oid not in known]
 
     def add_new_tables(self) -> None:
-        """While streaming. A table that is busy holds up neither its writers nor the stream."""
+        """Add newly created tables to a `filtered` publication while the task is streaming.
+
+        The wait for a table's lock is short, so a busy table delays neither its writers nor the
+        stream for long. A later call tries that table again.
+        """
         try:
             self.ensure(streaming=True, preamble="SET LOCAL lock_timeout = 200; ")
         except psycopg2.Error as error:
@@ -157,15 +177,18 @@ class Publication:
                 raise
 
     def ensure(self, *, streaming: bool, preamble: str = "") -> None:
-        """Create it, or add what a filtered one lacks. Call it only if the slot is free or ours.
+        """Create the publication, or add the tables that a `filtered` one lacks.
 
-        If the slot exists (`streaming`), this waits for the open writes to the added tables: the
-        stream would lack them, and a snapshot would not see them yet.
+        Call it only if no other connector uses the slot. `streaming` means that the slot already
+        exists. The added tables are then locked, which waits for transactions that have written to
+        them. Those writes would otherwise be missing from both the stream and a snapshot.
         """
         name, creation, missing = quoted(self.name), [], []
         if not self.exists:
             options = ["publish_via_partition_root = true"] if self._via_root else []
-            if self._catalog.version >= GENERATED_IN_LOG:  # or REPLICA IDENTITY FULL blocks writes
+            # Without this option, PostgreSQL refuses updates and deletes of a table that has a
+            # generated column and REPLICA IDENTITY FULL.
+            if self._catalog.version >= GENERATED_IN_LOG:
                 options.append("publish_generated_columns = stored")
             scope = " FOR ALL TABLES" if self.all_tables else ""
             scope += f" WITH ({', '.join(options)})" if options else ""
@@ -177,7 +200,8 @@ class Publication:
         if self._mode == "filtered" and not self.all_tables:
             known = {each.oid for each in self._catalog.published()}
             missing = [each for each in self._wanted() if each.oid not in known]
-            if self._via_root:  # a partition of a published table is published already
+            # Skip partitions whose parent table is already published.
+            if self._via_root:
                 covered = {t.oid for t in self._existing() if not known.isdisjoint(t.ancestors)}
                 missing = [each for each in missing if each.oid not in covered]
 
@@ -197,7 +221,8 @@ class Publication:
         if streaming and missing and self._waiting == self._catalog.describe(missing):
             missing = []
         if streaming and missing:
-            # A new table often gets its key a moment later, so it waits instead of stopping the task.
+            # A new table often gets its key a moment after it is created. A table that would be
+            # blocked is therefore postponed, instead of failing the task.
             blocked = self._try(preamble, statements(locking=False), keep=False)
             for each in blocked:
                 self._warn(
@@ -218,12 +243,16 @@ class Publication:
         self.exists = True
 
     def _try(self, preamble: str, statements: Sequence[str], *, keep: bool = True) -> list[Blocked]:
-        """The tables whose writes the statements would block. They take effect only without any."""
+        """Run statements in a transaction, and return the tables whose writes they would block.
+
+        The transaction is committed only if there are no such tables and `keep` is true.
+        """
         if not statements:
             return []
         with self._catalog.transaction():
             before = {each.table for each in blocked_writes(self._catalog)}
-            before.add(self._config["signal.data.collection"])  # it is not the application's
+            # The signal table is not the application's, so it may be blocked.
+            before.add(self._config["signal.data.collection"])
             self._catalog.rows(preamble + "; ".join(statements))
             blocked = [each for each in blocked_writes(self._catalog) if each.table not in before]
             if keep and not blocked:
@@ -236,7 +265,11 @@ class Publication:
             self._log.warning(text, blocked.table, blocked.reason)
 
     def warn_of_blocked_writes(self) -> None:
-        """For tables that others have published, or have created or altered since."""
+        """Warn of each table in this publication whose updates and deletes are refused.
+
+        The connector never publishes such a table. Someone else may have published, created or
+        altered it.
+        """
         for each in blocked_writes(self._catalog):
             if (
                 each.publication == self.name
@@ -247,7 +280,7 @@ class Publication:
                 )
 
     def set_identities(self, captured: Sequence[TableInfo]) -> None:
-        """Carry out `replica.identity.autoset.values`."""
+        """Set the tables' replica identities as `replica.identity.autoset.values` says."""
         rules = identity_rules(self._config["replica.identity.autoset.values"])
         for info in captured:
             for _, keyword, index in [r for r in rules if r[0].matches(info.full_name)][:1]:
@@ -261,7 +294,7 @@ class Publication:
                         )
 
     def check_lists(self, captured: Sequence[TableInfo], published: Sequence[Published]) -> None:
-        """Fail for a listed table that can't be captured; warn of patterns that match nothing."""
+        """Fail if a listed table can't be captured, and warn of patterns that match nothing."""
         selection, names = self._selection, [each.full_name for each in captured]
         signals = self._config["signal.data.collection"]
         if signals and signals not in (f"{each.schema}.{each.name}" for each in published):
@@ -286,9 +319,11 @@ class Publication:
         selection.warn_of_unmatched(self._log, columns)
 
     def check_partitions(self, captured: Sequence[TableInfo]) -> None:
-        """Fail if a column is protected under a table's name but sent under its partition's.
+        """Fail if a mask or an exclusion misses a column because of partitioning.
 
-        With `publish.via.partition.root` it is the other way round.
+        That happens if the setting names a partitioned table, but the rows are sent under the names
+        of its partitions. With `publish.via.partition.root` it happens if the setting names a
+        partition.
         """
         selection, infos = self._selection, {each.oid: each for each in captured}
         if not selection.masks and not selection.lists["column", "exclude"]:
@@ -307,7 +342,11 @@ class Publication:
                     )
 
     def _uncaptured(self, table: _Existing, captured: Sequence[TableInfo]) -> None:
-        """Raises unless the table's rows arrive under the names of its partitions or its root."""
+        """Raise `ConnectError` with the reason why a listed table is not captured.
+
+        Returns normally if the table's rows are captured under the names of its partitions or its
+        root.
+        """
         parts = {each.oid for each in self._existing() if table.oid in each.ancestors}
         if any(each.oid in parts or each.oid in table.ancestors for each in captured):
             return

@@ -1,8 +1,9 @@
-"""The replication connection: the server's identity, slots, and the stream of a slot.
+"""The replication connection, which identifies the server, creates slots and streams changes.
 
-Only `confirm` moves the slot. psycopg2's own reader confirms the position of a keepalive by itself,
-also beyond changes that are not stored yet, and can't be told not to. The stream is therefore read
-from psycopg2's libpq directly.
+Only `confirm` may move the slot, because the server discards the log before the confirmed position.
+psycopg2's reader confirms the position of each keepalive automatically, even past changes that are
+not stored yet, and this can't be turned off. The stream is therefore read by calling psycopg2's
+copy of libpq directly.
 """
 
 from __future__ import annotations
@@ -28,14 +29,20 @@ _SQLSTATE: Final = ord("C")
 
 
 class Message(NamedTuple):
-    """A message of pgoutput at `lsn`; without a payload, all before `lsn` has been sent."""
+    """One message of the stream: pgoutput's `payload` at `lsn`.
+
+    A keepalive has no payload. It means that the server has sent everything before `lsn`.
+    """
 
     lsn: int
     payload: bytes | None
 
 
 class History(NamedTuple):
-    """`forks` says where the server left each of its earlier timelines."""
+    """The cluster's system identifier and current timeline.
+
+    `forks` maps each earlier timeline to the LSN at which the server left it.
+    """
 
     system: str
     timeline: int
@@ -43,7 +50,11 @@ class History(NamedTuple):
 
 
 class NewSlot(NamedTuple):
-    """`snapshot` shows the database at `lsn`, until the connection's next command."""
+    """A slot that was just created, and whose stream starts at `lsn`.
+
+    `snapshot` names an exported snapshot of the database at exactly that LSN. It can be imported
+    only until the replication connection runs its next command.
+    """
 
     lsn: int
     snapshot: str
@@ -51,7 +62,10 @@ class NewSlot(NamedTuple):
 
 @cache
 def _libpq() -> ctypes.PyDLL:
-    """The calls keep the GIL: none waits, except the flush of a few bytes."""
+    """Load the libpq functions that psycopg2 is linked with.
+
+    The calls keep the GIL. None of them blocks, except to flush a few bytes.
+    """
     library = ctypes.PyDLL(psycopg2._psycopg.__file__)
     pointer, number, text = ctypes.c_void_p, ctypes.c_int, ctypes.c_char_p
     for name, result, arguments in (
@@ -72,10 +86,15 @@ def _libpq() -> ctypes.PyDLL:
 
 
 class Replication:
-    """Commands raise psycopg2's errors; the stream raises those of `explain`."""
+    """A logical replication connection.
+
+    Commands raise psycopg2's errors. `read` and `confirm` raise errors that `explain` has already
+    translated.
+    """
 
     def __init__(self, config: Config, context: Context) -> None:
-        if reason := why_unavailable("PostgreSQL's replication"):  # psycopg2 hides libpq there
+        # On Windows, psycopg2 does not expose libpq's functions.
+        if reason := why_unavailable("PostgreSQL's replication"):
             raise ConnectError(reason)
         self._connection = connect(config, context, replication=True)
         self._cursor = self._connection.cursor()
@@ -86,11 +105,11 @@ class Replication:
 
     def close(self) -> None:
         """Disconnect, which releases the slot."""
-        self._handle = None  # libpq takes a null connection for a broken one
+        self._handle = None  # libpq treats a null handle as a broken connection
         self._connection.close()
 
     def history(self) -> History:
-        """Which database cluster this is."""
+        """Return the cluster's identity and the history of its timelines."""
         self._cursor.execute("IDENTIFY_SYSTEM")
         system, timeline, *_ = self._cursor.fetchone()
         forks = {}
@@ -103,7 +122,7 @@ class Replication:
         return History(system, int(timeline), forks)
 
     def create_slot(self, name: str) -> NewSlot:
-        """Waits for the transactions that are open."""
+        """Create a slot and export its snapshot. This waits for all open transactions to end."""
         self._cursor.execute(
             f"CREATE_REPLICATION_SLOT {quoted(name)} LOGICAL pgoutput EXPORT_SNAPSHOT"
         )
@@ -111,7 +130,7 @@ class Replication:
         return NewSlot(parse_lsn(point), snapshot)
 
     def start(self, slot: str, publication: str, *, messages: bool) -> None:
-        """Take the slot, and stream from the position that it has confirmed."""
+        """Acquire the slot, and start streaming from its confirmed position."""
         options = ", messages 'true'" if messages else ""
         self._cursor.start_replication_expert(
             f"START_REPLICATION SLOT {quoted(slot)} LOGICAL 0/0 "
@@ -120,13 +139,13 @@ class Replication:
         self._handle = self._connection.pgconn_ptr
 
     def wait(self, seconds: float) -> None:
-        """Until the server has sent something."""
+        """Block until the server has sent data, for at most `seconds`."""
         poller = select.poll()
         poller.register(self._connection.fileno(), select.POLLIN)
         poller.poll(seconds * 1000)
 
     def read(self) -> Message | None:
-        """The next message, if one has arrived."""
+        """Return the next message, or None if none has arrived. Does not block."""
         pq, handle = self._pq, self._handle
         size = pq.PQgetCopyData(handle, self._buffer_address, 1)
         if not size:
@@ -143,12 +162,17 @@ class Replication:
             return Message(lsn, data[25:])
         self._received = max(self._received, lsn)
         if data[17]:
-            # Without a flush position, a server that shuts down waits only for the receipt.
+            # The server requests a reply. It gets one without a flush position, because a server
+            # that is shutting down then waits only until its log is received, not until it is
+            # confirmed.
             self._send_status(0)
         return Message(lsn, None)
 
     def confirm(self, lsn: int = 0) -> None:
-        """Let the server drop its log before `lsn`; without one, only show that we are alive."""
+        """Allow the server to discard its log before `lsn`.
+
+        Without `lsn`, this repeats the last confirmation to keep the connection alive.
+        """
         self._confirmed = max(self._confirmed, lsn)
         self._send_status(self._confirmed)
 

@@ -1,4 +1,4 @@
-"""Debezium's settings for PostgreSQL: those that work, those that are tuning, and those refused."""
+"""Debezium's settings for PostgreSQL: the supported, the ignored and the refused ones."""
 
 from __future__ import annotations
 
@@ -20,7 +20,11 @@ from barnabas.connect.errors import ConfigError
 
 
 def identity_rules(entries: Sequence[str]) -> list[tuple[Pattern, str, str]]:
-    """TABLE:IDENTITY as the table, the keyword and an index's name. Raises `ValueError`."""
+    """Parse `replica.identity.autoset.values`. Raises `ValueError`.
+
+    Each `TABLE:IDENTITY` entry gives a table pattern, a keyword such as FULL, and an index name
+    that is empty unless the keyword is INDEX.
+    """
     rules = []
     for entry in entries:
         found = re.fullmatch(r"(?i)(.+):\s*(?:(DEFAULT|FULL|NOTHING)|INDEX\s+(\S+))", entry)
@@ -37,14 +41,16 @@ def _check_slot(name: str) -> None:
 
 SETTINGS: Final = (
     *SHARED,
-    Setting("database.port", "int", 5432, "Its port."),
-    Setting("database.user", doc="A user with the REPLICATION attribute."),
-    Setting("database.dbname", doc="The database."),
+    Setting("database.port", "int", 5432, "The server's port."),
+    Setting("database.user", doc="The user to connect as. It needs the REPLICATION attribute."),
+    Setting("database.dbname", doc="The database to capture."),
     choice(
-        "database.sslmode", "prefer disable allow require verify-ca verify-full", "As in libpq."
+        "database.sslmode",
+        "prefer disable allow require verify-ca verify-full",
+        "Whether to use TLS and verify the server, as with libpq's sslmode.",
     ),
     *(
-        Setting(f"database.{name}", "path", None, "As in libpq.")
+        Setting(f"database.{name}", "path", None, f"The file for libpq's {name} parameter.")
         for name in ("sslrootcert", "sslcert", "sslkey")
     ),
     Setting("database.sslpassword", "password", None, "The password of database.sslkey."),
@@ -54,64 +60,96 @@ SETTINGS: Final = (
         "pgoutput decoderbufs wal2json wal2json_streaming wal2json_rds wal2json_rds_streaming",
         "The log is always read with pgoutput, which gives the same events.",
     ),
-    Setting("slot.name", "string", "debezium", "The replication slot.", check=_check_slot),
-    Setting("slot.drop.on.stop", "boolean", False, "Drop the slot at each stop; for tests."),
+    Setting(
+        "slot.name",
+        "string",
+        "debezium",
+        "The name of the replication slot. Each connector needs a slot of its own.",
+        check=_check_slot,
+    ),
+    Setting(
+        "slot.drop.on.stop",
+        "boolean",
+        False,
+        "Drop the slot whenever the task stops. Use it only in tests, because changes made "
+        "while the task is stopped are not streamed.",
+    ),
     choice(
         "offset.mismatch.strategy",
         "trust_offset trust_slot trust_greater_lsn no_validation",
-        "All but trust_offset go on from a slot that is ahead of the offset, and skip changes.",
+        "What happens if the slot is ahead of the stored offset. trust_offset treats that as "
+        "a gap in the log. The other values continue from the slot, and skip the changes in "
+        "between.",
     ),
-    Setting("publication.name", "string", "dbz_publication", "The publication."),
+    Setting(
+        "publication.name", "string", "dbz_publication", "The name of the publication to read."
+    ),
     choice(
         "publication.autocreate.mode",
         "all_tables filtered no_tables disabled",
-        "Which tables a new publication has. If this is not set and table.include.list only names "
-        "existing tables, it is filtered.",
+        "Which tables are published if the connector creates the publication. filtered also "
+        "adds matching tables later, and disabled creates no publication. If this is unset "
+        "and table.include.list only names existing tables, the mode is filtered.",
     ),
     Setting(
-        "publish.via.partition.root", "boolean", False, "Send partitions under their table's name."
+        "publish.via.partition.root",
+        "boolean",
+        False,
+        "Send the changes of a partition under the name of its partitioned table.",
     ),
     *lists("schema", "message.prefix"),
     choice(
         "snapshot.mode",
         "initial initial_only always when_needed no_data never exported schema_only",
-        "When rows are read.",
+        "When a snapshot is taken. initial and exported take one at the first start, and "
+        "always at every start. when_needed also takes one after a gap in the log. "
+        "initial_only takes one and does not stream. no_data, never and schema_only take "
+        "none.",
     ),
     Setting(
         "snapshot.on.schema.change",
         "boolean",
         True,
-        "Send a table's rows again after a change that alters them without an event.",
+        "Send a table's rows again after a schema change that alters them without an event, "
+        "such as a new column with a default.",
         java_default=False,
     ),
     Setting(
         "skipped.operations",
         "list",
         (),
-        "What is not sent.",
+        "The operations that are not sent: c (insert), u (update), d (delete) or t (TRUNCATE).",
         choices=(*"cudt", "none"),
         java_default=("t",),
     ),
     choice(
         "time.precision.mode",
         "adaptive adaptive_time_microseconds connect microseconds nanoseconds isostring",
-        "connect uses Connect's types, with milliseconds. The last three need output.form=java.",
+        "How dates and times are sent. connect uses Connect's logical types, which hold only "
+        "milliseconds. microseconds, nanoseconds and isostring need output.form=java.",
     ),
     Setting(
         "interval.handling.mode",
         "string",
         None,
-        "string is exact; numeric approximates months. Unset: microseconds, and months are refused.",
+        "How intervals are sent. string is exact. numeric sends microseconds, and "
+        "approximates months. If unset, microseconds are sent, and an interval with months is "
+        "a bad record.",
         choices=("numeric", "string"),
         java_default="numeric",
     ),
-    choice("array.handling.mode", "array string", "string sends an array's text, of any shape."),
+    choice(
+        "array.handling.mode",
+        "array string",
+        "How arrays are sent. array supports one dimension. string sends PostgreSQL's text "
+        "for the array, with any number of dimensions.",
+    ),
     choice("hstore.handling.mode", "json map", "How HSTORE is sent with output.form=java."),
     Setting(
         "money.fraction.digits",
         "int",
         2,
-        "MONEY's scale with output.form=java.",
+        "The number of decimal places of MONEY values. Needs output.form=java.",
         minimum=0,
         maximum=9,
     ),
@@ -119,21 +157,23 @@ SETTINGS: Final = (
         "include.unknown.datatypes",
         "boolean",
         True,
-        "Send columns whose type has no mapping.",
+        "Send columns whose type has no mapping, instead of leaving them out. false needs "
+        "output.form=java.",
         java_default=False,
     ),
     Setting(
         "replica.identity.autoset.values",
         "list",
         (),
-        "TABLE:FULL,... Set at each start.",
+        "Replica identities to set at each start. An entry is SCHEMA.TABLE:IDENTITY, where "
+        "IDENTITY is FULL, DEFAULT, NOTHING, or INDEX and an index's name.",
         check=identity_rules,
     ),
     Setting(
         "status.update.interval.ms",
         "int",
         10_000,
-        "How often the slot moves on while no captured table changes.",
+        "How often the offset and the slot advance while no captured table changes.",
         minimum=1,
     ),
 )
@@ -144,11 +184,13 @@ _ONLY_JAVA: Final = {
     "money.fraction.digits": range(10),
 }
 UNUSED_WITHOUT_JAVA: Final = ("heartbeat.*", "topic.heartbeat.*", "extended.*", "message.prefix.*")
-"""Releases up to 0.2.0 took these and sent nothing, so Barnabas's form does the same."""
+"""Settings that have an effect only with `output.form=java`. Barnabas's form accepts them and sends
+nothing for them, to stay compatible with releases up to 0.2.0.
+"""
 
 
 def check_form(config: Config) -> None:
-    """Raises `ConfigError` for a value that only Java's form has."""
+    """Raise `ConfigError` if a setting's value needs `output.form=java` and that is not set."""
     for name, values in _ONLY_JAVA.items():
         if not config.java_form and name in config.raw and config[name] in values:
             raise ConfigError(name, "needs output.form=java, which has Debezium's types")

@@ -1,4 +1,9 @@
-"""Reads rows from tables: all of them at one moment, or a chunk at a time beside the stream."""
+"""Reads table rows for the initial snapshot and for incremental snapshots.
+
+The initial snapshot (`read_snapshot`) reads all tables in one transaction, before streaming starts.
+An incremental snapshot (`IncrementalReader`) reads one table in chunks while streaming continues.
+`incremental.py` explains where each chunk is placed in the stream, and why.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,10 @@ from barnabas.host.clock import wall_ms
 def repeated_events(
     context: Context, table: Table, rows: Sequence[Cells], facts: dict[str, Any]
 ) -> list[Record]:
-    """The events of rows that were sent before, marked so that sinks which only append skip them."""
+    """Return read events for rows that were sent before.
+
+    They get `REPEAT_HEADER`, so that sinks which only append can skip them.
+    """
     records = read_events(context, table, rows, facts)
     for record in records:
         record.headers = [(REPEAT_HEADER, "true")]
@@ -39,7 +47,11 @@ def repeated_events(
 
 
 def snapshot_query(catalog: Catalog, config: Config, info: TableInfo) -> str:
-    """A table's rows, or those of its override. Columns that an override lacks are null."""
+    """Return the query that reads a table in the initial snapshot.
+
+    It uses the query in `snapshot.select.statement.overrides` if the table has one. Columns that
+    such a query lacks are null.
+    """
     table = catalog.table(info, info.relation())
     if (query := select_overrides(config).get(info.full_name)) is None:
         return info.select(needed=table.needed)
@@ -60,7 +72,11 @@ def read_snapshot(
     config: Config,
     facts_of: Facts,
 ) -> Iterator[list[Record]]:
-    """The events of all rows, a batch at a time. `exported` names the snapshot of a new slot."""
+    """Yield the events of the initial snapshot, a batch at a time.
+
+    `exported` names the snapshot that a new slot has exported. With it, the rows are read exactly
+    as of the position at which the stream starts.
+    """
     began_us, size, java = wall_ms() * 1000, config["max.batch.size"], config.java_form
 
     def batches(done: int, info: TableInfo) -> Iterator[list[Record]]:
@@ -92,9 +108,12 @@ def read_snapshot(
 
 
 def _lock(catalog: Catalog, tables: Sequence[TableInfo]) -> None:
-    """Keep the tables from being altered. Unlike LOCK, a query needs a right to one column only.
+    """Lock the tables against ALTER until the transaction ends.
 
-    A table that was rewritten between the snapshot's moment and the lock would look empty.
+    An empty SELECT takes the lock. Unlike LOCK, it needs a privilege on only one column.
+
+    Raises `Unavailable` if a table was rewritten between the start of the MVCC snapshot and the
+    lock. That table would look empty in the snapshot.
     """
     for info in tables:
         catalog.rows(f"SELECT FROM {info.target} LIMIT 0")
@@ -110,7 +129,12 @@ def _lock(catalog: Catalog, tables: Sequence[TableInfo]) -> None:
 
 
 class _Chunk(NamedTuple):
-    """Rows that wait for their place in the stream. `following` is None after the last."""
+    """Rows of an incremental snapshot that have been read, but not sent yet.
+
+    `following` is the job with its position after these rows, or None if this is the last chunk.
+    `visibility` says which transactions the rows include. `end_of_log` is where the log ended when
+    they were read.
+    """
 
     job: SnapshotJob
     following: SnapshotJob | None
@@ -121,7 +145,11 @@ class _Chunk(NamedTuple):
 
 
 class IncrementalReader:
-    """Holds at most one chunk. A job moves on only when its chunk is handed out."""
+    """Reads the chunks of incremental snapshots, and releases each at its point in the stream.
+
+    It holds at most one chunk. A job's position advances only when its chunk is returned as
+    records.
+    """
 
     def __init__(
         self, config: Config, context: Context, catalog: Catalog, jobs: Jobs, facts_of: Facts
@@ -132,12 +160,15 @@ class IncrementalReader:
         self.streamed = Streamed()
 
     def read(self, tables: Mapping[int, TableInfo], published: Mapping[int, Published]) -> None:
-        """Read the next chunk, if one is due and the table is free."""
+        """Read the next chunk, unless one is still held or no job is active.
+
+        If the table is locked, nothing is read and a later call tries again.
+        """
         jobs = self._jobs
         if self.chunk is not None or jobs.paused or not jobs.queue:
             return
         job = jobs.queue[0]
-        if (info := tables.get(int(job.oid))) is None:  # dropped, or no longer captured
+        if (info := tables.get(int(job.oid))) is None:  # the table was dropped or deselected
             jobs.queue.pop(0)
             return
         try:
@@ -156,7 +187,11 @@ class IncrementalReader:
             self._give_up(job, info, str(reason))
 
     def _give_up(self, job: SnapshotJob, info: TableInfo, reason: str) -> None:
-        """A bad signal stays in the log, so it must not stop the task."""
+        """Handle a job whose table can't be read.
+
+        A job from a signal is logged and dropped. The signal stays in the database's log, so it
+        would otherwise fail the task after every restart. Any other job fails the task.
+        """
         text = f"the rows of {info.full_name} can't be read: {reason}"
         if not job.signalled:
             raise ConnectError(f"{text}; snapshot.on.schema.change=false goes on without them")
@@ -166,7 +201,8 @@ class IncrementalReader:
     def _read(self, job: SnapshotJob, info: TableInfo, published: Published) -> _Chunk | None:
         catalog = self._catalog
         visibility = Visibility.parse(catalog.rows("SELECT txid_current_snapshot()::text")[0][0])
-        # A table that has just changed waits for the review, which checks its masks.
+        # Try again later if the table was just altered, because `PostgresSource._review` must check
+        # its masks first. Do the same if a streamed transaction is not visible yet.
         if catalog.describe([published]) != [info] or not self.streamed.is_current(visibility):
             return None
         table = catalog.table(info, info.relation())
@@ -188,20 +224,24 @@ class IncrementalReader:
         return _Chunk(job, following, table, rows, visibility, catalog.end_of_log())
 
     def before_change(self, oids: Sequence[int], xid: int) -> list[Record]:
-        """The chunk, if it must go ahead of this transaction's change of these tables."""
+        """Return the held chunk's events if they must be sent before this change.
+
+        That is so if transaction `xid` changes the chunk's table, and the chunk does not include
+        that transaction.
+        """
         chunk = self.chunk
         if chunk is None or chunk.job.oid not in oids or chunk.visibility.sees(xid):
             return []
         return self._hand_out(chunk)
 
     def reached(self, lsn: int) -> list[Record]:
-        """The chunk, if the stream has passed all that it sees."""
+        """Return the held chunk's events if the stream, at `lsn`, has passed its `end_of_log`."""
         chunk = self.chunk
         return [] if chunk is None or lsn < chunk.end_of_log else self._hand_out(chunk)
 
     def _hand_out(self, chunk: _Chunk) -> list[Record]:
         self.chunk, queue = None, self._jobs.queue
-        if not queue or queue[0] is not chunk.job:  # stopped, or started over
+        if not queue or queue[0] is not chunk.job:  # a signal stopped or restarted the job
             return []
         queue[:1] = [chunk.following] if chunk.following else []
         if chunk.following is None:

@@ -1,8 +1,35 @@
-"""A consistent snapshot, then the changes from a replication slot.
+"""The PostgreSQL source task: a consistent snapshot, then the changes from a replication slot.
 
-A start checks everything before it changes anything: the offset against the server and the slot,
-the lists against the tables, and the right to read them. It then stores its intent, and only after
-that touches the publication and the slot. The slot is confirmed only up to offsets that are stored.
+A task goes through these phases:
+
+| phase     | state                  | ends when                                     |
+|-----------|------------------------|-----------------------------------------------|
+| starting  | inside `start`         | the publication, slot and offset exist        |
+| snapshot  | `_snapshot` is set     | all rows are sent; skipped if none is due     |
+| streaming | `_streaming` is true   | the task stops                                |
+
+With `snapshot.mode=initial_only` there is no slot, and the task is idle after the snapshot.
+
+Starting. The task checks everything before it changes anything, so that a bad config leaves no slot
+behind to retain the log. It checks the offset against the server and the slot, the include lists
+against the tables, and the privileges to read them. On a first start it then stores an offset
+without a position, which records whether a snapshot is due. Only after that does it create the
+publication and the slot.
+
+Snapshot. A new slot exports an MVCC snapshot at exactly the position where its stream starts, so
+each change is either in the rows or in the stream. Every offset in this phase has `snapshot: true`,
+and an interrupted snapshot starts over. The slot then already exists, and the rows are newer than
+its position. The stream repeats the changes in between, so copies end up correct and lose no
+delete.
+
+Streaming. Each poll that has records ends with the offset that covers them. The slot is confirmed
+only up to offsets that are stored, so the server keeps every change that may still be needed.
+`position.py` explains how a restart resumes exactly. Two things run alongside the stream:
+
+- `_review` reads the catalog at intervals, to find schema changes that alter rows without an event
+  (`layouts.py`).
+- Incremental snapshots send a table's rows again, after a signal or such a schema change
+  (`incremental.py`).
 """
 
 from __future__ import annotations
@@ -76,39 +103,45 @@ from barnabas.host.clock import monotonic_ms, wall_ms
 
 MAX_POLL_BYTES: Final = 16 << 20
 REVIEW_MS: Final = 1000
-"""The least time between two looks at the catalog. They take at most a hundredth of the time."""
+"""The minimum time between two reviews of the catalog. The interval grows if necessary, so that
+reviews take at most 1% of the time.
+"""
 _MESSAGES_IN_LOG: Final = 140000
 _NO_ROWS: Final = ("no_data", "never", "schema_only")
 _LARGE_FIELDS: Final = ("tables", "incremental", "counts")
-"""They grow with the number of tables."""
+"""The offset fields that grow with the number of tables, and may exceed a record's size."""
 _WAY_OUT: Final = (
     "To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets."
 )
 
 
 class PostgresSource(CaptureSource):
-    """One task reads one database.
+    """Sends a snapshot of a PostgreSQL database's tables, and then every change from its log.
 
-    Snapshot and stream both follow the publication's column lists and row filters. In mode
-    `filtered`, matching tables are added to the publication, and never removed. A listed table that
-    can't be captured fails the task, as do two tables whose names give one topic.
+    One task reads one database. Both the snapshot and the stream respect the publication's column
+    lists and row filters. With `publication.autocreate.mode=filtered`, matching tables are added to
+    the publication, and never removed. The task fails if a listed table can't be captured, or if
+    the names of two tables give the same topic.
 
-    The key is the primary key, or a replica identity index that does not contain it.
-    `message.key.columns` must be part of the replica identity, or a delete is a bad record. With a
-    DEFERRABLE key, each delete is followed by the row that now has that key. An update that changes
-    the key reads unchanged large values from the table.
+    A record's key is the table's primary key. If the replica identity is an index that does not
+    contain the primary key, the key is that index. Columns in `message.key.columns` must be part of
+    the replica identity, or each delete is a bad record. If the primary key is DEFERRABLE, each
+    delete is followed by the row that has that key now, if there is one. When an update changes the
+    key, its unchanged large values are read from the table.
 
-    A mask fails the task if it would give different rows one key, or covers a partitioned table
-    under another name than is sent. Masked columns stay out of dead letters and offsets, so an
-    incremental snapshot in their order starts over after a restart.
+    The task fails if a mask would give different rows the same key. It also fails if a mask names a
+    partitioned table while the rows are sent under the names of its partitions, or the reverse.
+    Masked columns are kept out of dead letters and offsets. An incremental snapshot that is ordered
+    by a masked column therefore starts over after a restart.
 
-    The signals are `execute-snapshot`, `stop-snapshot`, `pause-snapshot`, `resume-snapshot` and
-    `log`. Besides `data-collections`, the first takes `surrogate-key`, a NOT NULL column to order
-    by, and `additional-conditions`, a list of `{"data-collection": ..., "filter": "SQL"}`. On
-    partition 0 of `signal.kafka.topic`, the key is the `topic.prefix` and the value has `type` and
-    `data`. A signal that can't be carried out is logged as an error.
+    The signal types are `execute-snapshot`, `stop-snapshot`, `pause-snapshot`, `resume-snapshot`
+    and `log`. The data of `execute-snapshot` lists the tables in `data-collections`. It may also
+    have `surrogate-key`, a NOT NULL column to order by, and `additional-conditions`, a list of
+    `{"data-collection": ..., "filter": "SQL"}`. To send a signal through Kafka, write it to
+    partition 0 of `signal.kafka.topic`. Its key must be the `topic.prefix`, and its value is JSON
+    with `type` and `data`. A signal that can't be carried out is logged as an error.
 
-    To send a TRUNCATE, the connector needs DescribeConfigs on its topic.
+    To send a TRUNCATE, the connector needs the DescribeConfigs permission on the table's topic.
     """
 
     settings = SETTINGS
@@ -119,7 +152,7 @@ class PostgresSource(CaptureSource):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Check the settings whose names hold parameters, and those that depend on the form."""
+        """Check the signal consumer, masks, snapshot overrides and values that need Java's form."""
         if "kafka" in config["signal.enabled.channels"]:
             consumer_settings(config, context)
         Selection(config)
@@ -127,7 +160,7 @@ class PostgresSource(CaptureSource):
 
     @classmethod
     def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str:
-        """Only Debezium's offsets have a time."""
+        """Tell from the offsets which form was written. Only Debezium's have `ts_usec`."""
         del config, context
         return JAVA if any("ts_usec" in (offset or ()) for _, offset in offsets) else BARNABAS
 
@@ -135,7 +168,10 @@ class PostgresSource(CaptureSource):
     def alter_offsets(
         cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
     ) -> bool:
-        """The slot is not moved back: after a reset a new snapshot is taken."""
+        """Check the offsets that a user sets.
+
+        The slot can't be moved back, so a reset leads to a new snapshot.
+        """
         del config, context
         for offset in (offset for partition, offset in offsets if offset and PART not in partition):
             if type(offset.get("lsn_commit")) is not int:
@@ -151,7 +187,7 @@ class PostgresSource(CaptureSource):
         return False
 
     def start(self) -> None:
-        """See the module."""
+        """Connect, check the stored offset, and prepare the snapshot or the stream."""
         self._resources = ExitStack()
         self._streaming = self._owns_slot = False
         self._partition = {"server": self.config["topic.prefix"]}
@@ -190,7 +226,9 @@ class PostgresSource(CaptureSource):
         self._output, self._messages = Output(config, context, "postgresql"), Messages(config)
         self._skipped, self._database = config["skipped.operations"], config["database.dbname"]
         self._beat_ms = 0 if config.java_form and config["heartbeat.interval.ms"] else None
-        self._streamed = None if config.java_form else "false"  # Java's schema has it as default
+        # The value of `source.snapshot` in streamed events. In Java's form, "false" is the schema's
+        # default.
+        self._streamed = None if config.java_form else "false"
         self._replicated: dict[str, Any] = {}
         for key in () if config.java_form else config.raw:
             if matches(key, UNUSED_WITHOUT_JAVA):
@@ -204,7 +242,7 @@ class PostgresSource(CaptureSource):
             try:
                 self._catalog.rows(query)
             except psycopg2.DatabaseError as error:
-                if error.pgcode is None:  # the connection is gone
+                if error.pgcode is None:  # no SQLSTATE: the connection is lost
                     raise
                 self.context.log.error(
                     "heartbeat.action.query failed: %s", error.diag.message_primary
@@ -275,7 +313,8 @@ class PostgresSource(CaptureSource):
             slot = None
         self._publication.ensure(streaming=slot is not None)
         exported = None
-        if slot is None:  # the slot is made last: it can't read changes from before its publication
+        # The slot is created last, because it can't decode changes older than its publication.
+        if slot is None:
             point, exported = self._stream.create_slot(name)
             slot, self._layouts = Slot(point), None
         elif slot.confirmed > (stored.get("lsn_commit") or slot.confirmed):
@@ -284,8 +323,9 @@ class PostgresSource(CaptureSource):
                 "it was created again, the changes in between are missing.",
                 name,
             )
-        # With an older slot the log is replayed over the snapshot. That keeps the deletes of rows
-        # that an interrupted snapshot has sent.
+        # If a snapshot is due and the slot already exists, streaming still starts from the old
+        # position. It then delivers the deletes of rows that an interrupted snapshot has already
+        # sent.
         position = {**stored, "lsn_tx": None, "txId": None} if due else stored
         self._progress = WalProgress(position, slot.confirmed, self._publication.name)
         self._slot = slot
@@ -299,7 +339,10 @@ class PostgresSource(CaptureSource):
             self._start_streaming()
 
     def _free_slot(self) -> Slot | None:
-        """The slot, once its last reader has let go of it."""
+        """Return the slot, after waiting up to two seconds for its last reader to release it.
+
+        Returns None if there is no slot. Raises `Unavailable` if it is still in use.
+        """
         for _ in range(20):
             slot = self._catalog.slot()
             if slot is None or slot.reader is None or self.context.wait(0.1):
@@ -312,7 +355,11 @@ class PostgresSource(CaptureSource):
         return slot
 
     def _accept_gap(self, reason: str, *, snapshot_due: bool = False) -> None:
-        """Raises unless the config asks for a new snapshot, or for a new slot at each start."""
+        """Handle a gap in the log: warn if the task may start over, or raise `ConnectError`.
+
+        It may start over if a snapshot is due anyway, with `snapshot.mode=when_needed`, or with
+        `slot.drop.on.stop`.
+        """
         if not (snapshot_due or self._mode == "when_needed" or self.config["slot.drop.on.stop"]):
             raise ConnectError(f"{reason}. {_WAY_OUT}")
         self.context.log.warning(
@@ -320,7 +367,10 @@ class PostgresSource(CaptureSource):
         )
 
     def _check_tables(self, *, reading: bool) -> None:
-        """Find now what would stop the task later, while it has no slot to leave behind."""
+        """Check the tables before the slot is created, so that a failure leaves no slot behind.
+
+        With `reading`, each snapshot query is tried too.
+        """
         catalog, planned = self._catalog, self._publication.planned()
         captured = self._describe(planned)
         self._publication.check_lists(captured, planned)
@@ -375,6 +425,7 @@ class PostgresSource(CaptureSource):
         self._review_ms = monotonic_ms() + max(REVIEW_MS, 100 * (monotonic_ms() - began))
 
     def _resend(self, info: TableInfo, why: str, *, repeats: bool) -> None:
+        """Queue an incremental snapshot after a schema change, or warn if none can be taken."""
         name, log, job = (
             info.full_name,
             self.context.log,
@@ -408,7 +459,7 @@ class PostgresSource(CaptureSource):
         self._goal = self._sample = self._catalog.end_of_log()
 
     def stop(self) -> None:
-        """Disconnect. The slot stays, and keeps the log, unless `slot.drop.on.stop` is set."""
+        """Disconnect. Unless `slot.drop.on.stop` is set, the slot stays and retains the log."""
         with self._resources:
             if self._owns_slot and self.config["slot.drop.on.stop"]:
                 self._stream.close()
@@ -421,7 +472,7 @@ class PostgresSource(CaptureSource):
                         self._catalog.drop_slot()
 
     def poll(self) -> Polled:
-        """Rows of the snapshot, then changes."""
+        """Return the next batch of the snapshot or, once that is done, the next changes."""
         with explained():
             if self._snapshot is not None:
                 records = next(self._snapshot, None)
@@ -446,7 +497,7 @@ class PostgresSource(CaptureSource):
                 raise Unavailable(reason) from None
 
     def commit(self, offsets: SourceOffsets) -> None:
-        """Let the server drop the log up to the last complete transaction that is stored."""
+        """Confirm the slot up to the last complete transaction that the stored offset covers."""
         for _, offset in offsets:
             if (
                 self._streaming
@@ -500,7 +551,9 @@ class PostgresSource(CaptureSource):
             self._publication.add_new_tables()
             self._review()
         if now >= self._sampled_ms + REVIEW_MS:
-            # The goal is a second old, so that keeping up with a busy server is no backlog.
+            # The task has a backlog if it is behind `_goal`, the end of the log about a second ago.
+            # With the current end, a task that keeps up with a busy server would always seem
+            # behind.
             self._goal, self._sample, self._sampled_ms = (
                 self._sample,
                 self._catalog.end_of_log(),
@@ -524,7 +577,8 @@ class PostgresSource(CaptureSource):
             return [*records, self._checkpoint()]
         if "lsn_tx" in last and progress.committed > last["lsn_tx"]:
             return self._checkpoint()
-        # Moving past other tables' changes is not work, so the worker is not told of it.
+        # Only changes of uncaptured tables can have moved the position. It is stored directly
+        # instead of returned from the poll, so that the worker still counts the task as idle.
         moved = progress.committed > last["lsn_commit"]
         if moved and now >= self._status_ms and self.context.offset(self._partition) == last:
             self._store(offset)
@@ -575,7 +629,10 @@ class PostgresSource(CaptureSource):
         return records
 
     def _follow(self, message: pgoutput.Message | None) -> list[Record]:
-        """Take a message that is no event. Returns a transaction's BEGIN or END, if one is due."""
+        """Handle a message that produces no change event, such as Begin, Commit or Relation.
+
+        Returns the transaction's BEGIN or END record if transaction metadata is enabled.
+        """
         progress, status = self._progress, None
         if isinstance(message, pgoutput.Begin):
             progress.begin(message)
@@ -603,9 +660,12 @@ class PostgresSource(CaptureSource):
         self._tables.pop(oid, None)
 
     def _table(self, oid: int, not_null: Container[str] | None = None) -> RelationTable | None:
-        """Made at a table's first new change: older ones may not fit the config any more.
+        """Return the converter for a table's changes, or None if the table is not captured.
 
-        With `not_null` it is made again, and only these columns may be required.
+        It is built at the table's first change that was not sent before, because replayed changes
+        may no longer fit the config.
+
+        With `not_null` it is rebuilt, and only those columns keep their NOT NULL.
         """
         if oid not in self._tables or not_null is not None:
             relation, table = self._relations[oid], None
@@ -613,7 +673,9 @@ class PostgresSource(CaptureSource):
                 info = self._captured.get(oid)
                 if changed := info is None or info.relation() != relation:
                     self._review()
-                if changed or self.config.java_form:  # a relation lacks defaults and NOT NULL
+                # The Relation message has neither defaults nor NOT NULL, so read them from the
+                # catalog.
+                if changed or self.config.java_form:
                     found = self._catalog.describe(
                         [self._published.get(oid, Published(oid, "", ""))]
                     )
@@ -645,7 +707,8 @@ class PostgresSource(CaptureSource):
             return []
         for row in (new, old if table.relation.identity == "f" else None) if table.not_null else ():
             if row and None in row and any(row[at] is None for at in table.not_null):
-                # The change is older than the catalog's NOT NULL.
+                # The change was made before the column became NOT NULL, so the schema must allow
+                # null.
                 names = [
                     table.relation.columns[at].name for at in table.not_null if row[at] is not None
                 ]
@@ -653,7 +716,8 @@ class PostgresSource(CaptureSource):
         records = self._incremental.before_change((oid,), transaction.xid)
         if new is not None and UNCHANGED in new:
             awaited = any(job.oid == oid for job in self._jobs.queue)
-            # An update that brings a row into a row filter arrives as an insert.
+            # Read the unchanged large values from the table if a placeholder would not work. That
+            # includes inserts: an update that moves a row into the row filter arrives as an insert.
             needed = any(new[at] is UNCHANGED for at in table.without_placeholder)
             if op == "c" or awaited or needed or table.moves(old, new):
                 new = self._completed(table, old or [None] * len(new), new)
@@ -667,10 +731,11 @@ class PostgresSource(CaptureSource):
         return records
 
     def _survivor(self, info: TableInfo, table: RelationTable, old: Cells) -> list[Record]:
-        """The row that has the key of a deleted one now, read from the table.
+        """Return a read event for the row that now has a deleted row's key, if there is one.
 
-        With a deferrable key it may have taken the key before the other left, as in
-        `SET id = id + 1`. The delete then removes the wrong row from every copy.
+        With a deferrable primary key, a row can take a key before its previous owner gives it up,
+        as in `SET id = id + 1`. The delete event for the old owner then removes the wrong row from
+        every copy, and this event restores it.
         """
         if table.key != info.primary_key or not table.shape.identified:
             return []
@@ -688,10 +753,11 @@ class PostgresSource(CaptureSource):
         return repeated_events(self.context, table, rows, facts)
 
     def _completed(self, table: RelationTable, old: Cells, new: Cells) -> Cells:
-        """A row with the large values that the log leaves out, read from the table.
+        """Return the row `new` with its `UNCHANGED` cells filled from `old` or from the table.
 
-        Consumers have no earlier row to take them from if the key is new, or if the table's snapshot
-        is still to come. If the row has changed again since, a later event follows.
+        Consumers normally keep such values from their earlier version of the row. They have none if
+        the key is new, or if the table's snapshot is still pending. If the row has changed again in
+        the meantime, a later event follows.
         """
         relation, columns = table.relation, table.relation.columns
         new = [b if a is UNCHANGED and b is not None else a for a, b in zip(new, old, strict=True)]

@@ -1,4 +1,8 @@
-"""One description of a table for the snapshot and the stream: its columns, rows and key. Pure."""
+"""Describes a table's columns and key in one way for both snapshot and stream. Pure.
+
+A `TableInfo` is the table as the catalog has it today. A `Relation` is the table as the log had it
+at the time of a change, so it may be older.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +16,21 @@ from barnabas.connect.errors import ConnectError
 
 
 def quoted(*names: str) -> str:
-    """A qualified identifier."""
+    """Quote each name as an SQL identifier, and join them with dots."""
     return ".".join('"' + name.replace('"', '""') + '"' for name in names)
 
 
 def literal(text: str) -> str:
-    """A string constant, with `standard_conforming_strings`."""
+    """Quote text as an SQL string constant. This relies on `standard_conforming_strings`."""
     return "'" + text.replace("'", "''") + "'"
 
 
 class Attribute(NamedTuple):
-    """A column in the catalog. `filled`: adding it may have given the old rows a value."""
+    """One column as the catalog describes it.
+
+    `filled` is true if adding the column may have given the existing rows a value, as a default
+    does.
+    """
 
     number: int
     name: str
@@ -31,15 +39,18 @@ class Attribute(NamedTuple):
     not_null: bool = False
     filled: bool = False
     labels: Sequence[str] = ()
-    """Of its enum, oldest first."""
+    """The labels of the column's enum type, oldest first."""
     published: bool = True
     default: str | None = None
-    """The expression of its default."""
+    """The SQL expression of the column's default."""
     generated: bool = False
 
 
 class TableInfo(NamedTuple):
-    """A table in the catalog. `identity` is d, i, f or n: default, index, full or nothing."""
+    """One table as the catalog describes it.
+
+    `identity` is its replica identity: "d" (default), "i" (index), "f" (full) or "n" (nothing).
+    """
 
     oid: int
     schema: str
@@ -51,28 +62,42 @@ class TableInfo(NamedTuple):
     partitioned: bool = False
     row_filter: str | None = None
     deferrable: bool = False
-    """Whether two rows may have one primary key for a moment."""
+    """Whether the primary key is DEFERRABLE, so that two rows may briefly share a key."""
     unique_key: tuple[str, ...] = ()
-    """The first unique index, where that stands in for a missing primary key."""
+    """The columns of the first unique index. With `output.form=java` they are the key of a table
+    that has no primary key.
+    """
 
     @property
     def full_name(self) -> str:
-        """As the lists match it."""
+        """The name as `schema.table`, which is the form that the include lists match."""
         return f"{self.schema}.{self.name}"
 
     @property
     def target(self) -> str:
-        """For FROM and LOCK. A table's children by inheritance are published by themselves."""
+        """The quoted name to use in FROM and LOCK.
+
+        It has ONLY unless the table is partitioned, because tables that inherit from this one are
+        published separately.
+        """
         return ("" if self.partitioned else "ONLY ") + quoted(self.schema, self.name)
 
     def with_generated(self) -> TableInfo:
-        """With its generated columns, unless the publication lists the columns to send."""
+        """Return a copy in which the generated columns count as published.
+
+        The table is returned unchanged if the publication's column list leaves out an ordinary
+        column.
+        """
         if not all(each.published or each.generated for each in self.attributes):
             return self
         return self._replace(attributes=tuple(a._replace(published=True) for a in self.attributes))
 
     def nullable_except(self, names: Container[str]) -> TableInfo:
-        """As it was before its other NOT NULL columns became so. Their nulls get no default."""
+        """Return a copy in which only the columns `names` keep their NOT NULL.
+
+        This describes the table before the other columns became NOT NULL. They lose their defaults
+        too, so that a null is not replaced with the default.
+        """
         attributes = (
             a._replace(not_null=False, default=None) if a.not_null and a.name not in names else a
             for a in self.attributes
@@ -80,7 +105,7 @@ class TableInfo(NamedTuple):
         return self._replace(attributes=tuple(attributes))
 
     def relation(self) -> Relation:
-        """The table as the log would describe it."""
+        """Return the `Relation` message that the log would have for this table."""
         identity = {"d": self.primary_key, "i": self.identity_index}.get(self.identity, ())
         columns = [
             Column(
@@ -97,9 +122,10 @@ class TableInfo(NamedTuple):
         more: Sequence[str] = (),
         needed: Container[str] | None = None,
     ) -> str:
-        """The query for the published rows and columns, and after them the columns `more`.
+        """Return a SELECT of the published rows and columns, followed by the columns `more`.
 
-        Columns outside `needed` are null, so that the user needs no right to them.
+        Columns that are not in `needed` are selected as NULL, so the user needs no privilege on
+        them.
         """
         names = [each.name for each in self.attributes if each.published]
         read = [quoted(name) if needed is None or name in needed else "NULL" for name in names]
@@ -109,10 +135,11 @@ class TableInfo(NamedTuple):
 
 
 def key_of(relation: Relation, info: TableInfo | None, chosen: Sequence[Pattern] | None) -> Key:
-    """The key of a relation's events. Raises `ConnectError` rather than merge different rows.
+    """Choose the key columns for a relation's events.
 
-    `info` may be newer than `relation`, and is None if the table is gone. `chosen` comes from
-    `message.key.columns`.
+    `info` may be newer than `relation`, and is None if the table has been dropped. `chosen` comes
+    from `message.key.columns`. Raises `ConnectError` if the log lacks a key column, because
+    different rows would then get the same key.
     """
     names = [column.name for column in relation.columns]
     identity = [column.name for column in relation.columns if column.identifies]
@@ -133,14 +160,18 @@ def key_of(relation: Relation, info: TableInfo | None, chosen: Sequence[Pattern]
             )
         if not primary and not indexed:
             return Key(_as_named_in(relation, info, info.unique_key), required)
-    # A delete has only the identity's columns, so a primary key beyond them can't be the key.
+    # A delete has only the columns of the replica identity. The primary key can therefore be used
+    # only if the identity contains it.
     within = relation.identity == "i" and set(primary) <= set(indexed)
     usable = primary and (not indexed or within or set(primary) == set(indexed))
     return Key(primary if usable else tuple(indexed), required)
 
 
 def _as_named_in(relation: Relation, info: TableInfo, key: tuple[str, ...]) -> tuple[str, ...]:
-    """A key's columns under the names that they had; nothing if one did not exist yet."""
+    """Translate the current names of key columns to the names that they have in `relation`.
+
+    Returns an empty tuple if one of the columns did not exist yet.
+    """
     then, now = relation.columns, [each for each in info.attributes if each.published]
     names, current = {column.name for column in then}, {each.name for each in now}
     renamed = {

@@ -1,4 +1,4 @@
-"""PostgreSQL's types as Debezium's schemas, and parsers of their text form."""
+"""Maps PostgreSQL's types to Debezium's schemas, and parses values from their text format."""
 
 from __future__ import annotations
 
@@ -31,7 +31,11 @@ BOOL, BYTEA, NUMERIC, DATE, TIME, TIMESTAMP, INTERVAL = 16, 17, 1700, 1082, 1083
 
 
 class Described(NamedTuple):
-    """A row of pg_type. The `modifier` of money is the number of its decimal places."""
+    """A type as `pg_type` describes it.
+
+    `base` is the oid of a domain's base type, and `element` that of an array's items. `labels` are
+    an enum's values. For money, `modifier` is the number of decimal places.
+    """
 
     base: int
     modifier: int
@@ -44,7 +48,8 @@ class Described(NamedTuple):
 def _days(text: str) -> int:
     try:
         return logical.to_days(date.fromisoformat(text))
-    except ValueError:  # Python's parsers are faster, but end at the years 1 and 9999
+    except ValueError:
+        # Python's parsers are faster, but handle only the years 1 to 9999.
         return Date.parse(text).days
 
 
@@ -56,14 +61,18 @@ def _timestamp(text: str, unit_us: int = 1) -> int:
 
 
 def zoned_text(text: str) -> str:
-    """A timestamptz in ISO 8601, with six decimals."""
+    """Convert the text of a timestamptz to ISO 8601, with six decimal places."""
     if text[4] == "-" and text.endswith("+00"):
         return f"{text[:10]}T{text[11:19]}.{text[20:-3]:0<6}Z"
     return str(Timestamp.parse(text))
 
 
 def _duration(text: str, approximate: bool) -> int:
-    """Debezium's approximation gives a month 365.25 / 12 days."""
+    """Convert an interval to microseconds.
+
+    With `approximate`, a month counts as 365.25 / 12 days, as in Debezium. Otherwise an interval
+    with months raises `ValueError`.
+    """
     if text in INFINITE_DURATIONS:
         return INFINITE_DURATIONS[text]
     span = Interval.parse(text)
@@ -86,7 +95,10 @@ def _finite(text: str) -> Decimal:
 
 
 def variable_decimal(text: str, *, negative_scale: bool = True) -> dict[str, Any]:
-    """Without trailing zeros: 1.20 has scale 1, and with `negative_scale` 100 has scale -2."""
+    """Convert a number to Debezium's VariableScaleDecimal struct, without trailing zeros.
+
+    For example, 1.20 gets scale 1. With `negative_scale`, 100 gets scale -2.
+    """
     whole, _, fraction = text.partition(".")
     scale = len(fraction.rstrip("0"))
     if negative_scale and not scale and whole != "0":
@@ -135,7 +147,10 @@ _INTERVALS: Final = {
 
 
 class Types:
-    """`describe` looks a type up in the catalog. Types without a mapping are text."""
+    """Chooses the `Kind` (schema and parser) for each PostgreSQL type, in Barnabas's form.
+
+    `describe` looks up a type in the catalog. Types without a mapping are sent as text.
+    """
 
     def __init__(self, describe: Callable[[int], Described], config: Config) -> None:
         self.describe = describe
@@ -148,14 +163,14 @@ class Types:
         }
 
     def captured(self, oid: int, modifier: int) -> Kind | None:
-        """As `kind`, or None if columns of this type are left out."""
+        """Like `kind`, but a subclass may return None to leave out columns of this type."""
         return self.kind(oid, modifier)
 
     def default(self, oid: int, modifier: int, kind: Kind, expression: str | None) -> Any:
-        """The default that a column has in the schema: none."""
+        """Return the default to put in a column's schema. Barnabas's form never has one."""
 
     def kind(self, oid: int, modifier: int) -> Kind:
-        """For a column of this type and type modifier."""
+        """Return the `Kind` of a column with this type oid and type modifier."""
         if oid in self._plain:
             return self._plain[oid]
         if oid == NUMERIC:
@@ -197,7 +212,7 @@ class Types:
 
 
 def array_of(item: Kind, delimiter: str) -> Kind:
-    """An array of one dimension, whose items may be null."""
+    """Return the `Kind` of a one-dimensional array of `item`. Its items may be null."""
     element = re.compile(rf'"((?:[^"\\]|\\.)*)"|([^{re.escape(delimiter)}]+)', re.DOTALL)
 
     def parse(text: str) -> list[Any]:

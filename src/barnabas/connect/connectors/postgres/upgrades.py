@@ -1,9 +1,13 @@
-"""Carries an offset over `pg_upgrade`, which gives the cluster a new identity and a new log.
+"""Translates a stored offset after `pg_upgrade`, which gives the cluster a new identity and log.
 
-From PostgreSQL 17 on it keeps the slots, and refuses to run while one has unread changes. The new
-slot therefore begins exactly where the old one ended. Nothing marks such a slot, so it is known by
-what `pg_upgrade` leaves: the oids of the database and its tables, and a slot at the very start of a
-log file, before the server has taken any connection from outside.
+From PostgreSQL 17 on, `pg_upgrade` keeps the slots, and refuses to run while a slot has unread
+changes. The new slot therefore begins exactly where the old one ended, and no change is lost.
+
+PostgreSQL does not mark such a slot, so it is recognised by two signs:
+
+- The database and its tables still have the oids that the offset records.
+- The slot is at the very start of a WAL segment. This shows that it was created before the server
+  accepted any outside connection.
 """
 
 from __future__ import annotations
@@ -19,16 +23,23 @@ from barnabas.connect.records import Position
 
 _KEEPS_SLOTS: Final = 170000
 _FIRST_RECORDS: Final = 0x140
-"""`pg_upgrade` makes the slots after one checkpoint. A later slot follows at least one more."""
+"""A slot that `pg_upgrade` created starts within this many bytes of the start of its segment.
+`pg_upgrade` creates the slots after one checkpoint record, and any later slot follows at least one
+more.
+"""
 _FIRST_RECORDS_WITH_CHECKSUMS: Final = 0x800
-"""With data checksums, the first connection to a database logs some pages of its catalog.
-`pg_upgrade` turns their images off, so each takes 48 bytes. For a later connection each takes 8 kB."""
+"""The same limit for a cluster with data checksums, where the first connection to a database logs
+some catalog pages. `pg_upgrade` turns full page images off, so each page takes 48 bytes. For any
+later connection, each takes 8 kB.
+"""
 _SLOT_PLACE: Final = """
     SELECT mod(restart_lsn - '0/0', setting::int)
         - 56 * (SELECT count(*) FROM pg_replication_slots WHERE restart_lsn < own.restart_lsn),
         current_setting('data_checksums') = 'on' AND current_setting('full_page_writes') = 'on'
     FROM pg_replication_slots own, pg_settings WHERE slot_name = %s AND name = 'wal_segment_size'"""
-"""Its place in its log file, without the record that each earlier slot has written."""
+"""Selects the slot's byte position in its segment, less the 56-byte record that each earlier slot
+wrote. The second column says whether checksums cause page images to be logged.
+"""
 
 
 def after_upgrade(
@@ -41,9 +52,9 @@ def after_upgrade(
     *,
     trust_slot: bool,
 ) -> Position:
-    """The offset in the upgraded cluster; `stored` if there was no upgrade.
+    """Return the offset to use in the upgraded cluster, or `stored` if there was no upgrade.
 
-    Raises `ConnectError` if there was one, and the slot may lack changes.
+    Raises `ConnectError` if there was an upgrade and the slot may lack changes.
     """
     system = stored.get("system_id", origin.system_id)
     same_names = (stored.get("database_oid"), stored.get("slot")) == (
