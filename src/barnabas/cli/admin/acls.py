@@ -1,4 +1,4 @@
-"""`barnabas acls`."""
+"""`barnabas acls`: list, add and remove ACLs."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _TOPIC, _GROUP, _TRANSACTION = (
 _OPERATIONS = {
     each.name.lower().replace("_", "-"): each for each in Operation if each > Operation.ANY
 }
-#: What --producer and --consumer allow, as with kafka-acls.sh.
+#: The operations that --producer and --consumer stand for, by resource type, as in kafka-acls.sh.
 _ROLES = {
     "producer": {_TOPIC: ("write", "describe", "create"), _TRANSACTION: ("write", "describe")},
     "consumer": {_TOPIC: ("read", "describe"), _GROUP: ("read",)},
@@ -43,7 +43,7 @@ _ROLES = {
 
 
 def _operation(text: str) -> str:
-    """Also Kafka's spellings: DescribeConfigs, DESCRIBE_CONFIGS."""
+    """Parse an --operation. Kafka's spellings (DescribeConfigs, DESCRIBE_CONFIGS) work too."""
     letters = text.lower().replace("_", "").replace("-", "")
     for name in _OPERATIONS:
         if name.replace("-", "") == letters:
@@ -52,7 +52,7 @@ def _operation(text: str) -> str:
 
 
 def acl_options(command: Command) -> Command:
-    """The options that describe ACLs."""
+    """Add the options that describe ACLs, which `list`, `add` and `remove` share."""
     many: dict[str, Any] = {"multiple": True, "metavar": "NAME", "type": filled}
     for option in reversed(
         (
@@ -67,7 +67,7 @@ def acl_options(command: Command) -> Command:
             click.option("--group", **many, help="A consumer group. Repeatable."),
             click.option("--transactional-id", **many, help="A transactional id. Repeatable."),
             click.option("--cluster", is_flag=True, help="The cluster itself."),
-            click.option("--prefix", is_flag=True, help="The names are prefixes."),
+            click.option("--prefix", is_flag=True, help="Treat the resource names as prefixes."),
             click.option(
                 "--operation",
                 "operations",
@@ -115,7 +115,11 @@ def _pattern(options: Mapping[str, Any], kind: AclResourceType) -> PatternType:
 
 
 def _filters(options: Mapping[str, Any], *, listing: bool) -> Iterator[AclBindingFilter]:
-    """A listing finds all that applies to a name; a removal only that very pattern."""
+    """Yield the ACL filters that the options describe.
+
+    For a listing, a resource name matches every ACL that applies to it, including wildcard and
+    prefixed ones. For a removal, it matches only ACLs with exactly that name and pattern type.
+    """
     if (options["producer"] or options["consumer"]) and not _resources(options):
         raise Failure("--producer and --consumer need --topic or --group.", Exit.USAGE)
     permission = Permission.DENY if options["deny"] else Permission.ANY
@@ -135,7 +139,10 @@ def _filters(options: Mapping[str, Any], *, listing: bool) -> Iterator[AclBindin
 
 
 def _check_new(acls: Sequence[AclBinding]) -> None:
-    """Refuse an ACL that could never match, since such a deny would deny nothing."""
+    """Refuse an ACL that could never match a request, and warn about likely mistakes.
+
+    A deny that never matches would protect nothing.
+    """
     for problem in filter(None, map(never_matches, acls)):
         raise Failure(problem, Exit.USAGE)
     for principal in dict.fromkeys(acl.principal for acl in acls):
@@ -173,10 +180,10 @@ def _matching(bootstrap: str, filters: Sequence[AclBindingFilter]) -> list[AclBi
 
 @click.group("acls")
 def command() -> None:
-    """Decide who may do what.
+    """Manage ACLs, which decide who may do what.
 
-    The node needs an authorizer (`barnabas start --secure` sets one). Then only super users and
-    those with an ACL may act.
+    ACLs apply only if the node has an authorizer (`barnabas start --secure` sets one). Then only
+    super users, and users whom an ACL allows, may act.
     """
 
 
@@ -191,7 +198,7 @@ def command() -> None:
 @acl_options
 @output_option
 def list_(bootstrap: str, output: str, **options: Any) -> None:
-    """Show ACLs: all, or those that apply to a resource or name a user."""
+    """List ACLs. Options narrow the list to the ACLs that apply to a resource or name a user."""
     _show(_matching(bootstrap, list(_filters(options, listing=True))), output)
 
 
@@ -246,9 +253,13 @@ def add(bootstrap: str, **options: Any) -> None:
     )
 )
 @acl_options
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation.")
 def remove(bootstrap: str, yes: bool, **options: Any) -> None:
-    """Remove the ACLs that match: allows, or with --deny denies. Shows them and asks first."""
+    """Remove the ACLs that match the options.
+
+    Only allow ACLs are removed, or with --deny only deny ACLs. The command shows them first, and
+    asks for confirmation.
+    """
     if not options["users"] and not _resources(options):
         raise Failure("Give --user or a resource, such as --topic.", Exit.USAGE)
     doomed = _matching(bootstrap, list(_filters(options, listing=False)))

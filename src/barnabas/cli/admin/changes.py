@@ -1,4 +1,4 @@
-"""Config changes on a command line: --set, --delete, --append, --subtract."""
+"""The options that change configs: --set, --delete, --append and --subtract."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from barnabas.client.admin.configs import AlterOp, ConfigChange
 Command = TypeVar("Command", bound=Callable[..., Any])
 _OPTIONS = (
     ("set", "KEY=VALUE", "Give a config this value. Repeatable."),
-    ("delete", "KEY", "Go back to the default. Repeatable."),
-    ("append", "KEY=VALUE", "Add to a list. Repeatable."),
-    ("subtract", "KEY=VALUE", "Take out of a list. Repeatable."),
+    ("delete", "KEY", "Reset a config to its default. Repeatable."),
+    ("append", "KEY=VALUE", "Add a value to a list config. Repeatable."),
+    ("subtract", "KEY=VALUE", "Remove a value from a list config. Repeatable."),
 )
 
 
 def change_options(command: Command) -> Command:
-    """The four options; they arrive as keyword arguments `op_set`, `op_delete`, ..."""
+    """Add the four options. The command receives them as `op_set`, `op_delete` and so on."""
     for name, metavar, text in reversed(_OPTIONS):
         command = click.option(
             f"--{name}", f"op_{name}", multiple=True, metavar=metavar, help=text
@@ -30,7 +30,7 @@ def change_options(command: Command) -> Command:
 
 
 def changes_from(ops: Mapping[str, tuple[str, ...]]) -> list[ConfigChange]:
-    """The changes that the options ask for. Raises `Failure` when one key is changed twice."""
+    """Return the changes that the options describe. Raises `Failure` if a key is changed twice."""
     changes: list[ConfigChange] = []
     for name, _metavar, _text in _OPTIONS:
         given = ops[f"op_{name}"]

@@ -1,4 +1,4 @@
-"""`barnabas configs`."""
+"""`barnabas configs`: list, describe and alter the configs of any kind of resource."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _KINDS = {
 _kind = click.argument("kind", type=click.Choice(list(_KINDS)))
 
 _Found = list[tuple[str, list[ConfigEntry]]]
-"""Resources by name, each with its entries."""
+"""Pairs of a resource's name and its config entries."""
 
 
 @click.group("configs")
 def command() -> None:
-    """List, describe and alter the configs of topics, brokers, their loggers, groups, and of
-    subscriptions to clients' metrics.
+    """List, describe and alter configs.
 
-    A broker's name is its id, and so is that of its loggers; the broker "default" has the
-    defaults of all brokers.
+    Topics, brokers, brokers' loggers, groups and client metrics subscriptions have configs. For the
+    kinds broker and broker-logger, NAME is the broker's id. The broker name "default" stands for
+    the defaults of all brokers.
     """
 
 
@@ -43,7 +43,7 @@ def command() -> None:
 @bootstrap_option
 @output_option
 def list_resources(kind: str, bootstrap: str, output: str) -> None:
-    """Show what has configs, by name."""
+    """List the resources of one kind that have configs."""
     names = with_admin(bootstrap, lambda admin: _known(admin, kind))
     if output == "table":
         table([kind.upper()], [(name,) for name in names])
@@ -64,7 +64,9 @@ def list_resources(kind: str, bootstrap: str, output: str) -> None:
 @click.argument("name", required=False)
 @click.argument("keys", nargs=-1, metavar="[KEY]...")
 @click.option("--all", "show_all", is_flag=True, help="Show defaults as well.")
-@click.option("--synonyms", is_flag=True, help="Show every place that gives a value.")
+@click.option(
+    "--synonyms", is_flag=True, help="Show each source of a value, not only the one that applies."
+)
 @click.option("--documentation", is_flag=True, help="Show what each config means.")
 @bootstrap_option
 @output_option
@@ -78,7 +80,10 @@ def describe(
     bootstrap: str,
     output: str,
 ) -> None:
-    """Show configs that differ from their defaults, or those named by KEY; without NAME, of all."""
+    """Show the configs that differ from their defaults, or the configs named by KEY.
+
+    Without NAME, the configs of every resource of that kind are shown.
+    """
 
     async def ask(admin: Admin) -> _Found:
         names = {each: _resource(kind, each) for each in await _names(admin, kind, name)}
@@ -112,12 +117,15 @@ async def _known(admin: Admin, kind: str) -> list[str]:
 
 
 async def _names(admin: Admin, kind: str, name: str | None) -> Sequence[str]:
-    """The resources to describe. Raises `Failure` for a subscription that is not there."""
+    """Return the names of the resources to describe.
+
+    Raises `Failure` for a client metrics subscription that does not exist.
+    """
     if name is None:
         known = await _known(admin, kind)
         return [*known, "default"] if kind == "broker" else known
     if kind == "client-metrics" and name not in await _known(admin, kind):
-        # A node describes any subscription, by its defaults.
+        # For an unknown subscription, a node returns the default configs instead of an error.
         raise Failure(f"There is no subscription {name}.", Exit.NOT_FOUND)
     return [name]
 
@@ -128,7 +136,7 @@ def _print(
     synonyms: bool,
     documentation: bool,
 ) -> None:
-    """A table; with the name of each resource under the title `kind`."""
+    """Print configs as a table. If `kind` is given, a first column names each row's resource."""
     first = [] if kind is None else [kind.upper()]
     more = ["SYNONYMS"] * synonyms + ["MEANING"] * documentation
     table(
@@ -150,7 +158,7 @@ def _value(entry: ConfigEntry) -> str:
 
 
 def _synonyms(entry: ConfigEntry) -> str:
-    """As Kafka's own tool writes them."""
+    """Format a config's synonyms as kafka-configs.sh does."""
     return ", ".join(f"{s.source.name}:{s.name}={s.value}" for s in entry.synonyms)
 
 
@@ -198,9 +206,9 @@ def _resource(kind: str, name: str) -> ConfigResource:
 def alter(
     kind: str, name: str, validate_only: bool, yes: bool, bootstrap: str, **ops: tuple[str, ...]
 ) -> None:
-    """Change configs of one resource: all of the changes, or none.
+    """Change the configs of one resource. Either all changes are applied, or none.
 
-    A terminal is asked first if the change can delete records.
+    On a terminal, the command asks for confirmation if a change can delete records.
     """
     changes = changes_from(ops)
     if not changes:
@@ -210,7 +218,9 @@ def alter(
     if kind == "broker":
         from barnabas.server.config.dynamic import key_of
 
-        for change in changes:  # as in Kafka, the node stores any name
+        # Warn about unknown names, because the node stores any name without an error, as Kafka
+        # does.
+        for change in changes:
             if key_of(change.name) is None:
                 note(f"warning: {change.name} is not a config of Barnabas or Apache Kafka")
     if not (yes or validate_only):

@@ -1,4 +1,8 @@
-"""Asks a person at a terminal before a command deletes data, and says how much. Scripts are not asked."""
+"""Confirmation prompts for commands that delete data.
+
+Each prompt first says how much would be lost. There is no prompt unless stdin is a terminal, so
+scripts are never blocked.
+"""
 
 from __future__ import annotations
 
@@ -21,14 +25,17 @@ from barnabas.client.admin.data_loss import (
 from barnabas.host.clock import wall_ms
 
 yes_option = click.option(
-    "-y", "--yes", is_flag=True, help="Don't ask (never asked without a terminal)."
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="Don't ask for confirmation. Without a terminal, there is never a prompt.",
 )
 
 
 def confirm_configs(
     bootstrap: str, resource: ConfigResource, changes: Sequence[ConfigChange]
 ) -> None:
-    """Raises `click.Abort` if the changes can delete records and the user says no."""
+    """Prompt if the changes can delete records. Raises `click.Abort` if the user declines."""
     _confirm(
         bootstrap,
         "Change it?",
@@ -38,7 +45,7 @@ def confirm_configs(
 
 
 def confirm_topic_deletion(bootstrap: str, topics: Sequence[str]) -> None:
-    """Raises `click.Abort` if the user says no."""
+    """Show the topics' record counts, and prompt. Raises `click.Abort` if the user declines."""
 
     async def losses(admin: Admin) -> list[str]:
         found = await partial_results(admin.describe_topics(dict.fromkeys(topics)))
@@ -50,7 +57,7 @@ def confirm_topic_deletion(bootstrap: str, topics: Sequence[str]) -> None:
 
 
 def confirm_group_deletion(bootstrap: str, groups: Sequence[str]) -> None:
-    """Raises `click.Abort` if the user says no."""
+    """Show the groups' offset counts, and prompt. Raises `click.Abort` if the user declines."""
 
     async def losses(admin: Admin) -> list[str]:
         found = await partial_results(admin.list_consumer_group_offsets(dict.fromkeys(groups)))
@@ -74,7 +81,11 @@ def _confirm(
     always: bool = False,
     topics: Sequence[str] = (),
 ) -> None:
-    """Raises `Failure` if one of `topics` is, after the answer, not the topic that was asked about."""
+    """Print the lines that `losses` returns, and prompt if there are any or `always` is set.
+
+    Raises `Failure` if one of `topics` was created or re-created while the prompt was open, because
+    the user has then confirmed for a different topic.
+    """
 
     async def ids(admin: Admin) -> dict[str, bytes]:
         described = await partial_results(admin.describe_topics(dict.fromkeys(topics)))

@@ -1,4 +1,4 @@
-"""`barnabas groups`."""
+"""`barnabas groups`: inspect and delete groups, and export or reset their offsets."""
 
 from __future__ import annotations
 
@@ -37,12 +37,13 @@ from barnabas.wire.errors import ErrorCode
 from barnabas.wire.partitions import TopicPartition
 
 _COMMIT_OFFSETS = ("consumer", STREAMS, SHARE, "")
-"""The protocol types of groups that have offsets; "" has never had a member."""
+"""The protocol types of groups that have offsets. A group that never had a member has the type "".
+"""
 
 
 @click.group("groups")
 def command() -> None:
-    """Consumer, share and streams groups: their members, offsets and lag."""
+    """Manage consumer, share and streams groups: their members, offsets and lag."""
 
 
 @command.command("list", epilog=examples("barnabas groups list", "barnabas groups list -o json"))
@@ -69,9 +70,10 @@ def list_(bootstrap: str, output: str) -> None:
 @bootstrap_option
 @output_option
 def describe(group: str, bootstrap: str, output: str) -> None:
-    """Show a group: its type and state, coordinator, assignor, and how many members it has.
+    """Show a group's type, state, coordinator, assignor and number of members.
 
-    All but classic groups have an epoch, and one as of which their partitions are assigned.
+    Every type of group except classic also has two epochs. "epoch" is the group epoch, and
+    "assigned" is the group epoch for which the partitions were last assigned.
     """
     found = with_admin(bootstrap, lambda admin: _describe(admin, group))
     facts: dict[str, object] = {
@@ -93,19 +95,22 @@ def describe(group: str, bootstrap: str, output: str) -> None:
 
 
 async def _describe(admin: Admin, group: str) -> GroupDescription:
-    """A group of any protocol type. Raises `AdminError`."""
+    """Describe a group of any protocol type. Raises `AdminError`."""
     return (await admin.describe_groups([group]))[group]
 
 
 async def _is_share(admin: Admin, group: str) -> bool:
-    """False for a group that does not exist."""
+    """Whether `group` is a share group. A group that does not exist is not one."""
     return group in await partial_results(admin.describe_share_groups([group]))
 
 
 async def _committed(
     admin: Admin, group: str, *, share: bool | None = None
 ) -> dict[TopicPartition, int]:
-    """For a share group, its start offsets."""
+    """Return a group's committed offsets, or a share group's start offsets.
+
+    If `share` is None, the type of the group is looked up.
+    """
     if share or (share is None and await _is_share(admin, group)):
         starts = (await admin.list_share_group_offsets([group]))[group]
         return {n: at.start_offset for n, at in starts.items() if at.start_offset is not None}
@@ -118,10 +123,11 @@ async def _committed(
 @bootstrap_option
 @output_option
 def members(group: str, bootstrap: str, output: str) -> None:
-    """Show the members of a group and what each of them reads.
+    """Show the members of a group and the partitions that each one reads.
 
-    In a consumer group each has an epoch, and a target: what it is to read in the end. In a
-    streams group each has tasks, written SUBTOPOLOGY_PARTITION.
+    With the consumer protocol, each member also has an epoch and a target, which is the assignment
+    that it will have when the rebalance ends. In a streams group, each member has tasks, written as
+    SUBTOPOLOGY_PARTITION.
     """
     found = with_admin(bootstrap, lambda admin: _describe(admin, group))
     if output != "table":
@@ -171,7 +177,7 @@ def members(group: str, bootstrap: str, output: str) -> None:
 
 
 def _progress(member: GroupMember) -> dict[str, object]:
-    """What only members of consumer and streams groups have."""
+    """Return the output fields that only members of consumer and streams groups have."""
     if member.target is None:
         return {}
     target = [f"{topic}-{number}" for topic, number in member.target]
@@ -186,7 +192,7 @@ def _tasks(member: GroupMember) -> dict[str, list[str]]:
 
 
 def _spans(partitions: Iterable[TopicPartition]) -> str:
-    """Partitions by topic: `orders 0,1,2; users 4`."""
+    """Format partitions grouped by topic, such as `orders 0,1,2; users 4`."""
     topics: dict[str, list[str]] = {}
     for topic, number in partitions:
         topics.setdefault(topic, []).append(str(number))
@@ -203,14 +209,16 @@ _LagRow = tuple[str, int, int | None, int, int | None, str | None]
     ),
 )
 @click.argument("groups", nargs=-1, type=filled, metavar="[GROUP]...")
-@click.option("--all", "--all-groups", "everything", is_flag=True, help="As without GROUP.")
+@click.option(
+    "--all", "--all-groups", "everything", is_flag=True, help="Show all groups, as is the default."
+)
 @bootstrap_option
 @output_option
 def lag(groups: tuple[str, ...], everything: bool, bootstrap: str, output: str) -> None:
-    """Show the groups' offset and lag in each partition. Default: all groups.
+    """Show the offset and lag of groups in each partition. Without GROUP, all groups are shown.
 
-    A share group's offset is its first unfinished record, and its lag leaves out later records that
-    are finished.
+    A share group's offset is that of its first unfinished record. Later records that are already
+    finished do not count towards its lag.
     """
     if groups and everything:
         raise Failure("Give groups or --all, not both.", Exit.USAGE)
@@ -225,12 +233,13 @@ def lag(groups: tuple[str, ...], everything: bool, bootstrap: str, output: str) 
             try:
                 rows += [(group, row) for row in await _lag(admin, group)]
             except AdminError as error:
-                if groups or not says(error, ErrorCode.GROUP_ID_NOT_FOUND):  # else just deleted
+                # When all groups are shown, skip a group that was deleted after it was listed.
+                if groups or not says(error, ErrorCode.GROUP_ID_NOT_FOUND):
                     raise
         return rows
 
     found = with_admin(bootstrap, look)
-    skipped = 1 if len(groups) == 1 else 0  # one group needs no column
+    skipped = 1 if len(groups) == 1 else 0  # a single group needs no GROUP column
     keys = ["group", "topic", "partition", "offset", "end", "lag", "member"][skipped:]
     rows = [(group, *row)[skipped:] for group, row in found]
     if output != "table":
@@ -272,7 +281,7 @@ async def _lag(admin: Admin, group: str) -> list[_LagRow]:
 @click.argument("group", type=filled)
 @bootstrap_option
 def export_offsets(group: str, bootstrap: str) -> None:
-    """Print a group's offsets as topic,partition,offset, which reset-offsets --file reads."""
+    """Print a group's offsets as lines of topic,partition,offset, for reset-offsets --file."""
     committed = with_admin(bootstrap, lambda admin: _committed(admin, group))
     if not committed:
         raise Failure(f"The group {group!r} has committed nothing.", Exit.NOT_FOUND)
@@ -285,7 +294,7 @@ def _export(offsets: dict[TopicPartition, int]) -> None:
 
 
 def _behind(lags: list[int | None]) -> str:
-    """What the lags of a group's partitions come to; None: nothing is committed there."""
+    """Summarise the lags in a sentence. A lag of None means that the partition has no commit."""
     known = [lag for lag in lags if lag is not None]
     if not known:
         return "The group has committed nothing yet."
@@ -306,23 +315,28 @@ def _behind(lags: list[int | None]) -> str:
 )
 @click.argument("group")
 @click.option(
-    "--to", metavar="PLACE", help="As --from of consume: beginning, end, 42, -10, -1h, a time."
+    "--to",
+    metavar="PLACE",
+    help="The new position, as for consume --from: beginning, end, 42, -10, -1h or a time.",
 )
-@click.option("--shift", type=int, metavar="N", help="Forward by N records, back when negative.")
+@click.option(
+    "--shift", type=int, metavar="N", help="Move forward by N records, or back if N is negative."
+)
 @click.option(
     "--file",
     type=click.Path(exists=True, dir_okay=False),
-    help="Lines of topic,partition,offset.",
+    help="Read the new offsets from lines of topic,partition,offset.",
 )
 @click.option(
     "--topic",
     "topics",
     multiple=True,
     metavar="TOPIC[:0,1,...]",
-    help="Only these. Default: all that the group has committed, or the file names. Repeatable.",
+    help="Reset only these partitions. Default: all that the group has committed, or all in "
+    "--file. Repeatable.",
 )
 @click.option("--share", is_flag=True, help="If GROUP does not exist yet, create a share group.")
-@click.option("--execute", is_flag=True, help="Do it. Without it the changes are only shown.")
+@click.option("--execute", is_flag=True, help="Apply the changes. Otherwise they are only shown.")
 @click.option("--export", is_flag=True, help="Print the new offsets as CSV for --file.")
 @bootstrap_option
 @output_option
@@ -338,10 +352,10 @@ def reset_offsets(
     bootstrap: str,
     output: str,
 ) -> None:
-    """Set where a group goes on. Its members have to be stopped.
+    """Set the offsets at which a group resumes. Stop the group's members first.
 
-    Without --execute nothing happens but a table of what would change. An offset beyond the end of
-    a partition is refused. A share group delivers every record from the new offset on again.
+    Without --execute, the command only prints what would change. An offset beyond the end of a
+    partition is refused. A share group delivers every record from the new offset onwards again.
     """
     reset = parse_reset(to, shift, None if file is None else read_file(file))
     changes = with_cluster(
@@ -419,6 +433,7 @@ async def _wanted(
     topics: tuple[str, ...],
     committed: dict[TopicPartition, int],
 ) -> list[TopicPartition]:
+    """Return the partitions that --file and --topic choose, or else all with a commit."""
     scopes = [parse_scope(text) for text in topics]
     if reset.offsets is not None:
         return within(reset.offsets, scopes)
@@ -437,7 +452,7 @@ async def _wanted(
 @yes_option
 @bootstrap_option
 def delete(groups: tuple[str, ...], yes: bool, bootstrap: str) -> None:
-    """Delete groups without members, with all that they have committed."""
+    """Delete groups and their committed offsets. The groups must have no members."""
     if not yes:
         confirm_group_deletion(bootstrap, groups)
     try:

@@ -1,4 +1,7 @@
-"""Finds and aborts hanging transactions, which no coordinator will end (KIP-664)."""
+"""Finds and aborts hanging transactions (KIP-664).
+
+A transaction hangs if it is open in a partition and no coordinator will ever end it.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,11 @@ from barnabas.wire.partitions import TopicPartition
 async def find_hanging(
     admin: Admin, partitions: Iterable[TopicPartition], oldest_ms: int
 ) -> list[ActiveProducer]:
-    """Open transactions whose last record is older than `oldest_ms` (wall), and that no coordinator
-    will ever end.
+    """Return the producers whose transactions hang in `partitions`.
 
-    Those are the ones of a producer id that no transactional id has, or whose transaction does not
-    know the partition. Raises `AdminError`.
+    An open transaction hangs if no transactional id has its producer id, or if the coordinator does
+    not list the partition in that producer's transaction. Only producers whose last record is older
+    than the wall-clock time `oldest_ms` are considered. Raises `AdminError`.
     """
     producers = await admin.describe_producers(partitions)
     candidates = sorted(
@@ -45,9 +48,9 @@ async def find_hanging(
 
 
 async def abort_at(admin: Admin, partition: TopicPartition, start_offset: int) -> None:
-    """End what hangs: an abort marker for the transaction that begins at `start_offset`.
+    """Write an abort marker for the open transaction that begins at `start_offset`.
 
-    Raises `AdminError`; `KafkaError` INVALID_TXN_STATE when none begins there.
+    Raises `AdminError`, or `KafkaError` with INVALID_TXN_STATE if no transaction begins there.
     """
     for producer in (await admin.describe_producers([partition]))[partition]:
         if producer.transaction_start == start_offset:

@@ -1,4 +1,8 @@
-"""`barnabas queues`."""
+"""`barnabas queues`: create job queues, and list the jobs that they have given up.
+
+A queue is a topic of jobs, a share group of workers, and a dead letter topic. A job is "given up"
+when the group will not deliver it again although no worker has accepted it.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ _JOBS_TOPIC: Final = {
     "retention.ms": str(30 * 86_400_000),
     "retention.bytes": "-1",
 }
-# A letter is larger than its job: it is not compressed, and has the error.
+# A dead letter is larger than its job, because it is uncompressed and includes the error.
 _LETTERS_TOPIC: Final = _JOBS_TOPIC | {"retention.ms": "-1", "max.message.bytes": str(32 << 20)}
 
 
@@ -59,7 +63,7 @@ class _Queue(NamedTuple):
 
 @click.group("queues")
 def command() -> None:
-    """Job queues: a topic, a share group and a dead letter topic.
+    """Manage job queues. A queue is a topic, a share group and a dead letter topic.
 
     See also `barnabas groups` for lag and members, and `barnabas dlq` to run failed jobs again.
     """
@@ -79,9 +83,16 @@ def command() -> None:
     "--attempts", type=click.IntRange(2), help="Failures before a job is given up. Default: 10."
 )
 @click.option(
-    "--delay-ms", type=click.IntRange(0), help="The first wait, which then doubles. Default: 1000."
+    "--delay-ms",
+    type=click.IntRange(0),
+    help="The wait before the first retry. It then doubles. Default: 1000.",
 )
-@click.option("--dead-letters", type=filled, metavar="TOPIC", help="Default: dlq.TOPIC.")
+@click.option(
+    "--dead-letters",
+    type=filled,
+    metavar="TOPIC",
+    help="The dead letter topic. Default: dlq.TOPIC.",
+)
 @bootstrap_option
 def create(
     topic: str,
@@ -93,12 +104,14 @@ def create(
     dead_letters: str | None,
     bootstrap: str,
 ) -> None:
-    """Create a queue that drops no job, or add what an existing one lacks.
+    """Create a queue that loses no job, or add what an existing queue lacks.
 
-    The group starts at the beginning of TOPIC, waits between attempts, and keeps the jobs that it gives
-    up as dead letters. A new TOPIC keeps jobs for 30 days, and a new dead letter topic for ever.
-    An existing group keeps its progress, and its settings unless you give others. A group's second
-    queue gets a dead letter topic of its own.
+    The group starts at the beginning of TOPIC and waits between attempts. Jobs that it gives up are
+    written to the dead letter topic. A new TOPIC keeps jobs for 30 days, and a new dead letter
+    topic keeps them for ever.
+
+    An existing group keeps its progress, and also its settings unless you give others. If the group
+    already has a queue, the new queue gets a separate dead letter topic.
     """
     chosen = {ATTEMPTS: attempts, DELAY: delay_ms, DEAD_LETTERS: dead_letters}
     configs = {name: str(value) for name, value in chosen.items() if value is not None}
@@ -111,7 +124,10 @@ def create(
 
 
 async def _create(cluster: Cluster, queue: _Queue) -> dict[str, str]:
-    """Check everything before anything changes. Returns the group's configs."""
+    """Create the topics and configure the group. Returns the group's configs.
+
+    Everything is validated before the first change is made.
+    """
     admin = Admin.over(cluster)
     group = (await partial_results(admin.describe_groups([queue.group]))).get(queue.group)
     if group is not None and group.kind != SHARE and group.state != "Dead":
@@ -145,7 +161,10 @@ async def _create(cluster: Cluster, queue: _Queue) -> dict[str, str]:
 
 
 async def _wait_for_dead_letters(cluster: Cluster, queue: _Queue, letters: str) -> None:
-    """A broker that has not heard of the setting yet drops a rejected job."""
+    """Wait until a broker reports `letters` as the queue's dead letter topic.
+
+    A broker that has not yet received this setting would drop a rejected job.
+    """
     admin, clock = Admin.over(cluster), cluster.ports.clock
     deadline = clock.monotonic_ms() + PROPAGATION_MS
     while True:
@@ -159,6 +178,7 @@ async def _wait_for_dead_letters(cluster: Cluster, queue: _Queue, letters: str) 
 
 
 def _by_topic(configs: Mapping[str, str]) -> dict[str, str]:
+    """Parse the `BY_TOPIC` config, which maps topics of jobs to their dead letter topics."""
     pairs = (each.strip().partition(":") for each in configs.get(BY_TOPIC, "").split(","))
     return {topic: letters for topic, _, letters in pairs if letters}
 
@@ -170,7 +190,11 @@ def _letters_of(topic: str, configs: Mapping[str, str]) -> str:
 async def _beside_other_queues(
     admin: Admin, queue: _Queue, own: Mapping[str, str]
 ) -> dict[str, str]:
-    """The configs that give a group's second queue its own dead letters, and leave the first one's."""
+    """Return the configs that give an additional queue of a group a separate dead letter topic.
+
+    `own` has the configs that are already set on the group. The group's earlier queues keep their
+    dead letter topic. The result is empty for a group's first queue.
+    """
     by_topic, general = _by_topic(own), own.get(DEAD_LETTERS)
     if general is None:
         return {}
@@ -186,7 +210,7 @@ async def _beside_other_queues(
 
 
 async def _group_configs(admin: Admin, queue: _Queue) -> dict[str, str]:
-    """The configs to set, which the cluster has validated."""
+    """Return the group configs to set, after the cluster has validated them."""
     entries = await _configs(admin, ResourceType.GROUP, queue.group)
     if DEAD_LETTERS not in entries:
         raise Failure("Dead letters need Barnabas, or Apache Kafka 4.4 or newer.")
@@ -220,6 +244,7 @@ async def _group_configs(admin: Admin, queue: _Queue) -> dict[str, str]:
 
 
 async def _check_prefix(admin: Admin, letters: str) -> None:
+    """Raise `Failure` if the cluster requires a prefix that the dead letter topic's name lacks."""
     node = next(each for each in (await admin.describe_cluster()).brokers if not each.fenced)
     broker, name = ConfigResource(ResourceType.BROKER, str(node.id)), f"{DEAD_LETTERS}.prefix"
     entry = (
@@ -231,7 +256,7 @@ async def _check_prefix(admin: Admin, letters: str) -> None:
 
 
 async def _start(admin: Admin, queue: _Queue, partitions: int) -> None:
-    """Give the group its first offsets, so that it has a lag before it has a worker."""
+    """Set the group's start offsets, so that it shows a lag even before a worker has joined."""
     known = (await admin.list_share_group_offsets([queue.group]))[queue.group]
     if any(topic == queue.topic for topic, _ in known):
         return
@@ -264,9 +289,10 @@ async def _set(
 @bootstrap_option
 @output_option
 def given_up(group: str, bootstrap: str, output: str) -> None:
-    """List the jobs that GROUP has given up, with or without a dead letter.
+    """List the jobs that GROUP has given up, whether or not a dead letter was written.
 
-    Barnabas keeps the latest 100 entries of each partition, and its log has all. Apache Kafka keeps none.
+    Barnabas keeps the latest 100 entries of each partition, and writes all of them to the node's
+    log. Apache Kafka keeps no such list.
     """
 
     async def work(admin: Admin) -> ShareOffsets:

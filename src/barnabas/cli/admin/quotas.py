@@ -1,4 +1,4 @@
-"""`barnabas quotas`."""
+"""`barnabas quotas`: list, set and delete client quotas."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ Of addresses:
 
 
 def entity_options(command: Command) -> Command:
-    """--user, --client-id, --ip, and each with -default; they arrive as `user`, `user_default`, ..."""
+    """Add --user, --client-id and --ip, and a -default flag for each of them.
+
+    The command receives them as `user`, `user_default` and so on.
+    """
     for kind, metavar, text in reversed(_KINDS):
         command = click.option(
             f"--{kind}-default", is_flag=True, help=f"{text} without quotas of its own."
@@ -41,7 +44,7 @@ def entity_options(command: Command) -> Command:
 
 
 def _entity(options: Mapping[str, Any]) -> dict[str, str | None]:
-    """The entity that the options name; may be empty."""
+    """Return the quota entity that the options name, or {}. A name of None means the default."""
     entity: dict[str, str | None] = {}
     for kind, _metavar, _text in _KINDS:
         key = kind.replace("-", "_")
@@ -68,10 +71,11 @@ def _text(entity: Mapping[str, str | None]) -> str:
 
 @click.group("quotas")
 def command() -> None:
-    """Limit what users, client ids and addresses may use.
+    """Limit what users, client ids and IP addresses may use.
 
-    Of all quotas that fit a client the most specific one counts: of its user and client id, of its
-    user, of its client id; each before the default of the same kind.
+    If several quotas match a client, the most specific one applies. A quota for its user and client
+    id together comes first, then one for its user, then one for its client id. A quota for a name
+    comes before the default of the same kind.
     """
 
 
@@ -87,7 +91,7 @@ def command() -> None:
 @bootstrap_option
 @output_option
 def list_(bootstrap: str, output: str, **options: Any) -> None:
-    """Show quotas: all, or those in which an entity is named."""
+    """List quotas. Options narrow the list to the quotas that name a user, client id or address."""
     entity = _entity(options)
     found = with_admin(bootstrap, lambda admin: admin.describe_client_quotas(entity))
     found.sort(key=lambda each: [(kind, name or "") for kind, name in sorted(each.entity.items())])
@@ -143,7 +147,7 @@ def _number(value: float) -> str:
 @click.option("--validate-only", is_flag=True, help="Check, but change nothing.")
 @bootstrap_option
 def set_(pairs: tuple[str, ...], validate_only: bool, bootstrap: str, **options: Any) -> None:
-    """Give an entity quotas; those that are not named stay as they are."""
+    """Set quotas for a user, client id or IP address. Its other quotas stay as they are."""
     entity = _named(options)
     if (entity.get("user") or "").startswith("User:"):
         note("warning: quotas name a user without User:, so this one may match nobody")
@@ -170,7 +174,7 @@ def set_(pairs: tuple[str, ...], validate_only: bool, bootstrap: str, **options:
 @entity_options
 @bootstrap_option
 def delete(keys: tuple[str, ...], bootstrap: str, **options: Any) -> None:
-    """Take quotas away from an entity: those named by KEY, or all."""
+    """Delete the quotas named by KEY, or all quotas, of a user, client id or IP address."""
     entity = _named(options)
 
     async def work(admin: Admin) -> list[str]:

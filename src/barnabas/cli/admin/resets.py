@@ -1,4 +1,8 @@
-"""`groups reset-offsets`: where a group is to go on, in words, from a file, or by a step."""
+"""Computes the new offsets for `barnabas groups reset-offsets`.
+
+The user gives a position (--to), a number of records to move by (--shift), or a file of offsets
+(--file).
+"""
 
 from __future__ import annotations
 
@@ -26,21 +30,21 @@ class Change(NamedTuple):
 
 
 class Scope(NamedTuple):
-    """A topic's partitions to reset; None for all."""
+    """One --topic option: a topic and the partitions to reset. None means all partitions."""
 
     topic: str
     partitions: tuple[int, ...] | None = None
 
 
 class Reset(NamedTuple):
-    """One of three ways: to a place, by a step, or to the offsets of a file."""
+    """How to choose the new offsets. Exactly one field is set, from --to, --shift or --file."""
 
     start: Start | None = None
     shift: int | None = None
     offsets: dict[TopicPartition, int] | None = None
 
     def times(self, wanted: Iterable[TopicPartition], now_ms: int) -> dict[TopicPartition, int]:
-        """For a place in time: the timestamps to look up."""
+        """Return the timestamp to look up in each partition, or {} if --to is not a time."""
         at = None if self.start is None else self.start.time_ms(now_ms)
         return {} if at is None else dict.fromkeys(wanted, at)
 
@@ -48,7 +52,7 @@ class Reset(NamedTuple):
 def parse_reset(
     to: str | None, shift: int | None, offsets: dict[TopicPartition, int] | None
 ) -> Reset:
-    """What the options ask for. Raises `Failure`."""
+    """Return the `Reset` for the options. Raises `Failure` unless exactly one is given."""
     if sum(given is not None for given in (to, shift, offsets)) != 1:
         raise Failure("Where to? Give one of --to, --shift and --file.", Exit.USAGE)
     if to is None:
@@ -57,9 +61,10 @@ def parse_reset(
 
 
 def read_file(path: str) -> dict[TopicPartition, int]:
-    """Offsets from rows of `topic,partition,offset`, as kafka-consumer-groups.sh exports them.
+    """Read offsets from rows of `topic,partition,offset`, as kafka-consumer-groups.sh exports them.
 
-    With a header, the columns may be in any order and among others. Raises `Failure`.
+    If the file has a header, the columns may be in any order and other columns are ignored. Raises
+    `Failure`.
     """
     found: dict[TopicPartition, int] = {}
     try:
@@ -72,7 +77,8 @@ def read_file(path: str) -> dict[TopicPartition, int]:
                     f"line {line}: expected topic,partition,offset, not {len(cells)} cells"
                 )
             topic, partition, offset = (cells[at] for at in columns or range(3))
-            partition, offset = partition.removesuffix(".0"), offset.removesuffix(".0")  # pandas
+            # Accept whole numbers that are written like 42.0, as pandas writes them.
+            partition, offset = partition.removesuffix(".0"), offset.removesuffix(".0")
             for name, text in (("partition", partition), ("offset", offset)):
                 if not text.isdecimal() or len(text) > 19:
                     raise TextError(f"line {line}: the {name} {text!r} is not a plain whole number")
@@ -86,7 +92,10 @@ def read_file(path: str) -> dict[TopicPartition, int]:
 
 
 def _columns(rows: list[Row]) -> tuple[list[int] | None, list[Row]]:
-    """Where a header has topic, partition and offset (None without a header), and the data."""
+    """Return the indexes of the topic, partition and offset columns, and the rows of data.
+
+    The indexes are None if the file has no header.
+    """
     for at, (_, cells) in enumerate(rows):
         names = [cell.strip().strip('"').lower().replace(" ", "_") for cell in cells]
         offset = [name for name in ("new_offset", "offset", "current-offset") if name in names]
@@ -98,7 +107,7 @@ def _columns(rows: list[Row]) -> tuple[list[int] | None, list[Row]]:
 
 
 def parse_scope(text: str) -> Scope:
-    """What `TOPIC` or `TOPIC:0,1` names. Raises `Failure`."""
+    """Parse `TOPIC` or `TOPIC:0,1`. Raises `Failure`."""
     topic, colon, numbers = text.partition(":")
     if not colon:
         return Scope(topic)
@@ -108,8 +117,10 @@ def parse_scope(text: str) -> Scope:
 
 
 def within(offsets: Mapping[TopicPartition, int], scopes: Sequence[Scope]) -> list[TopicPartition]:
-    """The partitions of a file that `scopes` name, all without any. Raises `Failure` when a scope
-    names others."""
+    """Return the partitions of `offsets` that `scopes` select, or all of them if there is no scope.
+
+    Raises `Failure` if a scope names a topic or partition that is not in `offsets`.
+    """
     chosen: set[TopicPartition] = set()
     for topic, numbers in scopes:
         if numbers is None:
@@ -129,10 +140,11 @@ def targets(
     ends: Mapping[TopicPartition, int],
     found: Mapping[TopicPartition, int],
 ) -> list[Change]:
-    """The new offset of each partition. Raises `Failure` for one beyond the end.
+    """Return each partition's new offset. Raises `Failure` if one is beyond the partition's end.
 
-    `found`: for a place in time, the offset of the first record at or after it, -1 for none; for
-    the last N records, the first of them.
+    `found` has the offsets that the caller has looked up. For a reset to a time, that is the first
+    record at or after the time, or -1 if there is none. For a reset to the last N records, it is
+    the first of those records.
     """
     changes = []
     for name, start in starts.items():

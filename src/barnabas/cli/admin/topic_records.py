@@ -1,4 +1,4 @@
-"""`barnabas topics purge` and `producers`: what is in the partitions of a topic."""
+"""`barnabas topics purge` and `barnabas topics producers`, which work on partitions' contents."""
 
 from __future__ import annotations
 
@@ -33,7 +33,12 @@ ONLY_COMPACTED = (
 )
 
 partition_option = click.option(
-    "-p", "--partition", "only", type=click.IntRange(0), multiple=True, help="Repeatable."
+    "-p",
+    "--partition",
+    "only",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Only this partition. Repeatable.",
 )
 
 
@@ -58,10 +63,10 @@ partition_option = click.option(
 @yes_option
 @bootstrap_option
 def purge(topic: str, before: str, only: tuple[int, ...], yes: bool, bootstrap: str) -> None:
-    """Delete the records of a topic before an offset or a time; the topic stays.
+    """Delete a topic's records before an offset or a time. The topic itself stays.
 
-    They are unreadable once this returns. Their files go with the next retention run,
-    whole segments at a time. An offset beyond the end, or a time in the future, is refused.
+    The records are unreadable as soon as the command returns. The next retention run deletes their
+    files, in whole segments. An offset beyond the end, or a time in the future, is refused.
     """
     where = option_position("--before", before)
     names = with_cluster(bootstrap, lambda cluster: _partitions(cluster, topic, only))
@@ -92,6 +97,7 @@ def purge(topic: str, before: str, only: tuple[int, ...], yes: bool, bootstrap: 
 def _tell(
     topic: str, starts: Mapping[TopicPartition, int], causes: Mapping[TopicPartition, Cause]
 ) -> None:
+    """Print each partition's new start offset or its error, and raise the first error."""
     for (_, index), start in sorted(starts.items()):
         note(f"{topic}-{index}: starts at {start}")
     failures = []
@@ -108,7 +114,7 @@ def _tell(
 
 
 async def _partitions(cluster: Cluster, topic: str, only: Iterable[int]) -> list[TopicPartition]:
-    """The partitions of a topic, or those of `only`. Raises `KafkaError`."""
+    """Return a topic's partitions, limited to `only` unless that is empty. Raises `KafkaError`."""
     state = await cluster.topic(topic)
     for index in only:
         if index not in state.partitions:
@@ -124,9 +130,10 @@ async def _plan(
     where: Start,
     kept: Mapping[TopicPartition, int],
 ) -> dict[TopicPartition, tuple[int, int]]:
-    """(start, offset to delete to) of each partition. `kept`: where its last N records start.
+    """Return each partition's start offset, and the offset below which records are to be deleted.
 
-    Raises `Failure` for a position beyond the end.
+    For `--before -N`, `kept` has the offset at which each partition's last N records start. Raises
+    `Failure` for a position beyond the end.
     """
     starts = await list_offsets(cluster, dict.fromkeys(partitions, EARLIEST))
     ends = await list_offsets(cluster, dict.fromkeys(partitions, LATEST))
@@ -160,9 +167,9 @@ async def _plan(
 @bootstrap_option
 @output_option
 def producers(topic: str, only: tuple[int, ...], bootstrap: str, output: str) -> None:
-    """Show the idempotent and transactional producers that the partitions of a topic remember.
+    """Show the idempotent and transactional producers that a topic's partitions have state for.
 
-    TRANSACTION is where an open one starts.
+    The TRANSACTION column has the offset at which the producer's open transaction starts.
     """
 
     async def work(cluster: Cluster) -> list[ActiveProducer]:

@@ -1,4 +1,4 @@
-"""`barnabas topics`."""
+"""`barnabas topics`. The subcommands `purge` and `producers` are in `topic_records.py`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
 
 Causes = dict[str, Cause]
-"""What failed, by name; empty when everything went well."""
+"""The error of each topic that failed, by name. Empty if all succeeded."""
 
 
 @click.group("topics")
@@ -59,8 +59,15 @@ command.add_command(producers)
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option("-p", "--partitions", type=click.IntRange(1), help="Default: the node's.")
 @click.option("-r", "--replication-factor", type=click.IntRange(1), help="Default: the node's.")
-@click.option("-c", "--config", "configs", multiple=True, metavar="KEY=VALUE", help="Repeatable.")
-@click.option("--if-not-exists", is_flag=True, help="A topic that exists already is fine.")
+@click.option(
+    "-c",
+    "--config",
+    "configs",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="A topic config. Repeatable.",
+)
+@click.option("--if-not-exists", is_flag=True, help="Don't fail if a topic already exists.")
 @click.option("--validate-only", is_flag=True, help="Check, but create nothing.")
 @bootstrap_option
 def create(
@@ -100,7 +107,11 @@ async def _causes(call: Awaitable[object]) -> Causes:
 
 
 async def wait_for_leaders(cluster: Cluster, names: Sequence[str]) -> None:
-    """Return when the node that was asked knows leaders for the new topics: they are usable."""
+    """Wait until the metadata has a leader for every partition of the new topics.
+
+    The topics are usable from then on. After 20 attempts for a topic, the wait ends without an
+    error.
+    """
     for name in names:
         for attempt in range(20):
             await cluster.refresh([name])
@@ -114,7 +125,7 @@ async def wait_for_leaders(cluster: Cluster, names: Sequence[str]) -> None:
     "list",
     epilog=examples("barnabas topics list", "barnabas topics list --internal -o json"),
 )
-@click.option("--internal", is_flag=True, help="Show the cluster's own topics as well.")
+@click.option("--internal", is_flag=True, help="Show internal topics as well.")
 @bootstrap_option
 @output_option
 def list_topics(internal: bool, bootstrap: str, output: str) -> None:
@@ -248,7 +259,9 @@ def _print_topic(topic: dict[str, Any], offsets: bool) -> None:
     )
 )
 @click.argument("name")
-@click.option("-p", "--partitions", type=click.IntRange(1), help="The new, larger number.")
+@click.option(
+    "-p", "--partitions", type=click.IntRange(1), help="The new, larger number of partitions."
+)
 @change_options
 @click.option("--validate-only", is_flag=True, help="Check, but change nothing.")
 @yes_option
@@ -261,9 +274,9 @@ def alter(
     bootstrap: str,
     **ops: tuple[str, ...],
 ) -> None:
-    """Give a topic more partitions or other configs.
+    """Add partitions to a topic, or change its configs.
 
-    A terminal is asked first if the change can delete records.
+    On a terminal, the command asks for confirmation if a change can delete records.
     """
     changes = changes_from(ops)
     if partitions is None and not changes:
@@ -287,7 +300,7 @@ def alter(
     epilog=examples("barnabas topics delete orders", "barnabas topics delete a b --if-exists --yes")
 )
 @click.argument("names", nargs=-1, required=True, metavar="NAME...")
-@click.option("--if-exists", is_flag=True, help="A topic that does not exist is fine.")
+@click.option("--if-exists", is_flag=True, help="Don't fail if a topic does not exist.")
 @yes_option
 @bootstrap_option
 def delete(names: tuple[str, ...], if_exists: bool, yes: bool, bootstrap: str) -> None:
@@ -309,7 +322,7 @@ def _without(failures: Causes, code: ErrorCode) -> Causes:
 
 
 def _finish(failures: Causes, names: Sequence[str], verb: str) -> None:
-    """Print each outcome. The exit code is that of the first failure."""
+    """Print the outcome for each topic. The first failure is raised, and so sets the exit code."""
     for name in names:
         if name not in failures:
             note(f"{name}: {verb}")
@@ -321,6 +334,7 @@ def _finish(failures: Causes, names: Sequence[str], verb: str) -> None:
 
 
 def _told(name: str, error: Cause) -> Failure:
+    """Turn a topic's error into a `Failure` for the user."""
     if not isinstance(error, KafkaError):
         return explain(error) or Failure(str(error))
     named = KafkaError(error.code, f"{name}: {error.message or 'refused'}")

@@ -1,4 +1,4 @@
-"""`barnabas transactions`."""
+"""`barnabas transactions`: list, describe and abort transactions, and find hanging ones."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _MINUTE_MS = 60_000
 
 @click.group("transactions")
 def command() -> None:
-    """Transactions: which there are, which hang, and an end for those."""
+    """List, describe and abort transactions, and find those that hang."""
 
 
 command.add_command(
@@ -60,13 +60,24 @@ command.add_command(
     multiple=True,
     type=click.Choice(list(STATE_NAMES.values()), case_sensitive=False),
     metavar="STATE",
-    help="Only these: Ongoing, Empty, CompleteCommit, ... Repeatable.",
+    help="Only these states: Ongoing, Empty, CompleteCommit, ... Repeatable.",
 )
 @click.option(
-    "--producer-id", "ids", multiple=True, type=int, metavar="ID", help="Only these. Repeatable."
+    "--producer-id",
+    "ids",
+    multiple=True,
+    type=int,
+    metavar="ID",
+    help="Only this producer id. Repeatable.",
 )
-@click.option("--longer-than", type=int, default=-1, metavar="MS", help="Begun longer ago.")
-@click.option("--pattern", metavar="REGEX", help="Transactional ids that match (RE2).")
+@click.option(
+    "--longer-than",
+    type=int,
+    default=-1,
+    metavar="MS",
+    help="Only transactions that began more than MS ago.",
+)
+@click.option("--pattern", metavar="REGEX", help="Only transactional ids that match (RE2 syntax).")
 @bootstrap_option
 @output_option
 def list_(
@@ -89,7 +100,9 @@ def list_(
         if not says(error, ErrorCode.INVALID_REGULAR_EXPRESSION):
             raise
         raise Failure(
-            f"--pattern: {pattern!r} is no regular expression.", Exit.USAGE, "Its syntax is RE2's."
+            f"--pattern: {pattern!r} is not a valid regular expression.",
+            Exit.USAGE,
+            "Its syntax is RE2's.",
         ) from None
     if output != "table":
         emit([asdict(each) for each in found], output)
@@ -146,16 +159,17 @@ async def _describe(cluster: Cluster, transactional_id: str) -> tuple[Transactio
     default=15,
     show_default=True,
     metavar="MINUTES",
-    help="A younger transaction may still be ended by its producer.",
+    help="Ignore transactions with a more recent write, since their producers may still end them.",
 )
 @bootstrap_option
 @output_option
 def hanging(
     topic: str | None, partition: int | None, minutes: int, bootstrap: str, output: str
 ) -> None:
-    """Find open transactions that no coordinator knows, and so will never end.
+    """Find hanging transactions, which are open in a partition but unknown to any coordinator.
 
-    They hold back read_committed consumers. End one with `barnabas transactions abort`.
+    Such a transaction never ends, and it blocks read_committed consumers. End it with
+    `barnabas transactions abort`.
     """
     if partition is not None and topic is None:
         raise Failure("--partition needs --topic.", Exit.USAGE)
@@ -218,9 +232,16 @@ def _moment(ms: int) -> str:
     ),
 )
 @click.argument("transactional_id", type=filled, required=False)
-@click.option("--topic", metavar="TOPIC", help="Where a transaction hangs.")
-@click.option("--partition", type=int, metavar="N", help="Where a transaction hangs.")
-@click.option("--start-offset", type=int, metavar="N", help="Where it begins.")
+@click.option("--topic", metavar="TOPIC", help="The topic of the hanging transaction.")
+@click.option(
+    "--partition", type=int, metavar="N", help="The partition of the hanging transaction."
+)
+@click.option(
+    "--start-offset",
+    type=int,
+    metavar="N",
+    help="The offset at which the hanging transaction begins.",
+)
 @bootstrap_option
 def abort(
     transactional_id: str | None,
@@ -229,9 +250,10 @@ def abort(
     start_offset: int | None,
     bootstrap: str,
 ) -> None:
-    """Abort the transaction of a transactional id, whose producer is fenced; or one that hangs.
+    """Abort the open transaction of a transactional id, or a hanging transaction.
 
-    A hanging one is named by its partition and the offset at which it begins (see find-hanging).
+    With TRANSACTIONAL_ID, the producer of that id is fenced too. For a hanging transaction, give
+    the topic, partition and start offset that find-hanging shows.
     """
     place = (topic, partition, start_offset)
     if transactional_id is not None and place == (None, None, None):
@@ -250,8 +272,11 @@ def abort(
 
 
 async def _terminate(admin: Admin, transactional_id: str) -> bool:
-    """Fence the producer of an id; returns whether it had a transaction open. Raises `AdminError`,
-    also for an id that there is not: the request that fences would make it."""
+    """Fence the producer of a transactional id, and return whether it had an open transaction.
+
+    Raises `AdminError`. The id is described first, so that an unknown id is an error too. The
+    request that fences would create it instead.
+    """
     found = await admin.describe_transactions([transactional_id])
     await admin.force_terminate_transaction(transactional_id)
     return found[transactional_id].state == STATE_NAMES[TxnState.ONGOING]

@@ -1,4 +1,4 @@
-"""`barnabas users`."""
+"""`barnabas users`: list, set and delete SCRAM credentials."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def _password() -> str:
 
 @click.group("users")
 def command() -> None:
-    """Manage the users that log in with SCRAM. `barnabas acls` gives them rights."""
+    """Manage the users that log in with SCRAM. Use `barnabas acls` to give them permissions."""
 
 
 @command.command("list", epilog=examples("barnabas users list"))
@@ -83,7 +83,10 @@ def list_(bootstrap: str, output: str) -> None:
 )
 @bootstrap_option
 def set_(user: str, mechanism: str | None, iterations: int, bootstrap: str) -> None:
-    """Add a user, or change a password. The password is asked for, or read from standard input."""
+    """Add a user, or change a user's password.
+
+    On a terminal, the command prompts for the password. Otherwise it reads it from standard input.
+    """
     password = _password()
 
     async def work(admin: Admin) -> None:
@@ -99,7 +102,7 @@ def set_(user: str, mechanism: str | None, iterations: int, bootstrap: str) -> N
 @mechanism_option
 @bootstrap_option
 def delete(user: str, mechanism: str | None, bootstrap: str) -> None:
-    """Remove a user's passwords. Its ACLs and its open connections stay."""
+    """Delete a user's passwords. The user's ACLs and open connections are not affected."""
 
     async def work(admin: Admin) -> None:
         has = (await admin.describe_user_scram_credentials()).get(user, ())

@@ -1,1 +1,1 @@
-"""`barnabas bench`: throughput and latency."""
+"""`barnabas bench`, which measures a cluster's throughput and latency."""

@@ -1,4 +1,4 @@
-"""`barnabas bench`."""
+"""The commands and options of `barnabas bench`. The measurements are in `runs.py`."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ _RECORD_MAX = 64 * 1024 * 1024
 
 @click.group("bench")
 def command() -> None:
-    """Measure a cluster with this command line's own client.
+    """Measure a cluster's throughput and latency with Barnabas's Python client.
 
-    The client is Python and takes a core of its own: what it reaches is a lower bound of what the
-    cluster can do. Latencies are from buckets: a percentile is off by 9 % at most.
+    The client itself needs a processor core, so its results are a lower bound on what the cluster
+    can do. Latencies are counted in histogram buckets, so a percentile can be off by up to 9 %.
     """
 
 
@@ -29,7 +29,7 @@ _size = click.option(
     type=click.IntRange(1, _RECORD_MAX),
     default=100,
     show_default=True,
-    help="Bytes each.",
+    help="The size of each record's value, in bytes.",
 )
 
 
@@ -43,7 +43,12 @@ _size = click.option(
 @click.argument("topic")
 @click.option("--records", type=click.IntRange(1), default=100_000, show_default=True)
 @_size
-@click.option("--rate", type=click.IntRange(0), default=0, help="Records a second. 0: unbounded.")
+@click.option(
+    "--rate",
+    type=click.IntRange(0),
+    default=0,
+    help="The most records to send a second. 0 means no limit.",
+)
 @producer_options
 @bootstrap_option
 @output_option
@@ -59,7 +64,7 @@ def produce(
     bootstrap: str,
     output: str,
 ) -> None:
-    """Send random records to TOPIC; print throughput and latencies of acknowledgement."""
+    """Send random records to TOPIC, and print the throughput and acknowledgement latency."""
     client, config = producer_configs(
         bootstrap, acks, compression, batch_size, linger_ms, record_bytes=size
     )
@@ -76,7 +81,7 @@ def produce(
 @bootstrap_option
 @output_option
 def consume_command(topic: str, records: int | None, bootstrap: str, output: str) -> None:
-    """Read TOPIC from its beginning to where it ends now; print the throughput."""
+    """Read TOPIC from its beginning to its current end, and print the throughput."""
     _print(with_cluster(bootstrap, lambda cluster: consume(cluster, topic, records)), output)
 
 
@@ -87,7 +92,11 @@ def consume_command(topic: str, records: int | None, bootstrap: str, output: str
 @bootstrap_option
 @output_option
 def latency(topic: str, records: int, size: int, bootstrap: str, output: str) -> None:
-    """Send a record to partition 0 of TOPIC, wait until a consumer has it, send the next."""
+    """Measure the latency from producer to consumer.
+
+    The command sends a record to partition 0 of TOPIC, waits until a consumer has received it, and
+    then sends the next.
+    """
     _print(with_cluster(bootstrap, lambda c: round_trips(c, topic, records, size)), output)
 
 

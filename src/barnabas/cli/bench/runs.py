@@ -1,4 +1,4 @@
-"""The work of `barnabas bench`: runs of a producer and a consumer, and what they measured."""
+"""The three measurements of `barnabas bench`: producing, consuming and end-to-end latency."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from barnabas.wire.partitions import TopicPartition
 _POOL_BYTES: Final = 1 << 20
 _POLL_MS: Final = 500
 _WAIT_MS: Final = 30_000
-#: Records that are sent in one turn of the loop.
+#: How many records are sent before the event loop gets control back.
 _TURN: Final = 64
-#: A paced producer looks at the clock so often.
+#: How long a producer with a rate limit sleeps before it checks the clock again.
 _PACE_MS: Final = 5
 QUANTILES: Final = (("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999))
 
 
 class Result(NamedTuple):
-    """What a run measured; times in nanoseconds, sizes of values and keys."""
+    """The measurements of one run. `nbytes` counts only the bytes of keys and values."""
 
     records: int
     failed: int
@@ -37,7 +37,7 @@ class Result(NamedTuple):
     longest_ns: int = 0
 
     def plain(self) -> dict[str, float]:
-        """Figures for people and programs."""
+        """Return the figures to print, by name, for both the table and JSON or YAML."""
         seconds = max(self.took_ns, 1) / 1e9
         found: dict[str, float] = {
             "records": self.records,
@@ -57,7 +57,10 @@ class Result(NamedTuple):
 
 
 class Values:
-    """Values of letters, as Kafka's own tool sends them: slices of a pool that is made once."""
+    """Generates record values of random letters, like those of Kafka's producer benchmark.
+
+    Each value is a slice of one buffer that is filled at the start.
+    """
 
     def __init__(self, size: int, chance: Random) -> None:
         letters = bytes(65 + number % 26 for number in range(256))
@@ -66,13 +69,16 @@ class Values:
         self._at = 0
 
     def next(self) -> bytes:
-        """The next value."""
+        """Return the next value."""
         self._at = (self._at + 4099) % (len(self._pool) - self._size + 1)
         return self._pool[self._at : self._at + self._size]
 
 
 class Production:
-    """Sends `records` values of `size` bytes, `rate` of them a second at most (0: no bound)."""
+    """A producer benchmark that sends `records` values of `size` bytes.
+
+    It sends at most `rate` records a second. A rate of 0 means no limit.
+    """
 
     def __init__(
         self, topic: str, records: int, size: int, rate: int, config: ProducerConfig
@@ -89,8 +95,10 @@ class Production:
         self._error: Exception | None = None
 
     async def run(self, cluster: Cluster) -> Result:
-        """Send everything and wait for the acknowledgements. Raises what the first failure was when
-        nothing was delivered."""
+        """Send all records and wait for their acknowledgements.
+
+        If no record was delivered, the first error is raised.
+        """
         now_ns = self._now_ns = cluster.ports.clock.monotonic_ns
         async with Sender(cluster, self._config) as producer:
             producer.on_batch = self._settled
@@ -138,6 +146,7 @@ class Production:
             self._note(batch, stamps)
 
     def _note(self, batch: ProducerBatch, stamps: list[int]) -> None:
+        """Count the records of a finished batch. `stamps` has the time at which each was sent."""
         if batch.error is not None:
             self._failed += len(stamps)
             self._error = self._error or batch.error
@@ -151,7 +160,7 @@ class Production:
 
 
 async def consume(cluster: Cluster, topic: str, limit: int | None) -> Result:
-    """Read a topic from its beginning to where it ends now, `limit` records at most."""
+    """Read a topic from its beginning to its current end, or up to about `limit` records."""
     clock = cluster.ports.clock
     state = await cluster.topic(topic)
     names: list[TopicPartition] = [(topic, index) for index in sorted(state.partitions)]
@@ -183,11 +192,12 @@ async def consume(cluster: Cluster, topic: str, limit: int | None) -> Result:
 
 
 async def round_trips(cluster: Cluster, topic: str, records: int, size: int) -> Result:
-    """Send a record, wait until a consumer has it, send the next. Raises `Failure`."""
+    """Measure end-to-end latency, with one record in flight at a time. Raises `Failure`."""
     clock = cluster.ports.clock
     values, times, longest = Values(size, cluster.ports.random), Times(), 0
     await cluster.topic(topic, create=True)
-    # On one connection a record would wait behind the consumer's long poll.
+    # The producer gets separate connections. On a shared connection, each record would wait behind
+    # the consumer's long poll.
     addresses = [(node.host, node.port) for node in cluster.metadata.nodes.values()]
     async with (
         Cluster(cluster.ports, addresses, cluster.config) as other,

@@ -35,10 +35,10 @@ DEFAULT_URL = "http://localhost:8083"
     ),
 )
 def command() -> None:
-    """Move data between Kafka and files or databases, by configuration alone.
+    """Move data between Kafka and files or databases, using only configuration.
 
-    `run` and `start` are workers. The other commands speak Kafka Connect's REST API, so they also
-    work with Java's workers.
+    `run` and `start` run a worker. The other commands use Kafka Connect's REST API, so they also
+    work with Java workers.
     """
 
 
@@ -49,7 +49,7 @@ def _worker_options(command: Command) -> Command:
             "overrides",
             multiple=True,
             metavar="NAME=VALUE",
-            help="A worker setting; wins over the file.",
+            help="A worker setting, which overrides the file.",
         ),
         click.option("--log-format", type=click.Choice(["human", "json"]), default="human"),
         click.option(
@@ -101,9 +101,12 @@ def _worker_settings(
 def run(files: tuple[str, ...], config: str | None, **options: Any) -> None:
     """Run connectors in one standalone worker, until Ctrl-C.
 
-    A file is .properties, JSON or YAML. As with Kafka's connect-standalone.sh, the first one may be
-    the worker's. Source offsets are kept in ./connect.offsets (offset.storage.file.filename).
-    MirrorMaker 2's file (clusters=A,B) runs by itself, as with connect-mirror-maker.sh.
+    Files can be .properties, JSON or YAML. As with Kafka's connect-standalone.sh, the first file
+    may hold the worker's settings. Source offsets are kept in ./connect.offsets
+    (offset.storage.file.filename).
+
+    A MirrorMaker 2 file (clusters=A,B) must be the only file. It runs as it does with
+    connect-mirror-maker.sh.
     """
     from barnabas.cli.connect.files import (
         WorkerPlan,
@@ -116,7 +119,7 @@ def run(files: tuple[str, ...], config: str | None, **options: Any) -> None:
     from barnabas.cli.connect.worker import Options, serve
 
     paths, own = list(files), [config] if config else []
-    read = cache(read_documents)  # once each: a pipe can't be read twice
+    read = cache(read_documents)  # cached, because a pipe can't be read twice
     logging = options["log_format"], options["log_level"]
     how = Options(False, *logging, not options["no_rest"], options["until_idle"])
     if is_mirror_file(mirror := flatten(read(paths[0])[0])):
@@ -163,7 +166,7 @@ def start(config: str | None, **options: Any) -> None:
 
 
 class Rest:
-    """The worker that a command talks to."""
+    """A client for the REST API of the worker that a command talks to."""
 
     def __init__(self, url: str, user: str | None, ca_file: str | None) -> None:
         self._url = url if "://" in url else f"http://{url}"
@@ -181,7 +184,7 @@ class Rest:
             self._headers["Authorization"] = "Basic " + base64.b64encode(user.encode()).decode()
 
     def __call__(self, method: str, *segments: object, query: str = "", body: object = None) -> Any:
-        """The JSON of the response. Raises `Failure`."""
+        """Send a request and return the decoded JSON of the response. Raises `Failure`."""
         import ssl
 
         from barnabas.connect.rest import client
@@ -208,6 +211,8 @@ class Rest:
 
 
 def _with_rest(command: Callable[..., None]) -> Callable[..., None]:
+    """Add --url, --user and --ca-file, and pass the command a `Rest` that is built from them."""
+
     @click.option(
         "--url",
         envvar="BARNABAS_CONNECT_URL",
@@ -240,7 +245,7 @@ def _statuses(rest: Rest) -> list[dict[str, Any]]:
 @output_option
 @_with_rest
 def list_(rest: Rest, output: str) -> None:
-    """List the connectors, and how many of their tasks run."""
+    """List the connectors, and how many of their tasks are running."""
     found = _statuses(rest)
     if output != "table":
         emit(found, output)
@@ -260,7 +265,7 @@ def list_(rest: Rest, output: str) -> None:
 @output_option
 @_with_rest
 def status(rest: Rest, name: str | None, output: str) -> None:
-    """Show each task's state and worker, and why it failed or restarts."""
+    """Show each task's state and worker, and the error if it has failed or is restarting."""
     found = _statuses(rest) if name is None else [rest("GET", "connectors", name, "status")]
     if output != "table":
         emit(found if name is None else found[0], output)
@@ -282,7 +287,7 @@ def status(rest: Rest, name: str | None, output: str) -> None:
 @click.option("--update", is_flag=True, help="Replace the config of a connector that exists.")
 @_with_rest
 def create(rest: Rest, files: tuple[str, ...], update: bool) -> None:
-    """Create the connectors in .properties, JSON or YAML files."""
+    """Create the connectors that are defined in .properties, JSON or YAML files."""
     from barnabas.cli.connect.files import connectors_in
 
     connectors = [each for path in files for each in connectors_in(path)]
@@ -302,6 +307,8 @@ def create(rest: Rest, files: tuple[str, ...], update: bool) -> None:
 
 
 def _simple(verb: str, done: str, text: str) -> None:
+    """Register a subcommand that applies `verb` to each named connector. `text` is its help."""
+
     @command.command(verb, help=text, epilog=examples(f"barnabas connect {verb} orders"))
     @click.argument("names", nargs=-1, required=True, metavar="NAME...")
     @_with_rest
@@ -314,10 +321,10 @@ def _simple(verb: str, done: str, text: str) -> None:
             note(f"{done} connector {name}.")
 
 
-_simple("pause", "Paused", "Pause connectors. Their tasks stay, idle.")
+_simple("pause", "Paused", "Pause connectors. Their tasks are kept, but do no work.")
 _simple("resume", "Resumed", "Resume paused or stopped connectors.")
 _simple("stop", "Stopped", "Stop connectors and end their tasks, so that offsets can be changed.")
-_simple("delete", "Deleted", "Delete connectors. Their offsets stay.")
+_simple("delete", "Deleted", "Delete connectors. Their offsets are kept.")
 
 
 @command.command(
@@ -350,7 +357,7 @@ def restart(rest: Rest, name: str, task: int | None, only_failed: bool) -> None:
 @output_option
 @_with_rest
 def offsets(rest: Rest, name: str, alter: str | None, reset: bool, output: str) -> None:
-    """Show a connector's offsets, or change those of a stopped one."""
+    """Show a connector's offsets, or change the offsets of a stopped connector."""
     from barnabas.cli.common.properties_file import read_text
 
     if alter and reset:
@@ -378,7 +385,9 @@ def offsets(rest: Rest, name: str, alter: str | None, reset: bool, output: str) 
     epilog=examples("barnabas connect plugins --local", "barnabas connect plugins FileStreamSource")
 )
 @click.argument("name", required=False)
-@click.option("--local", is_flag=True, help="Look at this installation instead of a worker.")
+@click.option(
+    "--local", is_flag=True, help="Show this installation's plugins instead of a worker's."
+)
 @output_option
 @_with_rest
 def plugins(rest: Rest, name: str | None, local: bool, output: str) -> None:

@@ -15,7 +15,7 @@ STATES = ("RUNNING", "PAUSED", "STOPPED")
 
 
 class ConnectorFile(NamedTuple):
-    """One connector of a file."""
+    """One connector's config, and the file that it was read from."""
 
     path: str
     config: dict[str, str]
@@ -28,11 +28,11 @@ class WorkerPlan(NamedTuple):
     settings: dict[str, str]
     connectors: list[ConnectorFile]
     exclusive: dict[str, str] | None = None
-    """See `WorkerConfig.exclusive`."""
+    """The connectors that only one worker of the group may run; see `WorkerConfig.exclusive`."""
 
 
 def read_documents(path: str) -> list[dict[str, Any]]:
-    """The configs in a file. JSON and YAML may hold a list of them. Raises `Failure`."""
+    """Return the configs in a file. A JSON or YAML file may hold several. Raises `Failure`."""
     text, suffix = read_text(path, fallback="latin-1"), Path(path).suffix.lower()
     if not text.strip():
         raise Failure(f"{path} is empty.", Exit.USAGE)
@@ -53,7 +53,10 @@ def read_documents(path: str) -> list[dict[str, Any]]:
 
 
 def _yaml(text: str) -> list[Any]:
-    """Scalars stay text, also `007`, `no` and `1.10`. A bare `null` or `~` leaves a setting unset."""
+    """Parse YAML documents, keeping every scalar as text, even `007`, `no` and `1.10`.
+
+    The exception is an unquoted `null` or `~`, which leaves a setting unset.
+    """
     import yaml
 
     class Loader(yaml.BaseLoader):
@@ -68,7 +71,8 @@ def _yaml(text: str) -> list[Any]:
         if sum(isinstance(each, yaml.AliasEvent) for each in yaml.parse(text)) > 20:
             raise ValueError("it has more than 20 aliases")
         return [each for each in yaml.load_all(text, Loader) if each]
-    except yaml.MarkedYAMLError as error:  # its own text quotes the line, which may be a password
+    except yaml.MarkedYAMLError as error:
+        # PyYAML's message quotes the faulty line, which may contain a password.
         line = error.problem_mark.line + 1 if error.problem_mark else "?"
         raise ValueError(f"line {line}: {error.problem}") from None
     except yaml.YAMLError as error:
@@ -76,7 +80,7 @@ def _yaml(text: str) -> list[Any]:
 
 
 def flatten(document: dict[str, Any]) -> dict[str, str]:
-    """Nested keys joined by dots, and lists by commas."""
+    """Turn a nested document into flat settings, joining keys with dots and lists with commas."""
     settings = dict(_flat(document, ""))
     return {key: as_text(value) for key, value in settings.items() if value is not None}
 
@@ -96,7 +100,11 @@ def is_connector(document: dict[str, Any]) -> bool:
 
 
 def connectors_in(path: str, documents: list[dict[str, Any]] | None = None) -> list[ConnectorFile]:
-    """A flat config, or the body of `POST /connectors`. The default name is the file's."""
+    """Return the connectors that a file defines.
+
+    Each document is either a flat config or a body of `POST /connectors`. A connector without a
+    name is named after the file.
+    """
     found = []
     for document in documents or read_documents(path):
         wrapped = isinstance(document.get("config"), dict) and "connector.class" not in document

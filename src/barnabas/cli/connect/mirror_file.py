@@ -1,6 +1,6 @@
-"""MirrorMaker 2's own file (`clusters=A,B`) as one worker for each direction.
+"""Turns a MirrorMaker 2 file (`clusters=A,B`) into one worker for each flow, such as A->B.
 
-The connectors and the offsets topic have the names that Java gives them, so a flow goes on where
+The connectors and the offsets topic get the same names as in Java, so a flow resumes where
 `connect-mirror-maker.sh` stopped.
 """
 
@@ -26,12 +26,15 @@ _ALIASES: Final = ("source.cluster.alias", "target.cluster.alias")
 
 
 def is_mirror_file(settings: Mapping[str, str]) -> bool:
-    """Whether it lists clusters instead of naming a connector."""
+    """Whether this is a MirrorMaker 2 file, which lists clusters and names no connector."""
     return "clusters" in settings and not any(key.endswith("connector.class") for key in settings)
 
 
 def plans_of(path: str, settings: Mapping[str, str]) -> list[WorkerPlan]:
-    """A direction that is not enabled still writes heartbeats, as in Java. Raises `Failure`."""
+    """Return a worker's settings and connectors for each flow. Raises `Failure`.
+
+    As in Java, a flow that is not enabled still writes heartbeats.
+    """
     names = list(dict.fromkeys(filter(None, map(str.strip, settings["clusters"].split(",")))))
     flows = {f"{a}->{b}.": (a, b) for a, b in permutations(names, 2)}
     scoped = (*flows, *(f"{name}." for name in names))

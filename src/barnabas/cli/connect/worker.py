@@ -35,12 +35,16 @@ from barnabas.host.system.limits import share_open_files
 
 REFRESH_MS = 250
 _YOUNG_OBJECTS = 50_000
-"""More than a batch has, so that most batches are freed before a collection scans them."""
+"""The garbage collector's threshold for its youngest generation.
+
+It is larger than the number of objects in a batch, so that most batches are freed before a
+collection scans them.
+"""
 _log = logging.getLogger("barnabas.connect")
 
 
 class Options(NamedTuple):
-    """How to run."""
+    """How `serve` runs the workers, and what it displays."""
 
     distributed: bool
     log_format: str
@@ -51,7 +55,10 @@ class Options(NamedTuple):
 
 
 class _Stderr(logging.StreamHandler):  # type: ignore[type-arg]
-    """Redacts every line, and follows `sys.stderr`, which the live table replaces."""
+    """A log handler that redacts secrets from every line.
+
+    It looks up `sys.stderr` for each record, because the live table replaces that stream.
+    """
 
     def __init__(self, formatter: logging.Formatter | None, redact: Callable[[str], str]) -> None:
         super().__init__()
@@ -74,7 +81,10 @@ def _invalid(what: str, error: ConfigError) -> Failure:
 
 
 def serve(plans: Sequence[WorkerPlan], files: Sequence[str], options: Options) -> None:
-    """Check everything, then run until a signal. `files` are the workers'. Raises `Failure`."""
+    """Validate all configs, then run the workers until they end or a signal arrives.
+
+    `files` are the paths of the workers' config files. Raises `Failure`.
+    """
     logs.set_up(options.log_format, options.log_level)
     share_open_files()
     gc.set_threshold(_YOUNG_OBJECTS)
@@ -119,7 +129,9 @@ def _check(connectors: Sequence[ConnectorFile], config: WorkerConfig, plugins: P
         try:
             load = partial(connector_config.load, each.config, config, plugins, validate=True)
             spec = load()
-            # The cluster knows which form applies, and the worker validates that one again.
+            # The output form (Java's or Barnabas's) may depend on the connector's history, which is
+            # stored in the cluster. Then a config that is valid in either form passes here. The
+            # worker validates it again once it knows the form.
             if spec.problems and (not spec.form_is_open or load(form=BARNABAS).problems):
                 spec.checked()
         except ConfigError as error:
@@ -127,7 +139,7 @@ def _check(connectors: Sequence[ConnectorFile], config: WorkerConfig, plugins: P
 
 
 async def _until(stop: asyncio.Event, works: Sequence[Callable[[], Awaitable[None]]]) -> None:
-    """Run the workers until all have ended, one has failed, or a signal comes."""
+    """Run the workers until all have ended, one has failed, or `stop` is set."""
     tasks = [asyncio.ensure_future(work()) for work in works]
     ended = asyncio.create_task(asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION))
     waiter = asyncio.create_task(stop.wait())
@@ -162,7 +174,11 @@ async def _work(
 
 
 async def _watch(worker: Worker, totals: dict[tuple[str, int], Counters], options: Options) -> None:
-    """Show the tasks. A standalone worker ends when all have failed, or have been idle enough."""
+    """Refresh the table of tasks, and decide when a standalone worker ends.
+
+    Returns once the tasks have been idle for `idle_seconds`. Raises `Failure` if a task has failed
+    and the others are idle, or if all have failed and there is no REST listener.
+    """
     clock, active_ms, seen = HostClock(asyncio.get_running_loop()), monotonic_ms(), 0
     with _display(worker, options) as show:
         while True:
@@ -179,9 +195,9 @@ async def _watch(worker: Worker, totals: dict[tuple[str, int], Counters], option
             ]
             alive = [each for each in leaves if each.state != FAILED]
             count = sum(each.records + each.bad for each in totals.values())
-            awaited = _awaited_topics(
-                {key: totals[key] for key in tasks}
-            )  # before `waiting`: a task changes that first
+            # Read `awaited` before `waiting`, because a sink task that gets partitions changes them
+            # in the opposite order.
+            awaited = _awaited_topics({key: totals[key] for key in tasks})
             waiting = all(each.runner and each.runner.counters.is_idle for each in alive)
             if count != seen or not waiting or not worker.group.settled.is_set():
                 active_ms, seen = monotonic_ms(), count
@@ -196,7 +212,7 @@ async def _watch(worker: Worker, totals: dict[tuple[str, int], Counters], option
 
 
 def _awaited_topics(tasks: Mapping[Work, Counters]) -> dict[str, frozenset[str]]:
-    """By sink, the topics that were missing at its start and that none of its tasks reads yet."""
+    """Return, by sink, the topics that were missing at its start and that no task reads yet."""
     found: dict[str, frozenset[str]] = {}
     for (name, _), counters in tasks.items():
         found[name] = found.get(name, counters.awaited) & counters.awaited
@@ -204,7 +220,10 @@ def _awaited_topics(tasks: Mapping[Work, Counters]) -> dict[str, frozenset[str]]
 
 
 async def _check_topics(worker: Worker, awaited: Mapping[str, frozenset[str]]) -> None:
-    """Raises `Failure` unless they exist by now; then their sinks are about to read them."""
+    """Raise `Failure` if a topic that a sink waits for still does not exist.
+
+    If all of them exist, their sinks are about to read them.
+    """
     for name, topics in sorted(awaited.items()):
         stored = worker.state.get(name)
         if stored is None or stored.config is None:
@@ -217,6 +236,7 @@ async def _check_topics(worker: Worker, awaited: Mapping[str, frozenset[str]]) -
 
 @contextmanager
 def _display(worker: Worker, options: Options) -> Iterator[Callable[[], None]]:
+    """Provide a function that redraws the live table. Without a terminal, it does nothing."""
     if not (options.table and sys.stderr.isatty()):
         yield lambda: None
         return

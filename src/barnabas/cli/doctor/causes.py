@@ -1,4 +1,8 @@
-"""Judges why a cluster is in trouble: what brokers report, which are down, and whose clock is wrong."""
+"""Finds the root causes of a running cluster's problems.
+
+These are the conditions that brokers report about themselves, a lost controller, brokers that are
+down or unreachable, and wrong clocks. `running.py` reports their effects on partitions.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,11 @@ MAX_SKEW_MS: Final = 10_000
 
 
 class _Advice(NamedTuple):
-    """`text` has the fields {who}, {what} and {detail}."""
+    """The template of the finding for one kind of condition that brokers report.
+
+    In `text`, {who} stands for the reporting brokers, {what} for the condition's subjects (such as
+    partitions, directories or addresses), and {detail} for the broker's own description.
+    """
 
     level: Level
     area: str
@@ -68,14 +76,16 @@ _ADVICE: Final[Mapping[str, _Advice]] = {
         Level.ERROR,
         "tiers",
         "{who} deletes nothing in {what}, because it has data of another history: the disks were "
-        "rolled back, or a snapshot of them has run. `{detail}` ends that.",
-        "If no other copy of this cluster needs the store, run that for one broker and restart it.",
+        "rolled back, or a node has run from their snapshot. `{detail}` resumes deletion.",
+        "If no other copy of this cluster needs the store, run that command for one broker and "
+        "restart it.",
     ),
     Trouble.REMOTE_SHARED: _Advice(
         Level.ERROR,
         "tiers",
         "{who} deletes nothing in {what}, because a copy of this cluster has used it ({detail}).",
-        "Stop the copy, or give it its own barnabas.remote.url. Then delete the note.",
+        "Stop the copy, or give it its own barnabas.remote.url. Then delete the object in which "
+        "this is noted.",
     ),
     Trouble.REMOTE_STORE: _Advice(
         Level.WARNING,
@@ -99,7 +109,7 @@ _ADVICE: Final[Mapping[str, _Advice]] = {
         Level.ERROR,
         "limits",
         "{who} is out of {what}, and holds back or refuses work ({detail}).",
-        "Free some, or raise the limit. The node goes on by itself.",
+        "Free some, or raise the limit. The node recovers by itself.",
     ),
     Trouble.DISK_FULL: _Advice(
         Level.ERROR,
@@ -132,7 +142,7 @@ _ADVICE: Final[Mapping[str, _Advice]] = {
         Level.WARNING,
         "copy",
         "{who} started on files that were copied while their node ran, and records of {what} are not "
-        "among them ({detail}). Consumers go on behind the gaps.",
+        "among them ({detail}). Consumers skip the gaps.",
         "The node's log lists each gap. `barnabas backup create` takes copies without gaps.",
     ),
     Trouble.DIVERGED: _Advice(
@@ -158,13 +168,13 @@ _ADVICE: Final[Mapping[str, _Advice]] = {
     Trouble.NOT_REACHED: _Advice(
         Level.WARNING,
         "network",
-        "{who} gave up the lead of partitions, because followers on {what} could not reach it.",
+        "{who} gave up leadership of partitions, because followers on {what} could not reach it.",
         f"{_NETWORK} Then `barnabas cluster elect-leaders` gives them back.",
     ),
     Trouble.CANNOT_REPLICATE: _Advice(
         Level.ERROR,
         "replication",
-        "{who} cannot copy {what} ({detail}).",
+        "{who} cannot replicate {what} ({detail}).",
         "Look into the leader's log; `barnabas cluster verify` finds a damaged replica.",
     ),
     Trouble.STRAY: _Advice(
@@ -194,13 +204,16 @@ _OTHER: Final = _Advice(Level.WARNING, "cluster", "{who}: {what}: {detail}.", "L
 
 
 def listed_brokers(ids: Iterable[int]) -> str:
-    """ "broker 1", "brokers 1, 2"."""
+    """Format broker ids for a sentence, such as "broker 1" or "brokers 1, 2"."""
     names = [str(each) for each in sorted(set(ids))]
     return f"broker{'s' * (len(names) > 1)} {some(names)}"
 
 
 def judge_conditions(seen: Seen) -> Iterator[Finding]:
-    """What the brokers report about themselves: one finding for each kind and set of subjects."""
+    """Yield findings for the conditions that brokers report about themselves.
+
+    Brokers that report the same kind of condition for the same subjects share one finding.
+    """
     everyone = [*seen.brokers, *seen.fenced]
     running = {f"{b.host}:{b.port}": b.id for b in everyone if b.id in seen.statuses}
     by_kind: dict[str, dict[int, list[Condition]]] = {kind: {} for kind in _ADVICE}
@@ -210,7 +223,7 @@ def judge_conditions(seen: Seen) -> Iterator[Finding]:
             if subject in running and each.kind in (Trouble.CANNOT_CONNECT, Trouble.LOGIN_FAILS):
                 subject = f"broker {running[subject]} at {subject}"
             elif each.kind == Trouble.CANNOT_CONNECT:
-                continue  # that node is down, which is reported as such
+                continue  # the target node is down, which is reported separately
             named = Condition(each.kind, subject, each.detail)
             by_kind.setdefault(each.kind, {}).setdefault(broker, []).append(named)
     for kind, by_broker in by_kind.items():
@@ -236,7 +249,7 @@ def lacks_controller(seen: Seen) -> bool:
 
 
 def judge_controller(seen: Seen) -> Iterator[Finding]:
-    """A lost quorum, with the brokers that have probably gone down with it."""
+    """Report a missing controller or a lost quorum, and the brokers that may be down with it."""
     if not lacks_controller(seen):
         if seen.controller < 0:
             yield error("cluster", "No controller is known.", "Look into the logs of the nodes.")
@@ -259,7 +272,11 @@ def judge_controller(seen: Seen) -> Iterator[Finding]:
 
 
 def judge_brokers(seen: Seen, needed: Collection[int]) -> Iterator[Finding]:
-    """Brokers that are down or unreachable. `needed`: brokers with a replica of a stopped partition."""
+    """Report brokers that are down, fenced or unreachable.
+
+    `needed` has the brokers that hold a replica of a partition that is offline or below
+    min.insync.replicas. If one of them is down or fenced, that is an error instead of a warning.
+    """
     for broker in seen.fenced:
         level = Level.ERROR if broker.id in needed else Level.WARNING
         where = f"Broker {broker.id} at {_address(broker)}"
@@ -311,13 +328,16 @@ def _unreachable(seen: Seen, broker: BrokerDescription, problem: str) -> Finding
         "and reach."
     )
     if all(_address(each) in seen.unreachable for each in seen.brokers):
-        return error("listeners", text, f"No broker can be: {listeners}")
+        return error("listeners", text, f"No broker can be reached: {listeners}")
     state = "is frozen or behind a firewall" if problem == SILENT else "has just gone down"
-    return error("cluster", text, f"It probably {state}. If it works, {listeners}")
+    return error("cluster", text, f"It probably {state}. If it is running normally, {listeners}")
 
 
 def judge_clocks(seen: Seen) -> Iterator[Finding]:
-    """Brokers whose clocks differ from the others'. This machine's clock breaks a tie."""
+    """Report brokers whose clocks differ from the median of all brokers' clocks.
+
+    With an even number of brokers, this machine's clock is included to break the tie.
+    """
     if len(seen.clocks) < 2:
         return
     offsets = [each.ahead_ms for each in seen.clocks.values()]

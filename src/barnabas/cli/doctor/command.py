@@ -1,4 +1,4 @@
-"""`barnabas doctor`."""
+"""`barnabas doctor`: runs the checks, prints the findings and chooses the exit code."""
 
 from __future__ import annotations
 
@@ -49,10 +49,18 @@ _CODES = {Level.WARNING: Exit.DOCTOR_WARNS, Level.ERROR: Exit.DOCTOR_FINDS_ERROR
         "barnabas doctor --bootstrap-server broker:9092 -o json",
     ),
 )
-@click.option("--config", type=click.Path(exists=True, dir_okay=False), help="A server.properties.")
-@click.option("--data", type=click.Path(file_okay=False), help="As for `barnabas start`.")
 @click.option(
-    "--override", "overrides", multiple=True, metavar="KEY=VALUE", help="Any config. Repeatable."
+    "--config", type=click.Path(exists=True, dir_okay=False), help="The server.properties to check."
+)
+@click.option(
+    "--data", type=click.Path(file_okay=False), help="The data directory, as for `barnabas start`."
+)
+@click.option(
+    "--override",
+    "overrides",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Override a config. Repeatable.",
 )
 @click.option(
     "-b",
@@ -60,7 +68,7 @@ _CODES = {Level.WARNING: Exit.DOCTOR_WARNS, Level.ERROR: Exit.DOCTOR_FINDS_ERROR
     "--bootstrap-server",
     "bootstrap",
     metavar="HOST:PORT[,...]",
-    help="Look at a running cluster instead, as its clients see it.",
+    help="Check a running cluster instead, as its clients see it.",
 )
 @click.option("--all", "everything", is_flag=True, help="Show the checks that passed, too.")
 @settings_options
@@ -73,16 +81,18 @@ def command(
     everything: bool,
     output: str,
 ) -> None:
-    """Look for what is wrong or risky, in words and with the fix.
+    """Find what is wrong or risky, and explain how to fix it.
 
-    Without --bootstrap-server it looks at this machine and at what `barnabas start` would do with
-    these options: configs, listeners and advertised addresses, disks (space, file system, the
-    time a synced write takes), clock, limits, versions. With it, or with client settings that
-    name a cluster, at a running cluster: quorum or ZooKeeper, brokers and the links between them,
-    disks, clocks, damaged replicas, partitions, hanging transactions, moves, configs. Causes come
-    before their effects.
+    Without --bootstrap-server, the command checks this machine and what `barnabas start` would do
+    with these options. That covers configs, listeners and advertised addresses, disks (space, file
+    system and the time of a synced write), the clock, limits and versions.
 
-    Exit code 0: nothing, or notes only; 8: warnings; 9: errors.
+    With --bootstrap-server, or with client settings that name a cluster, it checks a running
+    cluster. That covers the quorum or ZooKeeper, brokers and the connections between them, disks,
+    clocks, damaged replicas, partitions, hanging transactions, partition moves and configs. Causes
+    are listed before their effects.
+
+    The exit code is 9 if there are errors, 8 if there are only warnings, and otherwise 0.
     """
     if not (bootstrap or config or data or overrides):
         bootstrap = given_settings().get(BOOTSTRAP_SERVERS)
@@ -114,7 +124,8 @@ def _before_a_start(properties: dict[str, str]) -> Iterator[Finding]:
     try:
         config = BrokerConfig.from_properties(properties)
     except ConfigError:
-        config = None  # reported above
+        # `judge_file` has already reported the error.
+        config = None
     if config is not None:
         disks = [preflight.look_at_disk(os.path.abspath(path)) for path in config.log_dirs]
         yield from configuration.judge_values(config)
@@ -146,7 +157,9 @@ def _before_a_start(properties: dict[str, str]) -> Iterator[Finding]:
 
 
 def _judge_copy(directory: str) -> Iterator[Finding]:
-    with suppress(OSError), closing(open_disk()) as disk:  # `judge_disks` reports an unusable one
+    """Warn if the metadata directory is a copy of a node's directory."""
+    # An OSError is ignored here, because `judge_disks` reports an unusable directory.
+    with suppress(OSError), closing(open_disk()) as disk:
         if read_owned(disk, directory).copy_id:
             text = f"{directory} is a copy of a node's directory, so {PAUSED}."
             yield warning("copy", text, IF_MOVED.format(quote(directory)))

@@ -1,4 +1,4 @@
-"""Judges configs: unknown names, what does not work here, what is risky. Pure."""
+"""Checks a node's configuration for unknown names, unsupported settings and risky values. Pure."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SHORT_LIVED = ("/tmp", "/var/tmp", "/dev/shm", "/run")
 
 
 def judge_file(properties: Mapping[str, str]) -> Iterator[Finding]:
-    """The warnings that a node would log about its properties at startup."""
+    """Report the errors and warnings that a node would give about these properties at startup."""
     report = support.check(properties)
     if not report.errors:
         report.warnings.extend(unused(BrokerConfig.from_properties(properties)))
@@ -32,11 +32,11 @@ def judge_file(properties: Mapping[str, str]) -> Iterator[Finding]:
 
 
 def judge_values(config: BrokerConfig) -> Iterator[Finding]:
-    """Values that a node takes and that may not be meant so."""
+    """Report config values that a node accepts, but that are risky and may be unintended."""
     if config.ack_mode == "page-cache":
         yield note(
             AREA,
-            "barnabas.ack.mode=page-cache: a power cut can take acknowledged events, as with Kafka.",
+            "barnabas.ack.mode=page-cache: a power cut can lose acknowledged events, as with Kafka.",
         )
     else:
         yield ok(AREA, "acknowledged events survive a power cut (barnabas.ack.mode=synced)")
@@ -49,14 +49,15 @@ def judge_values(config: BrokerConfig) -> Iterator[Finding]:
     if config.get_bool("auto.create.topics.enable"):
         yield note(
             AREA,
-            "auto.create.topics.enable=true: a client's typing error makes a topic; most set it to "
+            "auto.create.topics.enable=true: a typo in a client creates a topic. It is usually "
             "false in production.",
         )
     for path in config.log_dirs:
         if any(path == place or path.startswith(f"{place}/") for place in _SHORT_LIVED):
             yield warning(
                 "disk",
-                f"{path} lies where systems delete files at a reboot or by age.",
+                f"{path} is in a temporary directory, where files may be deleted at a reboot or "
+                "by age.",
                 "Put log.dirs on a volume of its own.",
             )
     retention = config.log_retention_ms
@@ -69,7 +70,7 @@ def judge_values(config: BrokerConfig) -> Iterator[Finding]:
 
 
 def judge_listeners(config: BrokerConfig) -> Iterator[Finding]:
-    """Where the node can be reached from, and which addresses it advertises."""
+    """Check each listener's advertised address, and whether the metrics are exposed."""
     told = {endpoint.name: endpoint for endpoint in config.advertised_broker_listeners}
     for listener in config.broker_listeners:
         advertised = told.get(listener.name)
@@ -82,29 +83,33 @@ def judge_listeners(config: BrokerConfig) -> Iterator[Finding]:
 
 
 def judge_opening(listener: Endpoint, problem: str, *, running: bool) -> Finding:
-    """Whether a listener can be opened; `problem` says why not. `running`: a node uses the data
-    directory, and so most likely its own listeners."""
+    """Report whether a listener can be opened. `problem` is the reason why not, or empty.
+
+    `running` means that a node is using the data directory. An address that is in use then most
+    likely belongs to that node, so it is only a note.
+    """
     if not problem:
         return ok(LISTENERS, f"{listener} can be opened")
     if running and problem == os.strerror(errno.EADDRINUSE):
         return note(
             LISTENERS,
             f"{listener} is in use, as it has to be while the node of this data directory listens "
-            "there; --bootstrap-server asks it",
+            "there; --bootstrap-server checks that node",
         )
     return error(
         LISTENERS,
         f"{listener} cannot be opened: {problem}.",
-        "If a node runs there, ask it (--bootstrap-server); else choose an address and a port of this "
-        "machine that are free.",
+        "If a node runs there, check it with --bootstrap-server. Otherwise choose an address of "
+        "this machine and a free port.",
     )
 
 
 def _told(listener: Endpoint, advertised: Endpoint | None, *, open_: bool) -> Iterator[Finding]:
+    """Check the address that a listener advertises. `open_` means that it is not on loopback."""
     if advertised is None:
         yield error(
             LISTENERS,
-            f"{listener}: it is not in advertised.listeners, so its clients are told no broker.",
+            f"{listener}: it is not in advertised.listeners, so its clients get no broker address.",
             f"Add {listener.name}://HOST:{listener.port} to advertised.listeners.",
         )
     elif advertised.everywhere:

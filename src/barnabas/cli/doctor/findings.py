@@ -1,4 +1,4 @@
-"""What the doctor found: a level, a sentence, and what to do about it."""
+"""The doctor's findings. Each has a severity, a description and a suggested fix."""
 
 from __future__ import annotations
 
@@ -7,19 +7,19 @@ from typing import NamedTuple
 
 
 class Level(IntEnum):
-    """How bad it is."""
+    """The severity of a finding, in ascending order."""
 
     OK = 0
     NOTE = 1
-    """Worth knowing; nothing to be done."""
+    """Worth knowing, but no action is needed."""
     WARNING = 2
-    """Works, but is likely to cause trouble."""
+    """Something works, but is likely to cause trouble."""
     ERROR = 3
-    """Does not work, or does not keep what it promises."""
+    """Something does not work, or breaks a guarantee."""
 
 
 class Finding(NamedTuple):
-    """One result; `fix` is empty where there is nothing to do."""
+    """The result of one check. `fix` is empty if no action is needed."""
 
     level: Level
     area: str
@@ -28,20 +28,20 @@ class Finding(NamedTuple):
 
 
 def ok(area: str, text: str) -> Finding:
-    """All is well."""
+    """Return the finding for a check that passed."""
     return Finding(Level.OK, area, text)
 
 
 def note(area: str, text: str) -> Finding:
-    """Worth knowing."""
+    """Return a finding that is worth knowing but needs no action."""
     return Finding(Level.NOTE, area, text)
 
 
 def warning(area: str, text: str, fix: str) -> Finding:
-    """Should be changed."""
+    """Return a finding about something that should be changed."""
     return Finding(Level.WARNING, area, text, fix)
 
 
 def error(area: str, text: str, fix: str) -> Finding:
-    """Must be changed."""
+    """Return a finding about something that must be changed."""
     return Finding(Level.ERROR, area, text, fix)

@@ -1,4 +1,4 @@
-"""Judges what was measured on the machine: disks, clock, limits, versions. Pure."""
+"""Checks the facts collected about this machine: disks, clock, limits and versions. Pure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _REMOTE = frozenset({"nfs", "nfs4", "cifs", "smb3", "fuse", "9p", "ceph", "glust
 
 
 def judge_disks(disks: Sequence[DiskFacts], now_ms: int) -> Iterator[Finding]:
-    """Space, file system, sync latency of each log directory."""
+    """Check the free space, file system and sync latency of each log directory."""
     for disk in disks:
         if disk.failure:
             yield error(
@@ -31,7 +31,7 @@ def judge_disks(disks: Sequence[DiskFacts], now_ms: int) -> Iterator[Finding]:
         yield from _judge_disk(disk, now_ms)
     devices = [disk.device for disk in disks if not disk.failure]
     if len(set(devices)) < len(devices):
-        yield note("disk", "several log directories share a volume: one failure takes them all")
+        yield note("disk", "several log directories share a volume: they would all fail together")
 
 
 def _judge_disk(disk: DiskFacts, now_ms: int) -> Iterator[Finding]:
@@ -40,7 +40,7 @@ def _judge_disk(disk: DiskFacts, now_ms: int) -> Iterator[Finding]:
         yield error(
             "disk",
             f"{name}: this account may not write in {disk.path}.",
-            "Give it to the account that runs the node.",
+            "Make the account that runs the node its owner.",
         )
     if not disk.exists:
         yield note("disk", f"{name} does not exist yet; a start makes and formats it")
@@ -59,7 +59,7 @@ def _judge_disk(disk: DiskFacts, now_ms: int) -> Iterator[Finding]:
         yield error(
             "clock",
             f"{name} was changed {ahead} s in the future: the clock has gone back.",
-            "Set the clock before the node starts; retention and timestamps go by it.",
+            "Set the clock before the node starts; retention and timestamps depend on it.",
         )
 
 
@@ -68,7 +68,7 @@ def _judge_file_system(disk: DiskFacts) -> Iterator[Finding]:
     if kind in _IN_MEMORY:
         yield error(
             "disk",
-            f"{name} is on {kind}: everything is gone with the machine, acknowledged or not.",
+            f"{name} is on {kind}: a reboot loses all records, even acknowledged ones.",
             "Use a disk.",
         )
     elif kind.partition(".")[0] in _REMOTE:
@@ -80,7 +80,7 @@ def _judge_file_system(disk: DiskFacts) -> Iterator[Finding]:
     elif kind == "overlay":
         yield warning(
             "disk",
-            f"{name} is in the layer of a container, which goes with the container.",
+            f"{name} is in a container's writable layer, which is deleted with the container.",
             "Mount a volume there.",
         )
     elif kind:
@@ -101,7 +101,7 @@ def _judge_sync(disk: DiskFacts) -> Finding:
 
 
 def judge_clock(clock: ClockFacts) -> Iterator[Finding]:
-    """Whether timestamps can be trusted."""
+    """Check that the wall clock is plausible, steady and synchronised."""
     if clock.wall_ms < _YEAR_2024_MS:
         yield error("clock", "The clock is years behind.", "Set it (NTP).")
         return
@@ -124,7 +124,7 @@ def judge_clock(clock: ClockFacts) -> Iterator[Finding]:
 
 
 def judge_limits(limits: LimitFacts) -> Iterator[Finding]:
-    """What the operating system allows."""
+    """Check the limits on open files and memory, and the number of cores."""
     files = limits.open_files
     if 0 <= files < _FILES_LEAST:
         yield warning(
@@ -143,24 +143,22 @@ def judge_limits(limits: LimitFacts) -> Iterator[Finding]:
             "Allow 256 MiB or more.",
         )
     if limits.cores == 1:
-        yield note(
-            "limits", "one core: clients on this machine and the node take it from each other"
-        )
+        yield note("limits", "one core: clients on this machine and the node compete for it")
 
 
 def judge_kernels(compiled: bool, form: str) -> Finding:
-    """Which form of the record kernels runs here."""
+    """Report whether the record kernels (the code that processes batches) are compiled."""
     if compiled:
         return ok("kernels", "compiled")
     return note(
         "kernels",
         f"{form}. By default a node then checks only the headers of batches. To compile them, "
-        "install gcc and python3-dev, then Barnabas again.",
+        "install gcc and python3-dev, then reinstall Barnabas.",
     )
 
 
 def judge_versions(barnabas: str, python: tuple[int, int, int], uvloop: str) -> Iterator[Finding]:
-    """What runs here."""
+    """Report the installed versions, and warn if uvloop is missing."""
     shown = ".".join(map(str, python))
     yield ok("versions", f"Barnabas {barnabas}, Python {shown}, uvloop {uvloop or 'absent'}")
     if not uvloop:

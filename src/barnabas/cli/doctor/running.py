@@ -1,4 +1,4 @@
-"""Judges a running cluster. Findings come in the order of cause and effect."""
+"""Turns the survey of a running cluster into findings. Causes are yielded before their effects."""
 
 from __future__ import annotations
 
@@ -31,7 +31,11 @@ Partitions = dict[TopicPartition, PartitionDescription]
 
 
 class _Troubled(NamedTuple):
-    """Partitions by their worst trouble. A replica that a move is adding does not count as behind."""
+    """The unhealthy partitions, each listed only under its worst problem.
+
+    A partition is `behind` if a replica is out of sync. A replica that a reassignment is still
+    adding does not count.
+    """
 
     offline: Partitions
     below_min_isr: Partitions
@@ -39,7 +43,7 @@ class _Troubled(NamedTuple):
 
 
 def judge_cluster(seen: Seen) -> Iterator[Finding]:
-    """Return all findings that can be made through the protocol."""
+    """Yield all findings about a cluster, from the facts that `survey.py` has collected."""
     yield ok("cluster", f"{seen.cluster_id}, {counted(len(seen.brokers), 'broker')}")
     troubled = _troubled(seen)
     stopped = [*troubled.offline.values(), *troubled.below_min_isr.values()]
@@ -85,13 +89,14 @@ def _troubled(seen: Seen) -> _Troubled:
 
 
 def _names(partitions: Sequence[TopicPartition]) -> str:
-    """Users' topics first; an internal topic is named once."""
+    """List partitions for a message. Internal topics come last, each named only once."""
     internal = sorted({topic for topic, _ in partitions if topic in _STOPS})
     own = [f"{topic}-{index}" for topic, index in partitions if topic not in _STOPS]
     return ", ".join(filter(None, [some(own), *internal]))
 
 
 def _stops(partitions: Partitions) -> str:
+    """Return a sentence for each internal topic among `partitions`, saying what stops working."""
     return "".join(text for name, text in _STOPS.items() if any(t == name for t, _ in partitions))
 
 
@@ -116,7 +121,11 @@ def _partitions(seen: Seen, troubled: _Troubled) -> Iterator[Finding]:
 
 
 def _awaited(seen: Seen, offline: Partitions) -> str:
-    """Which brokers the elections wait for: those last in sync, else any that are down."""
+    """Return the advice for partitions without a leader, naming the brokers to start.
+
+    It names the stopped brokers that were last in sync. For a partition that has no such broker, it
+    names every stopped broker with a replica.
+    """
     running = {broker.id for broker in seen.brokers}
     awaited: set[int] = set()
     for each in offline.values():
@@ -125,16 +134,16 @@ def _awaited(seen: Seen, offline: Partitions) -> str:
     first = (
         f"Start {causes.listed_brokers(awaited)}, which may hold records that the others lack."
         if awaited
-        else "Their brokers run, so an election is under way, or no replica is whole."
+        else "Their brokers are running, so an election is in progress, or no replica is complete."
     )
     return (
         f"{first} If the records are lost for good, `barnabas cluster elect-leaders --unclean --topic "
-        "NAME` goes on with the longest log that is online."
+        "NAME` elects the online replica with the longest log."
     )
 
 
 def _out_of_sync(seen: Seen, partitions: Partitions) -> str:
-    """Which brokers the partitions wait for."""
+    """Return the advice for out-of-sync replicas, naming the brokers that are down or lagging."""
     running = {broker.id for broker in seen.brokers}
     missing = [(key, b) for key, p in partitions.items() for b in p.replicas if b not in p.isr]
     sentences = []
@@ -151,7 +160,11 @@ def _out_of_sync(seen: Seen, partitions: Partitions) -> str:
 
 
 def _copied(seen: Seen, replicas: Sequence[tuple[TopicPartition, int]]) -> str:
-    """How much of the largest copies these replicas have, in parentheses; empty if unknown."""
+    """Describe how far these replicas have caught up, as a remark in parentheses.
+
+    Each replica's size is compared with the largest replica of its partition. The result is empty
+    if the sizes are unknown.
+    """
     sizes: dict[TopicPartition, dict[int, int]] = {}
     for directory in seen.directories:
         for each in directory.replicas:
@@ -198,7 +211,8 @@ def _single_replicas(seen: Seen) -> Iterator[Finding]:
     if single and len(seen.brokers) > 1:
         yield warning(
             "partitions",
-            f"{len(single)} topics have one replica and stop with their broker: {some(single)}.",
+            f"{len(single)} topics have one replica, so one broker's failure stops them: "
+            f"{some(single)}.",
             f"barnabas cluster rebalance --replication-factor {min(3, len(seen.brokers))} --execute",
         )
 
@@ -255,21 +269,23 @@ def _configs(broker: int, entries: Sequence[ConfigEntry]) -> Iterator[Finding]:
     if values.get("barnabas.ack.mode") == "page-cache":
         yield note(
             "configuration",
-            f"broker {broker} acknowledges from the page cache: a power cut can take events",
+            f"broker {broker} acknowledges from the page cache: a power cut can lose events",
         )
     changed = sorted(entry.name for entry in entries if _outdoes_file(entry))
     if changed:
         yield note(
             "configuration",
-            f"broker {broker} has configs that were set at run time and outdo its file: "
+            f"broker {broker} has configs that were set at run time and override its file: "
             f"{some(changed)}",
         )
 
 
 def _outdoes_file(entry: ConfigEntry) -> bool:
-    """Whether a dynamic value differs from the static one. A node itself sets
-    min.insync.replicas dynamically to its static value, as Kafka's eligible leader replicas
-    require."""
+    """Whether a config has a dynamic value that differs from its static value.
+
+    Equal values are not reported, because a node sets min.insync.replicas dynamically to its static
+    value by itself. Kafka's eligible leader replicas require that.
+    """
     dynamic = (ConfigSource.DYNAMIC_BROKER_CONFIG, ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG)
     if entry.source not in dynamic:
         return False

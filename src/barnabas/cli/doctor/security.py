@@ -1,4 +1,4 @@
-"""Judges who can use a node without a login, and how long certificates last."""
+"""Checks whether listeners have logins, encryption and ACLs, and when certificates expire."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ AREA: Final = "security"
 
 
 def judge_security(config: BrokerConfig, now_ms: int) -> Iterator[Finding]:
-    """The listeners of a node that is not started. Reads its key stores."""
+    """Check the listeners of a node before it starts. This reads the node's key stores."""
     for listener in config.listeners:
         if listener.everywhere or not is_loopback(listener.host):
             yield from judge_exposure(
@@ -50,7 +50,10 @@ async def look_at_security(
     brokers: Sequence[BrokerDescription],
     configs: Mapping[int, Sequence[ConfigEntry]],
 ) -> list[Finding]:
-    """The listener of a running cluster that this client has reached."""
+    """Check, on each of `brokers`, the listener that this client uses.
+
+    With TLS, this connects to each broker to get its certificate.
+    """
     tls, sasl = cluster.config.security.tls, cluster.config.security.sasl
     protocol = ("SASL_" if sasl else "") + ("SSL" if tls else "PLAINTEXT")
     login = bool(sasl or (tls and (tls.keystore_location or tls.key_location or tls.key_pem)))
@@ -84,7 +87,7 @@ async def look_at_security(
 def judge_exposure(
     listener: str, protocol: str, login: bool, authorizer: bool
 ) -> Iterator[Finding]:
-    """A listener that other machines can reach."""
+    """Check that a listener that other machines can reach has logins, encryption and ACLs."""
     if not login:
         yield warning(
             AREA,
@@ -104,7 +107,7 @@ def judge_exposure(
 
 
 def judge_certificate(where: str, subject: str, left_ms: int) -> Finding:
-    """One certificate, by the time that it has left."""
+    """Check a certificate that expires in `left_ms`."""
     text, fix = (
         f"{where}: the certificate {subject}",
         "Replace the key store; the node reloads it without a restart.",

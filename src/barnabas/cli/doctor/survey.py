@@ -1,7 +1,7 @@
-"""Looks at a running cluster for the doctor, through the protocol alone.
+"""Collects facts about a running cluster for the doctor, using only the Kafka protocol.
 
-The cluster may be in any state, so every request has a short time limit, and a broker that does not
-answer costs only its own part of the picture.
+The cluster may be in any state, so every request has a short timeout. If a broker does not respond,
+only the facts about that broker are missing.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 TIMEOUT_MS: Final = 5_000
-#: A transaction hangs if it is still without a coordinator after this long.
+#: The wait between the two searches for hanging transactions. Only those found twice are reported.
 RECHECK_MS: Final = 1_000
 SILENT: Final = f"no answer within {TIMEOUT_MS // 1000} s"
 TRANSACTION_STATE: Final = "__transaction_state"
@@ -53,7 +53,12 @@ class ClockOffset(NamedTuple):
 
 
 class Seen(NamedTuple):
-    """What a cluster reports. `unreachable` maps an advertised address to its error."""
+    """Everything that the survey has found out about a cluster.
+
+    `brokers` excludes the fenced brokers. `unreachable` maps each advertised address that failed to
+    its error. `quorum` is a message if no controller responds, and None if the request is
+    unsupported or not allowed.
+    """
 
     cluster_id: str
     controller: int
@@ -63,36 +68,38 @@ class Seen(NamedTuple):
     directories: Sequence[LogDirDescription]
     configs: dict[int, Sequence[ConfigEntry]]
     refused: Sequence[str]
-    """What could not be asked."""
+    """The requests that failed, each as "subject: error"."""
     reached: str
-    """The address at which it answered."""
+    """The address at which the cluster first responded."""
     fenced: Sequence[BrokerDescription] = ()
     quorum: QuorumDescription | str | None = None
     security: Sequence[Finding] = ()
     statuses: Mapping[int, NodeStatus] = MappingProxyType({})
-    """Of the brokers that report one, fenced ones included."""
+    """The status of each broker that reports one, including fenced brokers."""
     clocks: Mapping[int, ClockOffset] = MappingProxyType({})
     min_isr: Mapping[str, int] = MappingProxyType({})
-    """Of the topics that have a replica out of sync."""
+    """The min.insync.replicas of each topic that has an out-of-sync replica."""
     moves: Mapping[TopicPartition, PartitionReassignment] = MappingProxyType({})
     hanging: Sequence[ActiveProducer] = ()
     paused: Sequence[str] = ()
-    """Restored topics that wait for `backup finish`."""
+    """Restored topics whose retention or tiering stays off until `barnabas backup finish`."""
 
 
 class _Probe(NamedTuple):
+    """The result of connecting to one broker. `problem` is empty if the broker responded."""
+
     problem: str = ""
     status: NodeStatus | None = None
     clock: ClockOffset | None = None
 
 
 async def look_at_cluster(cluster: Cluster) -> Seen:
-    """Ask for everything. Raises `ClientError` and `KafkaError` if the first broker fails."""
+    """Survey the cluster. Raises `ClientError` or `KafkaError` if the first broker fails."""
     seed = await cluster.any_connection()
     brokers = (await with_fenced(Admin.over(cluster))).brokers
     results = await asyncio.gather(*(_probe(cluster, each) for each in brokers))
     probes = dict(zip(brokers, results, strict=True))
-    # A broker without a controller has old metadata, so one that has a controller is asked.
+    # Prefer brokers that reach a controller, because the others may have outdated metadata.
     informed = [
         (broker.host, broker.port)
         for broker, probe in probes.items()
@@ -100,7 +107,8 @@ async def look_at_cluster(cluster: Cluster) -> Seen:
     ]
     config = replace(cluster.config, api_timeout_ms=TIMEOUT_MS)
     sources = [*informed, (seed.host, seed.port)]
-    # On a connection of its own: without a controller, it holds up the requests behind it.
+    # The quorum request gets a separate connection. If there is no controller, it would block the
+    # requests that follow it.
     async with Cluster(cluster.ports, sources, config) as source:
         quorum = await quorum_or_reason(Admin.over(source))
     async with Cluster(cluster.ports, sources, config) as source:
@@ -116,7 +124,7 @@ async def _probe(cluster: Cluster, broker: BrokerDescription) -> _Probe:
                 status = await node_status(connection)
                 before_ms = ports.clock.wall_ms()
                 response = await connection.request(clock_request(), ApiVersionsResponse)
-            except KafkaError:  # too old for the request
+            except KafkaError:  # the broker is too old for this request
                 return _Probe()
             finally:
                 connection.close()
@@ -140,7 +148,9 @@ async def _probe(cluster: Cluster, broker: BrokerDescription) -> _Probe:
 async def _paused(admin: Admin) -> dict[str, dict[str, str]]:
     try:
         return await held_configs(admin)
-    except AdminError as failure:  # its partial results are those of an inner call
+    except AdminError as failure:
+        # Drop the error's partial results. They belong to a call inside `held_configs`, and are not
+        # paused topics.
         raise ClientError(str(failure)) from None
 
 
@@ -169,7 +179,8 @@ class _Survey:
         hanging = [] if silent & {each.id for each in brokers} else await self._hanging(topics)
         restored = any(each.name == LINEAGE_TOPIC for each in topics)
         paused = await self._partly("restored topics", _paused(admin)) if restored else {}
-        # Last, since a broker whose disk hangs answers nothing more on this connection.
+        # This request comes last, because a broker with a hung disk then stops responding on this
+        # connection.
         directories = await self._partly("log directories", admin.describe_log_dirs(ids))
         return Seen(
             described.cluster_id,
@@ -216,7 +227,11 @@ class _Survey:
         return {each.name: int(entries[MIN_ISR].value or 1) for each, entries in found.items()}
 
     async def _hanging(self, topics: Sequence[TopicDescription]) -> list[ActiveProducer]:
-        """Looks twice: a transaction may end between the requests to leader and coordinator."""
+        """Return the transactions that hang in two searches, `RECHECK_MS` apart.
+
+        One search is not enough, because a transaction may end between the request to the
+        partition's leader and the request to its coordinator.
+        """
         states = [p for t in topics if t.name == TRANSACTION_STATE for p in t.partitions]
         if not states or any(each.leader < 0 for each in states):
             return []

@@ -1,7 +1,7 @@
-"""Which columns of a table hold numbers. Pure.
+"""Detects which columns of a CSV table hold numbers. Pure.
 
-A column does only if all its cells that are not empty do, and are written in one way. So one `007`
-keeps a column of codes text, and no column has two types.
+A column is numeric only if all its non-empty cells are numbers with the same decimal mark. A single
+`007` therefore keeps a column of codes as text, and no column gets two types.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 _GROUPING: Final = {".": ",", ",": "."}
-#: By decimal mark. More than 18 digits are an id, which readers would round; `12E3` is a code.
+#: The pattern of a number, for each decimal mark. An integer of more than 18 digits does not match,
+#: because it is probably an id and readers would round it. `12E3` is taken for a code.
 _NUMBER: Final = {
     mark: re.compile(
         rf"-?(0|[1-9]\d{{0,17}}|[1-9]\d{{0,2}}([{group}]\d{{3}}){{1,5}}|(?=[{mark}]\d))"
@@ -24,16 +25,16 @@ _NUMBER: Final = {
 
 @dataclass(slots=True)
 class Column:
-    """What the cells so far have in common."""
+    """Tracks whether all cells seen so far in one column are numbers."""
 
     marks: set[str] = field(default_factory=lambda: set(_NUMBER))
-    """The decimal marks with which each of them is a number."""
+    """The decimal marks under which every cell so far is a number."""
     characters: set[str] = field(default_factory=set)
     odd: str | None = None
-    """A cell that is no number, if others are."""
+    """An example of a cell that is not a number, in a column that also has numbers."""
 
     def see(self, cells: list[str]) -> None:
-        """Take in more cells."""
+        """Update the state with more cells of this column."""
         filled = set(filter(None, map(str.strip, cells)))
         self.marks = {mark for mark in self.marks if all(map(_NUMBER[mark].fullmatch, filled))}
         if not self.marks and (self.characters or any(map(_is_number, filled))):
@@ -42,13 +43,14 @@ class Column:
 
     @property
     def numeric(self) -> bool:
-        """Whether some decimal mark makes numbers of it."""
+        """Whether the column has a value, and all its values are numbers under one decimal mark."""
         return bool(self.marks and self.characters)
 
     def mark(self, separator: str | None, given: str | None, commas: bool) -> str | None:
-        """Its decimal mark. None for text, and for cells that read in two ways, such as `1,250`.
+        """Return the column's decimal mark, or None if it is text or ambiguous, as `1,250` is.
 
-        `commas`: some column of the table has decimal commas, so `1.250` reads in two ways too.
+        `separator` is the table's cell separator, and `given` is the user's --decimal. `commas`
+        means that some column of the table has decimal commas, which makes `1.250` ambiguous too.
         """
         if not self.numeric:
             return None
@@ -65,7 +67,7 @@ def _is_number(cell: str) -> bool:
 
 
 def number_json(cell: str, mark: str) -> str:
-    """A cell of a column of numbers as JSON, with all its digits."""
+    """Convert a cell of a numeric column to a JSON number, keeping all its digits."""
     if (text := cell.strip()) and not _NUMBER[mark].fullmatch(text):
         raise ValueError(f"{cell!r} is not a number")
     point = "0." if text.startswith((mark, f"-{mark}")) else "."

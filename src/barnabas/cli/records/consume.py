@@ -1,4 +1,4 @@
-"""`barnabas consume`."""
+"""`barnabas consume`: its options, and the choice of a consumer and an output format."""
 
 from __future__ import annotations
 
@@ -61,7 +61,12 @@ _SHARE_GROUP_HINT = (
 @click.option("-n", "--max", "limit", type=click.IntRange(1), help="Stop after this many records.")
 @click.option("-F", "--follow", is_flag=True, help="Don't stop at the end; wait for more.")
 @click.option(
-    "-p", "--partition", "only", type=click.IntRange(0), multiple=True, help="Repeatable."
+    "-p",
+    "--partition",
+    "only",
+    type=click.IntRange(0),
+    multiple=True,
+    help="Read only this partition. Repeatable.",
 )
 @click.option(
     "-f",
@@ -70,12 +75,18 @@ _SHARE_GROUP_HINT = (
     metavar="raw|json|TEMPLATE",
     default="raw",
     show_default=True,
-    help="raw: values. json: a line per record with everything; bytes that are no UTF-8 as "
+    help="raw: only values. json: one line per record with all fields; non-UTF-8 bytes appear as "
     '{"base64": "..."}. A template as in kcat: %s value, %k key, %t topic, %p partition, '
     "%o offset, %T timestamp, %h headers, %S and %K lengths, \\n, \\t.",
 )
 @click.option("-o", "--output", metavar="json", help="The same as --format json.")
-@click.option("-k", "--key-separator", type=Escaped(), metavar="TEXT", help="raw: KEY TEXT VALUE.")
+@click.option(
+    "-k",
+    "--key-separator",
+    type=Escaped(),
+    metavar="TEXT",
+    help="raw: print the key and TEXT before each value.",
+)
 @click.option(
     "-d",
     "--delimiter",
@@ -83,7 +94,13 @@ _SHARE_GROUP_HINT = (
     metavar="TEXT",
     help="raw: what to print after a record. Default: \\n. With it, a terminal gets exact bytes too.",
 )
-@click.option("--null", type=Escaped(), default="", metavar="TEXT", help="raw: TEXT for null.")
+@click.option(
+    "--null",
+    type=Escaped(),
+    default="",
+    metavar="TEXT",
+    help="raw: print TEXT for a null key or value.",
+)
 @click.option("--read-committed", is_flag=True, help="Leave out open and aborted transactions.")
 @click.option(
     "-g",
@@ -92,11 +109,14 @@ _SHARE_GROUP_HINT = (
     help="Join a consumer group: resume at its offsets, and commit what was printed. --from "
     "then applies only to partitions without a committed offset.",
 )
-@click.option("--group-instance-id", metavar="ID", help="With --group: be this static member.")
+@click.option(
+    "--group-instance-id", metavar="ID", help="With --group: join as a static member with this id."
+)
 @click.option(
     "--group-protocol",
     type=click.Choice(["classic", "consumer"]),
-    help="With --group: who assigns partitions, the members or (KIP-848) the coordinator. Default: classic.",
+    help="With --group: in classic the members assign partitions, and in consumer (KIP-848) the "
+    "coordinator does. Default: classic.",
 )
 @click.option(
     "--share-group",
@@ -128,11 +148,11 @@ def command(
     schema_registry: str | None,
     bootstrap: str,
 ) -> None:
-    """Print the records of topics to stdout, up to where they end now.
+    """Print the records of topics to stdout, up to their current end.
 
-    Each partition's records come in order; partitions are read side by side. On a terminal, control
-    characters are escaped, and binary formats are guessed. A pipe gets the stored bytes, unless
-    a format or --schema-registry is given.
+    Each partition's records are printed in order, but partitions are interleaved. On a terminal,
+    control characters are escaped and binary formats are guessed. A pipe gets the stored bytes,
+    unless a format or --schema-registry is given.
     """
     if output not in (None, "json"):
         raise Failure("-o takes json.", Exit.USAGE, "For kcat's and rpk's -o, use --from.")
@@ -185,7 +205,11 @@ def _default_start(settings: Mapping[str, object], follow: bool) -> str:
 
 
 def _guesses(form: str, delimiter: bytes | None) -> str | None:
-    """The format of a part that the user chose none for. Programs get the stored bytes."""
+    """Return the default format for keys and values: "auto" to guess, or None for stored bytes.
+
+    Formats are guessed only for plain output to a terminal, or if --schema-registry is on the
+    command line. Otherwise a program may be reading the output.
+    """
     source = click.get_current_context().get_parameter_source("schema_registry")
     for_a_person = sys.stdout.isatty() and delimiter is None and form != "json"
     return "auto" if for_a_person or source is click.core.ParameterSource.COMMANDLINE else None

@@ -1,4 +1,4 @@
-"""Dead letters on the command line: filters and JSON."""
+"""Parses the filters of `barnabas dlq`, and converts dead letters for JSON output."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _FILTER = re.compile(r"([A-Za-z_]+(?:\.[^=!~]+)?)(=|!=|~)(.*)", re.DOTALL)
 
 
 def letter_json(letter: DeadLetter) -> dict[str, Any]:
-    """Everything about it, as plain data."""
+    """Return a dead letter's position, record and failure reason as JSON-compatible data."""
     record, reason = letter.record, letter.reason
     return {
         "partition": letter.partition,
@@ -27,7 +27,7 @@ def letter_json(letter: DeadLetter) -> dict[str, Any]:
 
 
 def parse_filter(text: str) -> Filter:
-    """`FIELD=TEXT`, `FIELD!=TEXT` or `FIELD~REGEX`. Raises `Failure`."""
+    """Parse a --filter: `FIELD=TEXT`, `FIELD!=TEXT` or `FIELD~REGEX`. Raises `Failure`."""
     parts = _FILTER.fullmatch(text)
     name = parts[1] if parts else ""
     if parts is None or not (name in (*FIELDS, "key", "value") or name.startswith("header.")):

@@ -1,4 +1,4 @@
-"""The options that choose how keys and values are decoded, and what they do in `consume`."""
+"""Decodes keys and values for `consume`, and defines the options that choose their formats."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ from barnabas.serialization.registry.schemas import RegistryError
 
 
 def format_options(command: Command) -> Command:
-    """--key-format and --value-format, which are None unless given, and --schema-registry."""
+    """Add --key-format and --value-format, which default to None, and --schema-registry."""
     choice = click.Choice(FORMATS, case_sensitive=False)
     command = click.option(
-        "--key-format", type=choice, metavar="FORMAT", help="The same for keys."
+        "--key-format",
+        type=choice,
+        metavar="FORMAT",
+        help="How to decode keys; see --value-format.",
     )(registry_option(command))
     return click.option(
         "--value-format",
@@ -32,7 +35,10 @@ def format_options(command: Command) -> Command:
 
 
 class DecodingWriter:
-    """A `RecordWriter` that decodes first. What does not decode is printed as stored, and counted."""
+    """A `RecordWriter` that decodes keys and values before it passes them to another writer.
+
+    A key or value that fails to decode is printed as stored, and counted for `finish`.
+    """
 
     def __init__(
         self,
@@ -42,7 +48,9 @@ class DecodingWriter:
         key_format: str | None,
         value_format: str | None,
     ) -> None:
-        """A format of None leaves that part as it is. Raises `Failure`."""
+        """A format of None leaves keys or values undecoded. Raises `Failure` for an unusable
+        format.
+        """
         self._writer = writer
         self._formats = {"key": key_format, "value": value_format}
         self._failed = 0
@@ -57,7 +65,7 @@ class DecodingWriter:
     def __call__(
         self, topic: str, partition: int, time_type: str, records: Iterable[Record]
     ) -> bytes:
-        """See `RecordWriter`."""
+        """Decode the records, and return the text that the wrapped writer makes of them."""
         decoded = [
             Record(
                 each.offset,
@@ -95,7 +103,7 @@ class DecodingWriter:
         return DecodedBytes(found, len(data))
 
     def finish(self) -> None:
-        """Raises `Failure` if anything was not in the format that the user chose."""
+        """Raise `Failure` if any key or value has failed to decode."""
         if self._failed:
             raise Failure(
                 f"Keys and values that did not decode, printed as stored: {self._failed}."

@@ -1,4 +1,4 @@
-"""`barnabas dlq`."""
+"""`barnabas dlq`: list and show dead letters, and redrive them (send them back to a topic)."""
 
 from __future__ import annotations
 
@@ -33,10 +33,12 @@ _WIDE = 60
 
 @click.group("dlq")
 def command() -> None:
-    """Dead letters: records that could not be processed, with the reason in their headers.
+    """Inspect dead letters and send them back.
 
-    Those of Barnabas' clients, of Kafka Connect and of Kafka Streams are understood. What was sent
-    back is remembered in the group barnabas-dlq.TOPIC, and left out from then on.
+    A dead letter is a record that could not be processed, with the reason in its headers. The
+    commands understand the dead letters of Barnabas's clients, Kafka Connect and Kafka Streams. The
+    group barnabas-dlq.TOPIC remembers which ones were sent back, and those are left out from then
+    on.
     """
 
 
@@ -46,14 +48,18 @@ _filter_option = click.option(
     "filters",
     multiple=True,
     metavar="FIELD=TEXT",
-    help="Only these; also FIELD!=TEXT and FIELD~REGEX. FIELD: topic, partition, offset, group, "
-    "attempts, exception, message, redrives (all of the reason), key, value, header.NAME. "
-    "Repeatable: all must hold.",
+    help="Only dead letters that match; also FIELD!=TEXT and FIELD~REGEX. FIELD is key, value, "
+    "header.NAME, or a field of the failure: topic, partition, offset, group, attempts, exception, "
+    "message, redrives. Repeatable; all filters must match.",
 )
-_all_option = click.option("--all", "everything", is_flag=True, help="Also what was sent back.")
+_all_option = click.option(
+    "--all", "everything", is_flag=True, help="Include dead letters that were already sent back."
+)
 
 
 def _with_shelf(bootstrap: str, topic: str, work: Callable[[DeadLetterTopic], Awaitable[T]]) -> T:
+    """Connect, open the dead letter topic, and return the result of `work` on it."""
+
     async def body(cluster: Cluster) -> T:
         dlq = DeadLetterTopic(cluster, topic)
         try:
@@ -76,7 +82,9 @@ def _with_shelf(bootstrap: str, topic: str, work: Callable[[DeadLetterTopic], Aw
 @click.argument("topic", required=False)
 @_filter_option
 @_all_option
-@click.option("--by-reason", is_flag=True, help="Count them by where they came from, and why.")
+@click.option(
+    "--by-reason", is_flag=True, help="Count the dead letters by source topic, group and exception."
+)
 @click.option("-n", "--max", "limit", type=click.IntRange(1), help="No more than this many.")
 @bootstrap_option
 @output_option
@@ -89,10 +97,10 @@ def list_(
     bootstrap: str,
     output: str,
 ) -> None:
-    """List the dead letters of TOPIC; without it, the dead letter topics.
+    """List the dead letters in TOPIC. Without TOPIC, list the dead letter topics.
 
-    Those are the topics with a name such as orders.dlq, dlq-orders or orders-dead-letters, and
-    those whose first record has the error headers of a dead letter.
+    A topic counts as a dead letter topic if it has a name such as orders.dlq, dlq-orders or
+    orders-dead-letters, or if its first record has the error headers of a dead letter.
     """
     if topic is None:
         _list_topics(bootstrap, output)
@@ -172,7 +180,7 @@ def _count(letters: list[DeadLetter], output: str) -> None:
 @bootstrap_option
 @output_option
 def show(topic: str, place: str, bootstrap: str, output: str) -> None:
-    """Show one dead letter: where it came from, the reason with the stack trace, the record."""
+    """Show one dead letter: its origin, the error with its stack trace, and the record."""
     partition, colon, offset = place.partition(":")
     if not (colon and partition.isdecimal() and offset.isdecimal()):
         raise Failure(f"{place!r} is not PARTITION:OFFSET.", Exit.USAGE)
@@ -198,7 +206,8 @@ def show(topic: str, place: str, bootstrap: str, output: str) -> None:
 
 def _show(letter: DeadLetter) -> None:
     reason, record = letter.reason, letter.record
-    # Without a timestamp header the letter has the original record's time, as Java writes it.
+    # A dead letter without a timestamp header, as Java writes it, has the original record's
+    # timestamp. The time of the failure is then unknown.
     copied = reason.timestamp is None
     told = {
         "from": _origin(letter),
@@ -235,12 +244,16 @@ def _show(letter: DeadLetter) -> None:
 )
 @click.argument("topic")
 @_filter_option
-@click.option("--to", metavar="TOPIC", help="Send them there. Default: where each came from.")
+@click.option(
+    "--to", metavar="TOPIC", help="Send to this topic. Default: each record's source topic."
+)
 @click.option("--edit", is_flag=True, help="Edit each value in $EDITOR.")
-@click.option("--edit-with", metavar="COMMAND", help="Edit each value: stdin to stdout of a shell.")
+@click.option(
+    "--edit-with", metavar="COMMAND", help="Edit each value by piping it through a shell command."
+)
 @click.option("--rate", type=click.FloatRange(0, min_open=True), help="Records per second at most.")
 @click.option("-n", "--max", "limit", type=click.IntRange(1), help="No more than this many.")
-@click.option("--execute", is_flag=True, help="Do it. Without it: only say what would be done.")
+@click.option("--execute", is_flag=True, help="Send the records. Otherwise they are only listed.")
 @yes_option
 @_all_option
 @bootstrap_option
@@ -259,15 +272,18 @@ def redrive_(
     bootstrap: str,
     output: str,
 ) -> None:
-    """Send dead letters of TOPIC back to where they came from; says what it would do first.
+    """Send the dead letters in TOPIC back to the topics that they came from.
 
-    Key, value and the record's own headers stay; the reason goes, and a header counts how often the
-    record was sent back. Letters stay in TOPIC until its retention; what was sent back is left out
-    the next time (--all: not). Exit code 1 when some have no source header, or no copy of
-    the record.
+    Without --execute, the command only prints what it would send.
 
-    Every group that reads a topic sees its records again. The command names the other groups, and at
-    a terminal asks first.
+    Each record keeps its key, its value and its original headers. The error headers are removed,
+    and a header counts how often the record has been sent back. The dead letters stay in TOPIC
+    until retention deletes them, but later runs skip those that were sent back, unless you give
+    --all. The exit code is 1 if a dead letter does not name its source topic, or has no copy of the
+    record.
+
+    Every group that reads a target topic sees the records again, not only the group in which they
+    failed. The command names those other groups, and on a terminal it asks for confirmation.
     """
     if edit and edit_with is not None:
         raise Failure("Use one of --edit and --edit-with.", Exit.USAGE)
@@ -290,8 +306,9 @@ def redrive_(
         note(printable(line))
     if execute:
         if warnings and not yes and sys.stdin.isatty():
-            click.confirm("Send them all the same?", abort=True, err=True)
-        # Later letters may go to other topics than those that were checked.
+            click.confirm("Send them anyway?", abort=True, err=True)
+        # Send only the dead letters that the dry run saw. Any that arrived since then might go to
+        # topics that were not checked for other readers.
         checked = {(letter.partition, letter.record.offset) for letter, _ in outcome.moves}
         outcome.moves.clear()
         plan = plan._replace(filters=[lambda each: (each.partition, each.record.offset) in checked])
@@ -303,7 +320,7 @@ def redrive_(
 def _fail_for_unsent(outcome: Outcome) -> None:
     if outcome.without_origin:
         raise Failure(
-            f"{outcome.without_origin} do not tell where they came from.",
+            f"{outcome.without_origin} of the dead letters do not say where they came from.",
             hint="Name a topic with --to.",
         )
     if outcome.without_record:
@@ -316,6 +333,7 @@ def _fail_for_unsent(outcome: Outcome) -> None:
 
 
 def _tell(outcome: Outcome, execute: bool, output: str) -> None:
+    """Print what a redrive has sent, or in a dry run what it would send."""
     if output != "table":
         facts = {"executed": execute, "sent": outcome.sent, "edited": outcome.edited}
         emit({**facts, "records": [move.as_json() for move in outcome.moves]}, output)
@@ -343,7 +361,7 @@ def _origin(letter: DeadLetter) -> str:
     reason = letter.reason
     if reason.topic is None:
         return "-"
-    if reason.offset is None:  # a source connector's record never was in the topic
+    if reason.offset is None:  # a source connector's record never reached the topic
         return reason.topic
     return f"{reason.topic}-{reason.partition} at {reason.offset}"
 

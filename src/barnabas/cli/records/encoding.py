@@ -1,4 +1,4 @@
-"""The options of `produce` that write keys and values with a schema of the registry."""
+"""Encodes keys and values with schemas from the registry for `produce`, and defines the options."""
 
 from __future__ import annotations
 
@@ -20,17 +20,23 @@ if TYPE_CHECKING:
 
 
 def schema_options(command: Command) -> Command:
-    """The fields of `SchemaOptions`."""
+    """Add one option for each field of `SchemaOptions`."""
     for option in (
         registry_option,
-        click.option("--key-message", metavar="NAME", help="The same for keys."),
-        click.option("--value-message", metavar="NAME", help="Protobuf's. Default: the first."),
-        click.option("--key-schema", type=filled, metavar="SCHEMA", help="The same for keys."),
+        click.option("--key-message", metavar="NAME", help="Like --value-message, for keys."),
+        click.option(
+            "--value-message",
+            metavar="NAME",
+            help="The Protobuf message type of values. Default: the schema's first.",
+        ),
+        click.option(
+            "--key-schema", type=filled, metavar="SCHEMA", help="Like --value-schema, for keys."
+        ),
         click.option(
             "--value-schema",
             type=filled,
             metavar="SCHEMA",
-            help="Take values as JSON, and write them with a registered schema: latest or a "
+            help="Read values as JSON, and encode them with a registered schema. SCHEMA is latest, a "
             "version of TOPIC-value, or SUBJECT[:VERSION].",
         ),
     ):
@@ -40,7 +46,7 @@ def schema_options(command: Command) -> Command:
 
 @dataclass(frozen=True)
 class SchemaOptions:
-    """Which schemas `produce` writes with."""
+    """The options that choose the schemas with which `produce` encodes keys and values."""
 
     value_schema: str | None
     key_schema: str | None
@@ -49,7 +55,9 @@ class SchemaOptions:
     schema_registry: str | None
 
     def encoder(self, topic: str, part: Part, bootstrap: str, csv: bool) -> SchemaEncoder | None:
-        """None if this part is sent as it is. Raises `Failure`."""
+        """Return the encoder for keys or for values, or None if no schema is given. Raises
+        `Failure`.
+        """
         choice, message = getattr(self, f"{part}_schema"), getattr(self, f"{part}_message")
         if choice is None:
             if message is not None:
@@ -66,7 +74,10 @@ class SchemaOptions:
 
 
 def encoded(encoder: SchemaEncoder | None, data: bytes | None, what: str) -> bytes | None:
-    """Null stays null. Raises `TextError`, which starts with `what`."""
+    """Encode `data`, unless it or the encoder is None.
+
+    Raises `TextError` if the data does not fit the schema. `what` names the data in that message.
+    """
     if encoder is None or data is None:
         return data
     try:
@@ -76,7 +87,7 @@ def encoded(encoder: SchemaEncoder | None, data: bytes | None, what: str) -> byt
 
 
 class EncodingInput:
-    """An `Input` whose keys and values are written with schemas."""
+    """An `Input` that encodes the keys and values of another input with schemas."""
 
     def __init__(
         self, source: Input, keys: SchemaEncoder | None, values: SchemaEncoder | None
@@ -86,7 +97,7 @@ class EncodingInput:
         self._count = 0
 
     def feed(self, data: bytes, final: bool) -> list[NewRecord]:
-        """See `Input`."""
+        """Return the records that `data` completes, with their keys and values encoded."""
         records = []
         for each in self._source.feed(data, final):
             self._count += 1
@@ -96,5 +107,5 @@ class EncodingInput:
         return records
 
     def summary(self) -> list[str]:
-        """See `Input`."""
+        """Return the summary of the wrapped input."""
         return self._source.summary()

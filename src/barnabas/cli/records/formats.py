@@ -1,9 +1,14 @@
-"""Records as text: raw lines and JSON lines, both ways, without losing a byte.
+"""Converts records to and from raw lines and JSON lines, without losing a byte.
 
-JSON, one object per line: `topic`, `partition`, `offset`, `timestamp` (ms), `key`, `value`,
-`headers` (a list of [name, value]). Bytes that are UTF-8 are strings, others are
-`{"base64": "..."}`, null is null. As input only `value` (or `key`) is needed; a value that is
-another JSON value (an object, a number) is sent as its JSON text, headers may be an object.
+The JSON format has one object per line, with the fields `topic`, `partition`, `offset`, `timestamp`
+(ms), `key`, `value` and `headers` (a list of [name, value]). Bytes that are valid UTF-8 become a
+string, other bytes become `{"base64": "..."}`, and null stays null.
+
+Input is more lenient. Only `value` or `key` is needed, and `headers` may be an object. A value of
+another JSON type, such as an object or a number, is sent as its JSON text.
+
+A "piece" is the input between two delimiters, usually one line. `Splitter` cuts the input into
+pieces, and a reader turns each piece into a record.
 """
 
 from __future__ import annotations
@@ -29,13 +34,13 @@ _FIELDS = frozenset(
     {"topic", "partition", "offset", "timestamp", "timestamp_type", "key", "value", "headers"}
 )
 MAX_PIECE_BYTES = 100 * 1024 * 1024
-"""A longer record can't be sent anyway: Kafka's nodes take no larger request."""
+"""The default limit on a piece's length. By default, Kafka's brokers accept no larger request."""
 NO_TIME = -1
 _MAX_TIMESTAMP = 2**63 - 1
 
 
 class BadInput(ValueError):
-    """A record in the input can't be understood. `number` counts from 1."""
+    """A record in the input can't be parsed. `number` is its line number, counted from 1."""
 
     def __init__(self, number: int, reason: str) -> None:
         super().__init__(f"line {number}: {reason}")
@@ -43,7 +48,7 @@ class BadInput(ValueError):
 
 
 class NewRecord(NamedTuple):
-    """A record to send. None for timestamp and partition: as the producer sees fit."""
+    """A record to send. If `timestamp` or `partition` is None, the producer chooses it."""
 
     key: bytes | None
     value: bytes | None
@@ -53,7 +58,7 @@ class NewRecord(NamedTuple):
 
 
 def unescape(text: str) -> bytes:
-    r"""The bytes of an option such as `\t`: \n \t \r \0 \\ and \xHH are escapes."""
+    r"""Convert an option's text to bytes, expanding the escapes \n \t \r \0 \\ and \xHH."""
     out = bytearray()
     rest = iter(text)
     for char in rest:
@@ -74,12 +79,12 @@ def unescape(text: str) -> bytes:
 
 
 def too_long(limit: int) -> str:
-    """The complaint about a record that is larger than a request may be."""
+    """Return the error message for a record that is larger than a request may be."""
     return f"longer than {limit} bytes; raise the limit with -X max.request.size=BYTES"
 
 
 class Splitter:
-    """Cuts a stream of bytes at a delimiter. The last piece needs none."""
+    """Splits a stream of bytes into pieces at a delimiter. The last piece needs no delimiter."""
 
     def __init__(self, delimiter: bytes | None, max_bytes: int | None = None) -> None:
         self._delimiter = delimiter
@@ -88,9 +93,12 @@ class Splitter:
         self._number = 1
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The pieces that end in `data`. Raises `BadInput` for one that is far too long."""
+        """Return the pieces that `data` completes.
+
+        Raises `BadInput` if an unfinished piece grows beyond the size limit.
+        """
         rest = self._rest
-        # Only the seam can hold a delimiter that is in neither part.
+        # A delimiter may straddle the buffered bytes and `data`, so search the buffer's end too.
         seam = bytes(rest[-len(self._delimiter or b"-") :])
         if self._delimiter is None or self._delimiter not in seam + data:
             rest += data
@@ -103,13 +111,13 @@ class Splitter:
         return pieces
 
     def end(self) -> list[bytes]:
-        """What is left when the stream ends; nothing after a final delimiter."""
+        """Return the unfinished last piece, if there is one, at the end of the stream."""
         rest, self._rest = bytes(self._rest), bytearray()
         return [rest] if rest else []
 
 
 class RawReader:
-    """Pieces of input to records: value, or key, separator, value."""
+    """Turns each piece into a record. A piece is a value, or a key, a separator and a value."""
 
     def __init__(
         self,
@@ -127,7 +135,7 @@ class RawReader:
         self._number = 0
 
     def __call__(self, pieces: Iterable[bytes]) -> Iterator[NewRecord]:
-        """The records in `pieces`. Raises `BadInput`."""
+        """Yield the records in `pieces`. Raises `BadInput`."""
         separator, null, headers = self._separator, self._null, self._headers
         for piece in pieces:
             self._number += 1
@@ -149,14 +157,14 @@ class RawReader:
 
 
 class JsonReader:
-    """JSON lines to records; `headers` come before those of the line."""
+    """Turns JSON lines into records. Each record gets `headers`, followed by its line's headers."""
 
     def __init__(self, headers: Headers) -> None:
         self._headers = headers
         self._number = 0
 
     def __call__(self, pieces: Iterable[bytes]) -> Iterator[NewRecord]:
-        """The records in `pieces`; blank lines are skipped. Raises `BadInput`."""
+        """Yield the records in `pieces`, skipping blank lines. Raises `BadInput`."""
         for piece in pieces:
             self._number += 1
             if not piece.strip():
@@ -184,7 +192,7 @@ class JsonReader:
 
 
 class FieldReader(JsonReader):
-    """Plain JSON Lines: each line is a value as it stands, and one of its fields is the key."""
+    """Reads plain JSON Lines. The entire line is the value, and one of its fields is the key."""
 
     def __init__(self, field: str, headers: Headers) -> None:
         super().__init__(headers)
@@ -259,7 +267,7 @@ def _to_int(value: object, name: str, limit: int) -> int | None:
 
 
 def as_text(value: bytes | None) -> str | Mapping[str, str] | None:
-    """Bytes for JSON: text where they are UTF-8."""
+    """Represent bytes in JSON: as a string if they are valid UTF-8, otherwise as base64."""
     if value is None:
         return None
     try:
@@ -269,11 +277,14 @@ def as_text(value: bytes | None) -> str | Mapping[str, str] | None:
 
 
 RecordWriter = Callable[[str, int, str, Iterable[Record]], bytes]
-"""(topic, partition, timestamp type, records) to bytes for stdout."""
+"""Formats records for stdout. It takes a topic, a partition, a timestamp type and the records."""
 
 
 def raw_writer(delimiter: bytes, key_separator: bytes | None, null: bytes) -> RecordWriter:
-    """Values, or keys and values, each followed by the delimiter; `null` stands for null."""
+    """Return a writer of values, or of keys and values, with `delimiter` after each record.
+
+    A null key or value is written as the bytes `null` that the caller passes.
+    """
 
     def write(_topic: str, _partition: int, _time_type: str, records: Iterable[Record]) -> bytes:
         if key_separator is None:
@@ -313,11 +324,12 @@ _DIRECTIVES: dict[bytes, Callable[[str, int, Record, bytes], bytes]] = {
     ),
     b"%": lambda _t, _p, _r, _n: b"%",
 }
-_DIRECTIVES |= {b"v": _DIRECTIVES[b"s"], b"V": _DIRECTIVES[b"S"], b"d": _DIRECTIVES[b"T"]}  # rpk's
+# %v, %V and %d are rpk's names for the same fields.
+_DIRECTIVES |= {b"v": _DIRECTIVES[b"s"], b"V": _DIRECTIVES[b"S"], b"d": _DIRECTIVES[b"T"]}
 
 
 def template_writer(template: str, null: bytes) -> RecordWriter:
-    """Records by a format string of kcat's, such as `%k: %s\\n`. Raises `ValueError`."""
+    """Return a writer for a kcat format string, such as `%k: %s\\n`. Raises `ValueError`."""
     first, *rest = re.split(rb"%(.?)", unescape(template), flags=re.DOTALL)
     for letter in rest[::2]:
         if letter not in _DIRECTIVES:
@@ -336,7 +348,7 @@ def template_writer(template: str, null: bytes) -> RecordWriter:
 
 
 def for_terminal(writer: RecordWriter) -> RecordWriter:
-    """`writer` with the control characters in keys, values and headers escaped."""
+    """Wrap `writer` so that control characters in keys, values and headers are escaped."""
 
     def safe(data: bytes | None) -> bytes | None:
         return None if data is None else _Shown(data)
@@ -358,7 +370,7 @@ def for_terminal(writer: RecordWriter) -> RecordWriter:
 
 
 class _Shown(bytes):
-    """Escaped bytes that know their original length."""
+    """Bytes that are escaped for a terminal. `size` is their original length, for %S and %K."""
 
     size: int
 
@@ -369,7 +381,10 @@ class _Shown(bytes):
 
 
 class DecodedBytes(bytes):
-    """The text of a decoded key or value, which knows its value and its original length."""
+    """The text of a decoded key or value.
+
+    It also carries the decoded object, for JSON output, and the stored length, for %S and %K.
+    """
 
     decoded: Decoded
     size: int
@@ -382,7 +397,7 @@ class DecodedBytes(bytes):
 
 
 def json_writer() -> RecordWriter:
-    """One JSON object per line."""
+    """Return a writer that formats each record as one line of JSON."""
     dump = json.JSONEncoder(ensure_ascii=False).encode
 
     def part(data: bytes | None) -> str:

@@ -1,4 +1,14 @@
-"""The input of `barnabas produce`: a stream of bytes to records, in any of its formats. Pure."""
+"""Parses the input of `barnabas produce`, a stream of bytes, into records. Pure.
+
+Each kind of input has a class that implements `Input`:
+
+- `ExactInput` splits at a delimiter and changes no byte (--delimiter and --whole);
+- `LineInput` reads lines of text, or the items of a JSON document;
+- `CsvInput` turns each row of a table into a JSON object.
+
+The first two cut the stream into pieces, such as lines, and a `Reader` from `formats.py` makes a
+record of each piece.
+"""
 
 from __future__ import annotations
 
@@ -32,17 +42,20 @@ _NAMED_COLUMNS: Final = 30
 
 
 class Input(Protocol):
-    """Parses one stream."""
+    """An incremental parser for one stream of input."""
 
     warnings: list[str]
-    """What the user should know about how it is read. The caller takes them out."""
+    """Warnings for the user about how the input is read. The caller prints and removes them."""
 
     def feed(self, data: bytes, final: bool) -> list[NewRecord]:
-        """The records that `data` completes. Raises `BadInput`, `TextError`."""
+        """Return the records that `data` completes. `final` marks the end of the stream.
+
+        Raises `BadInput` or `TextError`.
+        """
         ...
 
     def summary(self) -> list[str]:
-        """How the stream was read, and the options that would read it in another way."""
+        """Return lines that tell the user how the input was read, and which options change that."""
         ...
 
 
@@ -52,7 +65,7 @@ def _pieces(reader: Reader, piece: str) -> str:
 
 
 def _other_format(lines: list[bytes]) -> str | None:
-    """A warning if the first lines are hardly meant to be records of their own."""
+    """Return a warning if the first lines look like a table or a JSON array, not like records."""
     lines = [line for line in lines[:_SAMPLE_LINES] if line.strip()]
     if len(lines) == 1 and _ARRAY.fullmatch(lines[0].strip()):
         return "this JSON array becomes one record; `jq -c '.[]'` makes a line of each item"
@@ -62,7 +75,7 @@ def _other_format(lines: list[bytes]) -> str | None:
 
 
 def _table_separator(lines: list[bytes]) -> bytes | None:
-    """The separator, if the first of the lines may be the header of the others."""
+    """Return the cell separator if the lines look like a table with a header, otherwise None."""
     for separator in (b",", b";", b"\t"):
         names = lines[0].strip().split(separator)
         is_header = len(names) > 1 and all(map(_NAME.fullmatch, names))
@@ -72,10 +85,13 @@ def _table_separator(lines: list[bytes]) -> bytes | None:
 
 
 def has_header(start: bytes, encoding: str | None) -> bool:
-    """Whether a file begins with names above numbers or dates. Above words, they may be a record."""
+    """Whether a file clearly begins with a header: column names above numbers or dates.
+
+    If the rows below have only words, the first line could be a record too, so the result is False.
+    """
     try:
         text = Transcoder(encoding).feed(start)
-    except (LookupError, ValueError, TextError):  # reading it will say why
+    except (LookupError, ValueError, TextError):  # the error is reported when the file is read
         return False
     lines = [line for line in text.splitlines()[:_SAMPLE_LINES] if line.strip()]
     if not lines or not (separator := _table_separator(lines)):
@@ -85,18 +101,22 @@ def has_header(start: bytes, encoding: str | None) -> bool:
 
 
 def _is_document(start: bytes, *, named_json: bool) -> bool:
-    """Whether the input is JSON whose lines are not its records. Only a file's name says that of one line."""
+    """Whether the input begins a JSON document that must be split into items, not into lines.
+
+    A single line counts only if it is an array of objects in a .json file (`named_json`).
+    """
     first, _, rest = start.strip().partition(b"\n")
     if not rest:
         return named_json and bool(_OBJECTS.match(first))
-    # A line whose brackets close is a record even if it is not valid, as with Python's NaN.
+    # A line with balanced brackets is a record even if it is invalid JSON, such as a line with
+    # Python's NaN.
     opened, closed = (sum(map(first.count, signs)) for signs in (b"[{", b"]}"))
     is_open = named_json and not (is_complete(first) or opened == closed > 0)
     return is_open or bool(_OPEN_JSON.fullmatch(first.strip()) and first.strip())
 
 
 class ExactInput:
-    """Pieces between delimiters, byte for byte. Without a delimiter the stream is one piece."""
+    """Splits the input at a delimiter and changes no byte. Without one, the input is one record."""
 
     def __init__(self, reader: Reader, delimiter: bytes | None, max_bytes: int) -> None:
         self._reader = reader
@@ -105,20 +125,22 @@ class ExactInput:
         self._splitter = Splitter(delimiter, max_bytes)
 
     def feed(self, data: bytes, final: bool) -> list[NewRecord]:
-        """See `Input`."""
+        """Return the records that `data` completes."""
         pieces = self._splitter.feed(data)
         if final:
             pieces += self._splitter.end() or [b""] * self._whole
         return list(self._reader(pieces))
 
     def summary(self) -> list[str]:
-        """See `Input`."""
+        """Describe how the input was read."""
         return [_pieces(self._reader, "all input" if self._whole else "each delimited piece")]
 
 
 class LineInput:
-    """Lines of a text file, whatever its byte order mark, Unicode encoding and line ends. Or the items
-    of a JSON document."""
+    """Reads a text file line by line, or a JSON document item by item.
+
+    Any byte order mark, Unicode encoding and style of line endings is accepted.
+    """
 
     def __init__(
         self,
@@ -130,7 +152,11 @@ class LineInput:
         may_be_json: bool = False,
         suffix: str = "",
     ) -> None:
-        """`guessed`: no option says that the input is lines. `suffix`: how its file's name ends."""
+        """`guessed` means that no option chose the format, so unlikely input causes a warning.
+
+        `may_be_json` allows the input to be read as a JSON document. `suffix` is the extension of
+        the file's name.
+        """
         self._may_be_json, self._named_json = may_be_json, suffix == ".json"
         self._max_bytes = max_bytes
         self._expects_json = guessed and suffix in (".json", ".jsonl", ".ndjson")
@@ -148,7 +174,7 @@ class LineInput:
         self._cr_only: bool | None = None
 
     def feed(self, data: bytes, final: bool) -> list[NewRecord]:
-        """See `Input`."""
+        """Return the records that `data` completes."""
         data = self._transcoder.feed(data) + (self._transcoder.end() if final else b"")
         if self._cr_only is None and (b"\n" in data or b"\r" in data[:-1]):
             self._cr_only = b"\n" not in data
@@ -189,7 +215,8 @@ class LineInput:
         self._check_utf8(items)
         try:
             records = list(self._reader(items))
-        except BadInput as error:  # a reader counts its pieces as lines
+        except BadInput as error:
+            # The reader has counted items, so translate its number to the item's line in the file.
             line = document.lines[error.number - self._items_read - 1]
             raise BadInput(line, error.reason) from None
         self._items_read += len(items)
@@ -206,14 +233,14 @@ class LineInput:
             )
 
     def summary(self) -> list[str]:
-        """See `Input`."""
+        """Describe how the input was read."""
         if self._items is not None:
             return ["read each item of the JSON as one record; --whole sends all input as one"]
         return [_pieces(self._reader, "each line")]
 
 
 class CsvInput:
-    """Each row of a table as a JSON object."""
+    """Reads a CSV table, and turns each row into a record whose value is a JSON object."""
 
     def __init__(
         self,
@@ -228,9 +255,10 @@ class CsvInput:
         by_schema: bool = False,
         keep_quotes: bool = False,
     ) -> None:
-        """`columns` names the columns of a table without a header.
+        """`columns` names the columns of a table that has no header.
 
-        Values are strings, except in `numbers`: what `number_columns` gave for the same table.
+        Cells become JSON strings, except in the columns of `numbers`. That is the result of
+        `number_columns` from an earlier pass over the same table.
         """
         self._numbers = numbers or {}
         self._wants_numbers = numbers is not None
@@ -252,7 +280,7 @@ class CsvInput:
         self._line = 1
 
     def feed(self, data: bytes, final: bool) -> list[NewRecord]:
-        """See `Input`."""
+        """Return a record for each row that `data` completes."""
         text = self._text(data, final)
         self._quoted = self._quoted or '"' in text
         try:
@@ -275,7 +303,7 @@ class CsvInput:
         return records
 
     def number_columns(self, decimal: str | None = None) -> dict[str, str]:
-        """The columns that have held only numbers, with their decimal marks."""
+        """Return the columns that have held only numbers so far, each with its decimal mark."""
         commas = any(each.marks == {","} for each in self._seen.values())
         marks = {
             n: each.mark(self._rows.separator, decimal, commas) for n, each in self._seen.items()
@@ -283,7 +311,7 @@ class CsvInput:
         return {name: mark for name, mark in marks.items() if mark}
 
     def summary(self) -> list[str]:
-        """See `Input`."""
+        """Describe the separator, header and column types, and the options that change them."""
         header = "no header" if self._header is None else f"the header in line {self._header.line}"
         lines = [f"read CSV with the separator {self._rows.separator!r} and {header}"]
         lines += self._quote_hints()
@@ -310,13 +338,20 @@ class CsvInput:
         return lines
 
     def _quote_hints(self) -> list[str]:
-        """Spreadsheets quote the cells of TSV, and databases don't."""
+        """Suggest --keep-quotes for a TSV file with quotes.
+
+        Spreadsheets quote the cells of TSV and databases don't, so the quotes may be part of the
+        data.
+        """
         if self._quoted and self._rows.separator == "\t" and not self._keep_quotes:
             return ["quotes around a cell are removed; --keep-quotes reads them as text"]
         return []
 
     def _without_repeats(self, rows: list[Row], header: Row) -> list[Row]:
-        """Files that were joined repeat their header. In one column it may as well be a value."""
+        """Drop rows that repeat the header, as concatenated files have them.
+
+        A table with a single column keeps such rows, because there they may be real values.
+        """
         first, *rest = header.cells
         kept = []
         for row in rows:
@@ -330,7 +365,7 @@ class CsvInput:
     def _text(self, data: bytes, final: bool) -> str:
         data = self._partial + self._transcoder.feed(data)
         data += self._transcoder.end() if final else b""
-        # The last character may be cut in two; it has at most four bytes.
+        # The chunk may end inside a UTF-8 character (at most four bytes), so hold back its end.
         cut = len(data)
         if not final and data[-1:] >= b"\x80":
             cut = max(0, cut - 4)
@@ -345,6 +380,7 @@ class CsvInput:
         return text
 
     def _after_header(self, rows: list[Row]) -> list[Row]:
+        """Determine the column names from the first rows, and return the rows of data."""
         titles = 0 if self._columns else title_rows(rows)
         first = rows[titles]
         if titles:

@@ -1,7 +1,7 @@
-"""Cuts a JSON document into records: the items of its array, or its objects. Pure.
+"""Splits a JSON document into records: the items of an array, or top-level objects. Pure.
 
-Only brackets and strings are followed here, so a file of any size needs little memory. msgspec then
-checks each item and removes its spaces, and leaves its numbers and strings as they are written.
+The scanner tracks only brackets and strings, so a file of any size needs little memory. msgspec
+then validates each item. Whitespace is removed, but numbers and strings stay exactly as written.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _HINT: Final = "--format raw sends each line as it is"
 
 
 def is_complete(line: bytes) -> bool:
-    """Whether a line is a whole JSON value."""
+    """Whether a line is one complete, valid JSON value."""
     try:
         _check(line)
     except (msgspec.DecodeError, RecursionError):
@@ -29,27 +29,30 @@ def is_complete(line: bytes) -> bool:
 
 
 class JsonItems:
-    """Takes the place of a `Splitter`. Several arrays or objects may follow each other, as jq writes them."""
+    """Splits a JSON document into items, with the same interface as `Splitter`.
+
+    Several arrays or objects may follow each other, as in jq's output.
+    """
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
         self._rest = bytearray()
-        """The input from the start of the current item on."""
+        """The buffered input, from the start of the current item."""
         self._scanned = self._depth = 0
         self._in_array = self._after_comma = False
         self._line = 1
         self.lines: list[int] = []
-        """Where the items of the last `feed` begin."""
+        """The line on which each item of the last `feed` begins."""
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The items that end in `data`. Raises `BadInput`."""
+        """Return the items that `data` completes. Raises `BadInput`."""
         text, start = self._rest + data, 0
         items: list[bytes] = []
         self.lines, at, self._scanned = [], self._scanned, len(text)
         for token in _TOKEN.finditer(text, at):
             sign = token[0]
             if sign.startswith(b'"'):
-                if not token[1]:  # it goes on in the next chunk
+                if not token[1]:  # the string continues in the next chunk
                     self._scanned = token.start()
                     break
             elif sign == b"[" and not self._depth:
@@ -71,12 +74,13 @@ class JsonItems:
                     items.append(self._compact(text[start : token.end()]))
                     start = token.end()
         self._rest, self._scanned = text[start:], self._scanned - start
-        if len(self._rest) > 4 * self._max_bytes:  # its spaces are not sent
+        # Allow four times the limit, because the item's whitespace is removed before it is sent.
+        if len(self._rest) > 4 * self._max_bytes:
             raise BadInput(self._line, too_long(self._max_bytes))
         return items
 
     def end(self) -> list[bytes]:
-        """The input has ended. Raises `BadInput` if the document has not."""
+        """Handle the end of the input. Raises `BadInput` if the document is incomplete."""
         if self._depth:
             raise BadInput(self._line, f"the JSON is cut off before its closing bracket; {_HINT}")
         self._skip(self._rest)
@@ -88,7 +92,7 @@ class JsonItems:
             raise BadInput(line, f"this is neither a JSON array nor an object; {_HINT}")
 
     def _advance(self, piece: bytearray) -> int:
-        """Count the lines of a piece. Returns the one in which its text begins."""
+        """Advance the line count past `piece`, and return the line where its text begins."""
         first = self._line + piece.count(b"\n", 0, len(piece) - len(piece.lstrip()))
         self._line += piece.count(b"\n")
         return first

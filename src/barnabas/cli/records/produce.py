@@ -1,4 +1,4 @@
-"""`barnabas produce`."""
+"""`barnabas produce`: its options, and the choice of a parser for the input."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ from barnabas.serialization.text import TextError, Transcoder
 
 
 class Escaped(click.ParamType[bytes]):
-    """An option whose text may hold escapes such as a tab."""
+    """The click type of an option that may contain backslash escapes, such as the one for a tab."""
 
     name = "text"
 
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> bytes:
-        """The bytes that the text stands for."""
+        """Return the option's text as bytes, with its escapes expanded."""
         try:
             return unescape(str(value))
         except ValueError as error:
@@ -68,12 +68,14 @@ class InputOptions:
     form_given: bool = True
     keep_quotes: bool = False
     suffix: str = ""
-    """Of the file's name, in lower case."""
+    """The extension of the file's name, in lower case."""
 
     def by_name(self, file: str) -> InputOptions:
-        """With the format that the file's name stands for, if its header or an option confirms it.
+        """Return the options with the format csv, if the file is named .csv or .tsv and is a table.
 
-        Otherwise its lines stay records, so that no first row is lost as a header.
+        The name alone is not enough: the file must have a clear header, or an option must imply a
+        table. Otherwise each line stays a record, so that a first row of data is not mistaken for a
+        header.
         """
         is_raw = self.whole or self.delimiter is not None or self.key_separator is not None
         if self.suffix not in TABLE_SUFFIXES or self.form_given or is_raw:
@@ -84,7 +86,7 @@ class InputOptions:
         return replace(self, form="csv") if is_table else self
 
     def check(self) -> None:
-        """Raises `Failure` for options that contradict each other."""
+        """Raise `Failure` if options contradict each other or have invalid values."""
         exact = self.whole or self.delimiter is not None
         keys = [each for each in (self.key, self.key_separator, self.key_field) if each is not None]
         raw_only = self.key_separator is not None or self.whole
@@ -124,7 +126,11 @@ class InputOptions:
             raise Failure(f"--encoding: {self.encoding!r} is unknown.", Exit.USAGE) from None
 
     def table(self, headers: Headers, survey: CsvInput | None = None) -> CsvInput:
-        """A parser of CSV, with the columns of numbers that `survey` has found."""
+        """Return a CSV parser.
+
+        `survey` is the parser of an earlier pass over the input, which has found the numeric
+        columns.
+        """
         return CsvInput(
             headers,
             encoding=self.encoding,
@@ -138,7 +144,7 @@ class InputOptions:
         )
 
     def new_input(self, headers: Headers, max_bytes: int, survey: CsvInput | None = None) -> Input:
-        """A parser for one pass over the input."""
+        """Return a new parser for one pass over the input."""
         if self.form == "csv":
             return self.table(headers, survey)
         exact = self.whole or self.delimiter is not None
@@ -146,7 +152,8 @@ class InputOptions:
         if self.key_field is not None:
             reader = FieldReader(self.key_field, headers)
         elif self.form == "json":
-            reader, max_bytes = JsonReader(headers), 6 * max_bytes  # \u0000 is one byte
+            # JSON may need six bytes to write one, as in \u0000.
+            reader, max_bytes = JsonReader(headers), 6 * max_bytes
         if exact:
             return ExactInput(reader, None if self.whole else self.delimiter, max_bytes)
         guessed = not (self.form_given or self.key_field or self.key_separator)
@@ -165,7 +172,7 @@ _SEPARATORS = {bytes([code]) for code in range(1, 128)} - {b'"', b"\r", b"\n"}
 
 
 def producer_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Options that are short for producer settings; `producer_configs` takes their values."""
+    """Add the shorthand options for producer settings. Pass their values to `producer_configs`."""
     codecs = click.Choice([codec.name.lower() for codec in Codec])
     for option in (
         click.option("--linger-ms", type=click.IntRange(0), help="Default: 5."),
@@ -200,12 +207,18 @@ def producer_options(command: Callable[..., Any]) -> Callable[..., Any]:
     "form",
     type=click.Choice(["raw", "json", "csv"]),
     default="raw",
-    help="Default: csv for a .csv or .tsv file with a clear header, else raw, where a .json file of "
-    "objects or indented JSON gives a record for each item of its array. raw: a value per line. "
-    "json: an object per line with key, value, headers, timestamp, "
-    'partition; bytes as {"base64": "..."}. csv: each row becomes a JSON object.',
+    help="raw: one value per line. json: one object per line with key, value, headers, timestamp "
+    'and partition; bytes as {"base64": "..."}. csv: each row becomes a JSON object. '
+    "Default: csv for a .csv or .tsv file with a clear header, otherwise raw. Without this option, "
+    "a .json file of objects, or indented JSON, gives one record for each item of its array.",
 )
-@click.option("-k", "--key-separator", type=Escaped(), metavar="TEXT", help="raw: KEY TEXT VALUE.")
+@click.option(
+    "-k",
+    "--key-separator",
+    type=Escaped(),
+    metavar="TEXT",
+    help="raw: split each line at TEXT into key and value.",
+)
 @click.option("--key", help="raw, csv: the key of every record.")
 @click.option(
     "--key-field",
@@ -222,19 +235,34 @@ def producer_options(command: Callable[..., Any]) -> Callable[..., Any]:
     "without empty ones. \\0 suits `find -print0`.",
 )
 @click.option("--whole", is_flag=True, help="raw: all input is one value.")
-@click.option("--separator", type=Escaped(), help="csv: between cells. Default: detected.")
+@click.option(
+    "--separator", type=Escaped(), help="csv: the character between cells. Default: detected."
+)
 @click.option("--keep-quotes", is_flag=True, help="csv: quotes are text, as in a database's TSV.")
 @click.option("--columns", metavar="A,B,...", help="csv: names for a table without a header.")
 @click.option(
     "--numbers", is_flag=True, help="csv: send columns of numbers as numbers. 007 stays text."
 )
 @click.option(
-    "--decimal", type=click.Choice([".", ","]), help="csv: --numbers, with this decimal mark."
+    "--decimal", type=click.Choice([".", ","]), help="csv: like --numbers, with this decimal mark."
 )
-@click.option("--encoding", help="Of the text, such as cp1252. Default: UTF-8 or UTF-16.")
-@click.option("-H", "--header", "headers", multiple=True, metavar="KEY=VALUE", help="Repeatable.")
-@click.option("-p", "--partition", type=click.IntRange(0), help="Send everything there.")
-@click.option("--ignore-partition", is_flag=True, help='json: place by key, not by "partition".')
+@click.option("--encoding", help="The input's encoding, such as cp1252. Default: UTF-8 or UTF-16.")
+@click.option(
+    "-H",
+    "--header",
+    "headers",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="Add a header to every record. Repeatable.",
+)
+@click.option(
+    "-p", "--partition", type=click.IntRange(0), help="Send all records to this partition."
+)
+@click.option(
+    "--ignore-partition",
+    is_flag=True,
+    help='json: ignore the "partition" field, and partition by key.',
+)
 @schema_options
 @producer_options
 @click.option("--level", type=int, help="Compression level; the range depends on the codec.")

@@ -1,8 +1,11 @@
-"""What `barnabas consume` does with a consumer: it prints what partitions hold, or, as a member of a
-group, what it is given.
+"""Runs the consumer of `barnabas consume`, and prints its records.
 
-What was printed counts as processed when the next batch is asked for, and is committed every
-second, before partitions are given up, and at the end. So a crash repeats output and loses none.
+`print_partitions` reads partitions directly, and `print_share` reads as a member of a consumer
+group. (Share groups are in `share_reading.py`.)
+
+In a group, a printed batch counts as processed when the next batch is requested. Offsets are
+committed every second, before partitions are revoked, and at the end. A crash can therefore repeat
+output, but never loses any.
 """
 
 from __future__ import annotations
@@ -34,12 +37,18 @@ SETTINGS: Mapping[str, object] = {
 }
 POLL_MS = 200
 NOTHING_MS = 6_000
-"""How long a member without partitions waits for some: a KIP-848 coordinator may give them with
-the next heartbeat only."""
+"""How long a group member without partitions waits for some before it may exit.
+
+A KIP-848 coordinator may assign partitions only with the next heartbeat.
+"""
 
 
 class Cut(NamedTuple):
-    """The text of a batch, how many records it shows, and how many of the batch are dealt with."""
+    """The part of a batch that is printed.
+
+    `printed` counts the records in `text`. `passed` counts the records that are consumed from the
+    start of the batch, including those that the time range has filtered out.
+    """
 
     text: bytes
     printed: int
@@ -47,7 +56,7 @@ class Cut(NamedTuple):
 
 
 class ReadJob:
-    """The options of a run, and its results."""
+    """The options of one run of `consume`, and its record count and duration."""
 
     def __init__(
         self,
@@ -71,8 +80,9 @@ class ReadJob:
         now_ms = wall_ms()
         self._start = pinned(start, now_ms)
         self._until = until and pinned(until, now_ms)
-        # A group commits one offset for each partition, so it cannot pass over single records.
-        # With --follow, a start must not hide the new records of a producer whose clock is slow.
+        # A group does not filter records by time, because it commits one offset for each partition
+        # and so cannot skip single records. With --follow there is no lower bound, because that
+        # would hide new records from a producer whose clock is slow.
         self._times = TimeRange()
         if "group.id" not in settings:
             low = None if follow else start.time_ms(now_ms)
@@ -81,7 +91,7 @@ class ReadJob:
         self._writer = writer
 
     def partitions(self, consumer: Consumer) -> list[TopicPartition]:
-        """The partitions to read. Raises `Failure` for one that does not exist."""
+        """Return the partitions to read. Raises `Failure` if a requested one does not exist."""
         names = []
         for topic in self.topics:
             there = consumer.partitions_for(topic)
@@ -95,7 +105,7 @@ class ReadJob:
         return names
 
     def starts(self, consumer: Consumer, names: Sequence[TopicPartition]) -> Offsets:
-        """Where to begin."""
+        """Return the offset at which reading starts in each partition."""
         ends = consumer.end_offsets(*names)
         wanted = self._offsets(consumer, self._start, ends)
         if self._start.anchor is not Anchor.OFFSET:
@@ -109,7 +119,11 @@ class ReadJob:
         return wanted
 
     def stops(self, consumer: Consumer, names: Sequence[TopicPartition]) -> Offsets:
-        """Where to stop; empty while that is not known."""
+        """Return the offset at which reading stops in each partition.
+
+        With --follow, the result is empty if there is no --until, or its time is still in the
+        future.
+        """
         until = self._until
         if self._follow and (until is None or (until.time_ms(wall_ms()) or 0) > wall_ms()):
             return {}
@@ -127,7 +141,8 @@ class ReadJob:
     def _offsets(self, consumer: Consumer, position: Start, ends: Offsets) -> Offsets:
         time = position.time_ms(wall_ms())
         if time is not None:
-            found = consumer.offsets_for_times(dict.fromkeys(ends, time))  # absent: none so young
+            # A partition is missing from the result if it has no record at or after that time.
+            found = consumer.offsets_for_times(dict.fromkeys(ends, time))
             return {n: min(found[n].offset, end) if n in found else end for n, end in ends.items()}
         if position.anchor is Anchor.LAST:
             return last_records(self.settings, list(ends), position.number, ends)
@@ -136,11 +151,11 @@ class ReadJob:
         return dict(ends) if position.anchor is Anchor.END else consumer.beginning_offsets(*ends)
 
     def wanted(self) -> int | None:
-        """How many records to ask for at once; None for any number."""
+        """Return the most records that the next batch should have, or None for no limit."""
         return None if self.limit is None or self._times != TimeRange() else self.limit - self.count
 
     def cut(self, batch: Batch, end: int | None) -> Cut:
-        """The records below the end, in the time range and within the limit."""
+        """Format the batch's records that are below `end`, in the time range and within --max."""
         rows = zip(
             batch.offsets, batch.timestamps, batch.keys, batch.values, batch.headers, strict=True
         )
@@ -158,7 +173,7 @@ class ReadJob:
 
 
 def print_partitions(job: ReadJob) -> None:
-    """Print up to the ends, the limit, or an interrupt (KeyboardInterrupt)."""
+    """Read without a group, until the end offsets, the limit or a KeyboardInterrupt."""
     begun = monotonic_ms()
     with Consumer(job.settings) as consumer:
         names = job.partitions(consumer)
@@ -177,7 +192,10 @@ def print_partitions(job: ReadJob) -> None:
 
 
 def print_share(job: ReadJob) -> None:
-    """The same, of what a group gives to this member; then commit, and leave the group."""
+    """Like `print_partitions`, but as a member of a consumer group, for its assigned partitions.
+
+    At the end, the printed offsets are committed and the member leaves the group.
+    """
     begun = monotonic_ms()
     place = GroupMembership(job)
     consumer = Consumer(job.settings, listener=place)
@@ -197,12 +215,12 @@ def print_share(job: ReadJob) -> None:
 
 
 class Printer:
-    """Prints batches, and knows how far it is."""
+    """Prints a consumer's batches, and tracks the offset up to which each partition is printed."""
 
     def __init__(
         self, consumer: Consumer, job: ReadJob, names: Sequence[TopicPartition], ends: Offsets
     ) -> None:
-        """`ends`: where to stop; nowhere when it is empty."""
+        """`ends` has the offsets at which to stop. It is empty if there are none yet."""
         self._consumer = consumer
         self._job = job
         self._names = names
@@ -210,20 +228,20 @@ class Printer:
         self._printed: Offsets = {}
 
     def at_ends(self) -> bool:
-        """Whether all that is assigned was printed up to its end."""
+        """Whether every assigned partition has been printed up to its end."""
         self._ends = self._ends or self._job.stops(self._consumer, self._names)
         if not self._ends:
             return False
-        with suppress(ValueError):  # a partition went just now
+        with suppress(ValueError):  # a partition has just been revoked
             return all(
                 self._consumer.position(name) >= self._ends[name]
                 for name in self._consumer.assignment()
-                if name in self._ends  # else it is new
+                if name in self._ends  # a partition that was added later has no end
             )
         return False
 
     def turn(self) -> int:
-        """Wait a moment for a batch and print it; how many records that were."""
+        """Wait up to `POLL_MS` for a batch and print it. Returns the number of records consumed."""
         job, out = self._job, sys.stdout.buffer
         batch = self._consumer.get_batch(job.wanted(), timeout_ms=POLL_MS)
         if batch is None:
@@ -231,12 +249,12 @@ class Printer:
         name = (batch.topic, batch.partition)
         text, count, passed = job.cut(batch, self._ends.get(name))
         before = self._printed.get(name)
-        with suppress(ValueError):  # the partition went just now
+        with suppress(ValueError):  # the partition has just been revoked
             self._note(name, batch, passed)
         try:
             out.write(text)
             out.flush()
-        except OSError:  # the output was not read
+        except OSError:  # the batch was not delivered, so restore the previous printed offset
             if before is None:
                 self._printed.pop(name, None)
             else:
@@ -246,31 +264,37 @@ class Printer:
         return passed
 
     def _note(self, name: TopicPartition, batch: Batch, count: int) -> None:
-        """How far it is printed when this is; at the end of the partition nothing more is read."""
+        """Record the partition's position after the first `count` records of `batch`.
+
+        If records are left over, the consumer seeks to that position. A partition that has reached
+        its end is paused.
+        """
         end = self._ends.get(name)
         if count == len(batch):
             self._printed[name] = self._consumer.position(name)
         else:
             stop = batch.offsets[count - 1] + 1 if count else batch.offsets[0]
             if end is not None and self._job.count + count != self._job.limit:
-                stop = max(stop, end)  # a group that is past the end is not set back
+                stop = max(stop, end)  # never move a group back that is already past the end
             self._printed[name] = stop
             self._consumer.seek(name, stop)
         if end is not None and self._printed[name] >= end:
             self._consumer.pause(name)
 
     def commit(self) -> None:
-        """The printed positions of the partitions that this member still owns."""
+        """Commit the printed positions of the partitions that this member still owns."""
         held = set(self._consumer.assignment())
         printed = {name: at for name, at in self._printed.items() if name in held}
         if printed:
-            with suppress(CommitRefused):  # another member took it over and repeats these records
+            # If the commit is refused, another member has taken over and will repeat these records.
+            with suppress(CommitRefused):
                 self._consumer.commit(printed)
 
 
 class GroupMembership(RebalanceListener):
-    """A member's place in its group: whether it is settled, and where it begins what the group has
-    not committed."""
+    """Tracks whether this member has its assignment, and applies --from to partitions without
+    commits.
+    """
 
     def __init__(self, job: ReadJob) -> None:
         self.consumer: Consumer | None = None
@@ -279,14 +303,14 @@ class GroupMembership(RebalanceListener):
         self._since_ms = monotonic_ms()
 
     def settled(self, consumer: Consumer) -> bool:
-        """Whether the member has its partitions, or has waited for long enough for some."""
+        """Whether the member has partitions, or has had none assigned for `NOTHING_MS`."""
         if not self._told:
             self._since_ms = monotonic_ms()
             return False
         return bool(consumer.assignment()) or monotonic_ms() - self._since_ms > NOTHING_MS
 
     def on_assigned(self, partitions: list[TopicPartition]) -> None:
-        """Seek where nothing is committed."""
+        """Seek to the --from position in the partitions that have no committed offset."""
         consumer = self.consumer
         assert consumer is not None
         committed = consumer.committed(*partitions) if partitions else {}
@@ -294,16 +318,16 @@ class GroupMembership(RebalanceListener):
         if new:
             starts = self._job.starts(consumer, new)
             for name in new:
-                with suppress(ValueError):  # it went just now
+                with suppress(ValueError):  # the partition has just been revoked
                     consumer.seek(name, starts[name])
         self._told = True
 
     def on_revoked(self, partitions: list[TopicPartition]) -> None:
-        """The group is about to rebalance."""
+        """Mark the assignment as unknown, because the group is about to rebalance."""
         del partitions
         self._told = False
 
     def on_lost(self, partitions: list[TopicPartition]) -> None:
-        """This member has to join again."""
+        """Mark the assignment as unknown, because this member has to join again."""
         del partitions
         self._told = False

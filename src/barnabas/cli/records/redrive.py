@@ -1,4 +1,4 @@
-"""The editors of `barnabas dlq redrive`."""
+"""The editors with which `barnabas dlq redrive` changes a value before it is sent back."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ def by_hand(value: bytes | None) -> bytes | None:
         before.decode()
     except UnicodeDecodeError:
         raise Failure("The value is not text; use --edit-with.", Exit.USAGE) from None
-    edited = click.edit(before)  # as bytes: of a text click changes the ends of lines
+    edited = click.edit(before)  # passed as bytes, because click changes the line endings of a str
     if edited is None:
         return value
-    # Many editors end the last line of whatever they save.
+    # Many editors add a final newline when they save. Remove it unless the value had one.
     return edited if before.endswith(b"\n") else edited.removesuffix(b"\n")
 
 
 def by_command(command: str) -> Editor:
-    """Let a shell command edit values: from stdin to stdout."""
+    """Return an editor that pipes each value through a shell command."""
 
     def edit(value: bytes | None) -> bytes | None:
         done = subprocess.run(command, shell=True, input=value or b"", stdout=subprocess.PIPE)

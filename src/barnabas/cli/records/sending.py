@@ -1,4 +1,4 @@
-"""What `barnabas produce` does with a producer: it checks its input, then sends it."""
+"""Runs the producer of `barnabas produce`: validates the input, then sends its records."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from barnabas.serialization.text import TextError
 from barnabas.wire.errors import KafkaError
 
 RECENT_MS = 60_000
-"""Younger timestamps are not compared with the topic's retention."""
+"""Timestamps younger than this cause no warning about the topic's retention."""
 
 
 @dataclass(slots=True)
 class Tally:
-    """Counts of delivered and failed records."""
+    """The results of a run: delivered and failed records, the first error, and the last offsets."""
 
     delivered: int = 0
     failed: int = 0
@@ -57,7 +57,10 @@ class Tally:
 
 @dataclass
 class SendJob:
-    """Sends the records in the file or pipe `fd`. `survey` is fed all of a file first."""
+    """One run of `produce`, which sends the records in the file or pipe `fd`.
+
+    If `survey` is given, that parser reads the entire input first, to find the numeric columns.
+    """
 
     fd: int
     topic: str
@@ -76,9 +79,9 @@ class SendJob:
     _in_seconds: bool = False
 
     async def run(self, cluster: Cluster) -> None:
-        """Read to the end, or to the first record that can't be sent.
+        """Send the input up to its end, or up to the first record that can't be sent.
 
-        A file is checked as a whole before anything is sent, a pipe piece by piece.
+        A file is validated completely before anything is sent. A pipe is validated chunk by chunk.
         """
         clock, fd = cluster.ports.clock, self.fd
         begun = clock.monotonic_ms()
@@ -106,10 +109,13 @@ class SendJob:
         bad = None
         async with Sender(cluster, self.config) as producer:
             producer.on_batch = self.tally.count
-            producer.warns_of_seconds = False  # `_see_timestamp` looks at every record
+            # `_see_timestamp` checks every record instead.
+            producer.warns_of_seconds = False
             try:
                 async for records in self._read(source, cluster.ports.clock, f"to {self.topic}"):
-                    if not self._partitions:  # bad input makes no topic
+                    # Prepare the topic only after the first chunk has parsed, so that bad input
+                    # creates no topic.
+                    if not self._partitions:
                         await self._prepare(producer)
                     while source.warnings:
                         note(f"warning: {source.warnings.pop(0)}")
@@ -117,7 +123,9 @@ class SendJob:
                     if self.tally.error is not None:
                         break
             except (BadInput, TextError) as error:
-                bad = error  # what was taken before is delivered all the same
+                # Raise the error later, once the records that are already queued have been
+                # delivered.
+                bad = error
         if bad is not None:
             raise bad
 
@@ -157,7 +165,9 @@ class SendJob:
             self._taken += 1
 
     def _place(self, wanted: int, key: bytes | None) -> int | None:
-        """The partition for a record that names one; None lets its key decide."""
+        """Return the partition for a record whose input names one, or None to let the producer
+        choose.
+        """
         if self.partition is not None or self.ignore_partition:
             return self.partition
         if wanted < self._partitions:
@@ -186,7 +196,8 @@ class SendJob:
         age = cluster.ports.clock.wall_ms() - self._oldest_ms
         if age < RECENT_MS:
             return
-        with suppress(AdminError, KafkaError, ClientError, KeyError):  # advice only
+        # The warning is only advice, so errors are ignored.
+        with suppress(AdminError, KafkaError, ClientError, KeyError):
             resource = ConfigResource(ResourceType.TOPIC, self.topic)
             found = (await Admin.over(cluster).describe_configs([resource]))[resource]
             retention = int(found["retention.ms"].value or -1)

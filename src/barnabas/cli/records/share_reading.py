@@ -1,4 +1,7 @@
-"""`barnabas consume --share-group`. A record is accepted only after it was written to stdout."""
+"""Runs the share consumer of `barnabas consume --share-group`.
+
+A record is accepted only after it has been written to stdout.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from barnabas.records.record import Record
 
 POLL_MS: Final = 200
 IDLE_MS: Final = 2_000
-"""A queue has no end offset to stop at, so a run ends when nothing was available for this long."""
+"""Without --follow, a run ends when no record was available for this long.
+
+A queue has no end offset at which the run could stop.
+"""
 UNASSIGNED_MS: Final = 15_000
 
 
@@ -26,14 +32,14 @@ def print_queue(
     follow: bool,
     limit: int | None,
 ) -> None:
-    """Print and accept records up to the limit, an idle queue, or an interrupt."""
+    """Print and accept records until `limit`, an idle queue or an interrupt ends the run."""
     count, out = 0, sys.stdout.buffer
     with ShareConsumer(topics, settings) as consumer:
         deadline_ms = monotonic_ms() + UNASSIGNED_MS
         is_assigned = False
         while count != limit and (follow or monotonic_ms() < deadline_ms):
             events = consumer.get_many(limit and limit - count, timeout_ms=POLL_MS)
-            for event in events:  # the reader of a pipe may be slow
+            for event in events:  # renew the locks, because the reader of a pipe may be slow
                 consumer.renew(event)
             for kind, group in groupby(events, lambda e: (e.topic, e.partition, e.timestamp_type)):
                 part = list(group)

@@ -1,4 +1,4 @@
-"""Standard input in chunks, without blocking the event loop."""
+"""Reads standard input or a file in chunks, without blocking the event loop."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ FIRST_MS = 250
 
 @contextmanager
 def opened(path: str, *, twice: bool) -> Iterator[int]:
-    """The descriptor of a file, or of standard input for `-`. Raises `Failure`.
+    """Open a file, or standard input for `-`, and provide its descriptor. Raises `Failure`.
 
-    A pipe that is to be read `twice` is copied to a temporary file.
+    If the input is a pipe and must be read `twice`, it is first copied to a temporary file.
     """
     if path == "-" and sys.stdin is None:
         raise Failure("Standard input is closed.", Exit.USAGE)
@@ -46,8 +46,9 @@ def opened(path: str, *, twice: bool) -> Iterator[int]:
 
 
 def start_of(path: str) -> bytes:
-    """The first chunk of a regular file. Nothing for a pipe, which can be read only once."""
-    with suppress(OSError):  # `opened` will say why
+    """Return the first chunk of a regular file, or b"" for a pipe, which can be read only once."""
+    # `opened` reports the error later.
+    with suppress(OSError):
         if Path(path).is_file():
             with Path(path).open("rb") as file:
                 return file.read(CHUNK_BYTES)
@@ -55,7 +56,7 @@ def start_of(path: str) -> bytes:
 
 
 def size(fd: int) -> int | None:
-    """How many bytes are left in a regular file; None for anything else."""
+    """Return how many bytes are left in a regular file, or None if `fd` is not a regular file."""
     status = os.fstat(fd)
     if not stat.S_ISREG(status.st_mode):
         return None
@@ -63,10 +64,11 @@ def size(fd: int) -> int | None:
 
 
 async def chunks(fd: int, clock: Clock) -> AsyncIterator[tuple[bytes, bool]]:
-    """Bytes as they come, and whether they are the last.
+    """Yield chunks of input as they arrive, each with a flag that marks the last one.
 
-    The first chunk is what arrives within `FIRST_MS`, up to `FIRST_BYTES`: a small file behind a
-    pipe comes whole, and can be checked before anything is sent.
+    The first chunk collects input for up to `FIRST_MS`, or until it exceeds `FIRST_BYTES`. A small
+    file that is piped in therefore arrives in one chunk, and can be validated before anything is
+    sent.
     """
     source = Input(fd)
     first: bytearray | None = bytearray()
@@ -87,4 +89,5 @@ async def chunks(fd: int, clock: Clock) -> AsyncIterator[tuple[bytes, bool]]:
         if not data:
             return
         first = None
-        await clock.sleep(0)  # a regular file would not let anyone else run
+        # Reading a regular file never waits, so let other tasks run.
+        await clock.sleep(0)

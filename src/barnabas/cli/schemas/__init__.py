@@ -1,1 +1,1 @@
-"""`barnabas schemas`."""
+"""`barnabas schemas`: manage the schemas in a registry, and move them between registries."""

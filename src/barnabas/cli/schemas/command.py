@@ -1,4 +1,4 @@
-"""`barnabas schemas`."""
+"""The commands and options of `barnabas schemas`. Export and import are in `transfer.py`."""
 
 from __future__ import annotations
 
@@ -71,6 +71,8 @@ _normalize_option = click.option(
 def _content(
     registry: RegistryAdmin, subject: str, file: str, kind: str | None, references: Sequence[str]
 ) -> Content:
+    """Read the schema in `file`, and resolve each --reference to a registered version."""
+
     def subjects_kind() -> str | None:
         return registry.stored(subject).schema_type if registry.numbers(subject) else None
 
@@ -96,10 +98,10 @@ def _refusal(subject: str, file: str, problems: Sequence[str]) -> Failure:
     ),
 )
 def command() -> None:
-    """Work with the subjects of a schema registry: ours, or another with Confluent's API.
+    """Manage the subjects of a schema registry: Barnabas's, or any other with Confluent's API.
 
-    The registry is that of --schema-registry or schema.registry.url. Without either, and without
-    another cluster's address, it is http://localhost:8081.
+    The registry's address comes from --schema-registry or the setting schema.registry.url. If
+    neither is given, and no other cluster's address is given, it is http://localhost:8081.
     """
 
 
@@ -111,7 +113,7 @@ def command() -> None:
 def list_(
     prefix: str, deleted: bool, output: str, schema_registry: str | None, bootstrap: str
 ) -> None:
-    """List the subjects that start with PREFIX, each with its latest version and its level."""
+    """List the subjects that start with PREFIX, with latest version and compatibility level."""
     with using_registry(bootstrap, schema_registry) as registry:
         found = {each.subject: each for each in registry.latest_versions()}
         for name in set(registry.names(deleted=True) if deleted else ()) - found.keys():
@@ -153,7 +155,7 @@ def show(
     schema_registry: str | None,
     bootstrap: str,
 ) -> None:
-    """Print a schema: the latest version of SUBJECT, or VERSION. Its id goes to stderr."""
+    """Print the latest schema of SUBJECT, or the given VERSION. Its id is printed to stderr."""
     if (subject is None) == (schema_id is None):
         raise Failure("Give either a subject or --id.", Exit.USAGE)
     facts: dict[str, object] = {"id": schema_id}
@@ -206,7 +208,7 @@ def register(
     schema_registry: str | None,
     bootstrap: str,
 ) -> None:
-    """Add the schema in FILE (- is stdin) to SUBJECT, unless it is there already.
+    """Add the schema in FILE (- is stdin) to SUBJECT, unless it is already registered there.
 
     The values of the topic `orders` have the subject `orders-value`, and its keys `orders-key`.
     """
@@ -252,10 +254,11 @@ def check(
     schema_registry: str | None,
     bootstrap: str,
 ) -> None:
-    """Check that SUBJECT's compatibility level accepts the schema in FILE. It changes nothing.
+    """Check that the schema in FILE is compatible with SUBJECT, without registering it.
 
-    Exit codes: 0 compatible, 1 incompatible, 2 not a valid schema, 3 no registry or a wrong login,
-    5 no such file, reference or (with --must-exist) subject.
+    The subject's compatibility level applies. The exit code is 0 if the schema is compatible, 1 if
+    it is incompatible, and 2 if it is invalid. It is 3 if the registry is unreachable or the login
+    fails, and 5 if the file, a reference or (with --must-exist) the subject does not exist.
     """
     with using_registry(bootstrap, schema_registry) as registry:
         content = _content(registry, subject, file, kind, references)
@@ -265,7 +268,7 @@ def check(
         same = registry.find(subject, content, normalize=normalize)
         try:
             problems = [] if same else registry.problems(subject, content)
-        except SchemaNotFound:  # some registries check nothing for a new subject
+        except SchemaNotFound:  # some registries return "not found" for a new subject
             if exists:
                 raise
             problems = []
@@ -308,7 +311,10 @@ def diff(
     schema_registry: str | None,
     bootstrap: str,
 ) -> int:
-    """Show what changed from version OLD to NEW. By default NEW is the latest, OLD the one before."""
+    """Show what changed from version OLD to version NEW.
+
+    By default, NEW is the latest version and OLD is the version before NEW.
+    """
     if (file is not None and new is not None) or (file is None and (kind or references)):
         raise Failure("--file takes the place of NEW; --type and --reference need it.", Exit.USAGE)
     with using_registry(bootstrap, schema_registry) as registry:
@@ -322,7 +328,9 @@ def diff(
         second: Content = last
         if file is not None:
             second = _content(registry, subject, file, kind, references)
-            second = registry.find(subject, second) or second  # in the registry's own layout
+            # If the file's schema is registered, compare the stored text, which has the registry's
+            # formatting.
+            second = registry.find(subject, second) or second
     lines = difference(first, second)
     if not lines:
         note("No difference.")
@@ -366,8 +374,17 @@ def level(
 )
 @click.argument("subject", type=filled)
 @click.argument("version", required=False)
-@click.option("--permanent", is_flag=True, help="Records written with it can't be read afterwards.")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask (never asked without a terminal).")
+@click.option(
+    "--permanent",
+    is_flag=True,
+    help="Delete permanently. Records written with the schema become unreadable.",
+)
+@click.option(
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="Don't ask for confirmation. Without a terminal, there is never a prompt.",
+)
 @_registry_options
 def delete(
     subject: str,
@@ -377,7 +394,10 @@ def delete(
     schema_registry: str | None,
     bootstrap: str,
 ) -> None:
-    """Delete VERSION of SUBJECT, or all its versions. Ids still resolve, unless --permanent."""
+    """Delete VERSION of SUBJECT, or all its versions.
+
+    Without --permanent this is a soft delete: consumers can still look up the schemas by id.
+    """
     with using_registry(bootstrap, schema_registry) as registry:
         wanted = None if version is None else _number(version)
         found = registry.stored(subject, wanted, deleted=permanent and version != "latest")
@@ -407,7 +427,11 @@ def delete(
 def export(
     subjects: tuple[str, ...], file: Path | None, schema_registry: str | None, bootstrap: str
 ) -> None:
-    """Write all subjects, or these and what they refer to, as JSON for `schemas import`."""
+    """Export subjects as JSON, for `barnabas schemas import`.
+
+    Without SUBJECT, all subjects are exported. Otherwise the export has the named subjects and
+    those that they refer to.
+    """
     with using_registry(bootstrap, schema_registry) as registry:
         found = transfer.export(registry, subjects)
     text = json.dumps(msgspec.to_builtins(found), indent=2)
@@ -432,10 +456,10 @@ def export(
 @click.option("--dry-run", is_flag=True, help="Only look for conflicts.")
 @_registry_options
 def import_(file: str, dry_run: bool, schema_registry: str | None, bootstrap: str) -> None:
-    """Load an export (- is stdin), keeping its ids, versions, references and levels.
+    """Import an export (- is stdin), keeping its ids, versions, references and levels.
 
-    If an id or a version stands for another schema here, nothing is changed. If an import is
-    interrupted, run it again.
+    If the registry already uses one of the ids or versions for a different schema, nothing is
+    changed. If an import is interrupted, run it again.
     """
     given = transfer.parse_export(file, read_input(file))
     with using_registry(bootstrap, schema_registry) as registry:

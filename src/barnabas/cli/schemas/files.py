@@ -1,4 +1,4 @@
-"""Reads schema files and exports, in any Unicode encoding and with any line ends."""
+"""Reads schema files and exports, in any Unicode encoding and with any line endings."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _OF_JSON_SCHEMA: Final = frozenset(
 
 
 def read_input(path: str) -> str:
-    """The text of a file, or of stdin for `-`. Raises `Failure`."""
+    """Return the text of a file, or of stdin for `-`. Raises `Failure`."""
     if path != "-":
         text = read_text(path)
     else:
@@ -42,9 +42,11 @@ def read_input(path: str) -> str:
 
 
 def read_schema(path: str, kind: str | None, subjects_kind: Callable[[], str | None]) -> Content:
-    """A schema, or a registry's response that holds one. Raises `Failure`.
+    """Read a file that holds a schema, or a registry's JSON response with one. Raises `Failure`.
 
-    Without `kind`, the file's suffix decides, then its content, then the subject's latest version.
+    `kind` is the schema type. Without it, the type is taken from the file's suffix, then from its
+    content, and finally from `subjects_kind`, which returns the type of the subject's latest
+    version.
     """
     text = read_input(path)
     kind = kind or _BY_SUFFIX.get(PurePath(path).suffix.lower())
@@ -66,6 +68,7 @@ def read_schema(path: str, kind: str | None, subjects_kind: Callable[[], str | N
 
 
 def _kind_of(value: Any) -> str | None:
+    """Guess whether a JSON value is an Avro schema or a JSON Schema. None if it could be either."""
     if not isinstance(value, dict):
         return JSON if isinstance(value, bool) else AVRO
     kind = value.get("type")

@@ -1,4 +1,4 @@
-"""Export and import of a registry's schemas, with their ids, versions, references and settings."""
+"""Exports and imports a registry's schemas, with their ids, versions, references and settings."""
 
 from __future__ import annotations
 
@@ -31,27 +31,34 @@ _STRING_OR_CHARACTER: Final = re.compile(r"""["](?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n
 
 
 class Export(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
-    """The file. Configs and modes are by subject; "" is the registry and `:.name:` a context."""
+    """The content of an export file.
+
+    `configs` and `modes` are keyed by subject. The key "" stands for the entire registry, and
+    `:.name:` for a context.
+    """
 
     format: int
     versions: list[Stored]
     configs: dict[str, Config] = {}
     modes: dict[str, str] = {}
     max_ids: dict[str, int] = {}
-    """By context, the highest id that was given out, if its schema is gone."""
+    """By context, the highest id that was ever assigned, if no exported schema has that id."""
     dangling: list[tuple[str, int]] | msgspec.UnsetType = msgspec.UNSET
-    """The subjects and versions that references name, and that the registry did not have."""
+    """The (subject, version) pairs that references name, but that the registry did not have."""
 
 
 class Imported(NamedTuple):
-    """How many versions were written, and how many the registry had."""
+    """The result of an import: how many versions were added, and how many already existed."""
 
     added: int
     present: int
 
 
 def export(registry: RegistryAdmin, subjects: Sequence[str]) -> Export:
-    """Everything, or these subjects and all that they refer to. Raises `Failure`, `RegistryError`."""
+    """Export `subjects` and everything that they refer to, or all subjects if none is named.
+
+    Raises `Failure` or `RegistryError`.
+    """
     found = Export(FORMAT, [])
     pending, seen = list(subjects or registry.names(deleted=True)), set()
     while pending:
@@ -101,11 +108,12 @@ def _versions(registry: RegistryAdmin, subject: str) -> list[Stored]:
 
 
 def _needs(version: Stored) -> list[tuple[str, int]]:
+    """Return the subject and version of each schema that `version` refers to."""
     return [(referenced_subject(r.subject, version.subject), r.version) for r in version.references]
 
 
 def parse_export(path: str, text: str) -> Export:
-    """Raises `Failure`."""
+    """Parse the text of an export file. `path` is used in the message if it raises `Failure`."""
     try:
         found = json.loads(text)
         if isinstance(found, dict) and found.get("format", FORMAT) != FORMAT:
@@ -117,9 +125,10 @@ def parse_export(path: str, text: str) -> Export:
 
 
 def restore(registry: RegistryAdmin, given: Export, *, dry_run: bool = False) -> Imported:
-    """Add what the registry lacks. A second run completes an interrupted one.
+    """Import the versions and configs that the registry lacks.
 
-    Conflicts are found before anything is written. Raises `Failure`, `RegistryError`.
+    Conflicts are detected before anything is written. If an import is interrupted, a second run
+    completes it. Raises `Failure` or `RegistryError`.
     """
     ordered = _in_order(given.versions, given.dangling or ())
     subjects = sorted({each.subject for each in ordered})
@@ -142,7 +151,9 @@ def restore(registry: RegistryAdmin, given: Export, *, dry_run: bool = False) ->
             for scope, config in sorted(configs.items()):
                 registry.configure(scope, config)
         except RegistryError as error:
-            if error.status:  # refused, not unreachable: don't leave the subjects locked
+            # The registry has refused a request, so it is reachable. Restore the subjects' modes,
+            # which would otherwise stay IMPORT.
+            if error.status:
                 for subject in sorted(changed):
                     registry.set_mode(subject, modes[subject])
             raise
@@ -155,7 +166,7 @@ def restore(registry: RegistryAdmin, given: Export, *, dry_run: bool = False) ->
 
 
 def _in_order(versions: Sequence[Stored], dangling: Sequence[tuple[str, int]]) -> list[Stored]:
-    """Each version after those that it refers to."""
+    """Sort the versions so that each follows those that it refers to."""
     by_place = {(each.subject, each.version): each for each in versions}
     if len(by_place) < len(versions):
         raise Failure("The file has a version of a subject twice.", Exit.USAGE)
@@ -174,7 +185,10 @@ def _in_order(versions: Sequence[Stored], dangling: Sequence[tuple[str, int]]) -
 
 
 def _missing(registry: RegistryAdmin, versions: list[Stored], subjects: list[str]) -> list[Stored]:
-    """The versions to write. Raises `Failure` if an id or a version stands for another schema."""
+    """Return the versions that must be written.
+
+    Raises `Failure` if the registry already uses an id or a version for a different schema.
+    """
     stored = {subject: registry.numbers(subject, deleted=True) for subject in subjects}
     live = {subject: stored[subject] and registry.numbers(subject) for subject in subjects}
     missing, hint = [], f"{_NOTHING_CHANGED} Import into an empty registry."
@@ -193,7 +207,10 @@ def _missing(registry: RegistryAdmin, versions: list[Stored], subjects: list[str
 
 
 def _essence(content: Content) -> list[str]:
-    """Without the layout, in which registries differ. A space in a string is not layout."""
+    """Return a schema's type and tokens, for a comparison that ignores whitespace.
+
+    Registries format the same schema differently. Whitespace inside a string is kept.
+    """
     return [content.schema_type, *_STRING_OR_CHARACTER.findall("\n".join(content.lines()))]
 
 
@@ -212,7 +229,10 @@ def _write(
 
 
 def _retire(registry: RegistryAdmin, context: str, schema_id: int) -> None:
-    """Use up an id whose schema was deleted for good: old records may still carry it."""
+    """Make sure that the registry never assigns `schema_id`, whose schema was permanently deleted.
+
+    Old records may still carry that id. A placeholder is registered under it and deleted again.
+    """
     if registry.with_id(schema_id, context) is not None:
         return
     subject = f"{context}barnabas-retired-id"
@@ -223,7 +243,8 @@ def _retire(registry: RegistryAdmin, context: str, schema_id: int) -> None:
         registry.delete(subject)
         registry.delete(subject, permanent=True)
     except RegistryError as error:
-        if error.code != _NOT_PERMITTED:  # it is used up already
+        # "not permitted" means that the id is already used up.
+        if error.code != _NOT_PERMITTED:
             raise
     finally:
         with suppress(RegistryError):

@@ -1,8 +1,11 @@
-"""Kafka's scripts, such as `kafka-topics.sh`, with the flags, output and exit codes of Java's.
+"""Replacements for Kafka's scripts, such as `kafka-topics.sh`.
 
-Health checks and init services parse that output and rely on those exit codes, so these follow Kafka 4.4
-even where `barnabas` does it differently. Health checks run every few seconds, so each script imports
-only what it needs.
+Health checks and init services parse the scripts' output and rely on their exit codes. The flags,
+output and exit codes therefore follow Kafka 4.4, even where the `barnabas` command behaves
+differently. Health checks run every few seconds, so each script imports only what it needs.
+
+`main.py` runs a script, and `command.py` installs the launchers. The scripts share `flags.py` for
+parsing, `connecting.py` for reaching the cluster, and `output.py` for printing.
 """
 
 from typing import Final

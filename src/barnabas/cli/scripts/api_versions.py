@@ -1,4 +1,7 @@
-"""`kafka-broker-api-versions`. Unlike the other scripts, Java's does not wait for a broker."""
+"""The script `kafka-broker-api-versions`, which prints the API versions of each broker.
+
+Unlike the other scripts, it does not wait for a broker to come up, because Java's version doesn't.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,8 @@ async def _print_brokers(cluster: Cluster) -> None:
         try:
             response = await cluster.ask(request, ApiVersionsResponse, node=broker.node_id)
         except ClientError as error:
-            # Health checks pass in Java too if only the advertised address is out of their reach.
+            # As in Java, an unreachable advertised address is printed but does not fail the script,
+            # so health checks still pass.
             say(f"{name} -> ERROR: {error_text(error)}")
         else:
             say(f"{name} -> (\n\t" + ",\n\t".join(_lines(response)) + "\n)")

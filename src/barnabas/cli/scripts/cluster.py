@@ -1,4 +1,4 @@
-"""`kafka-cluster`."""
+"""The script `kafka-cluster`, which shows a cluster's id and brokers, or unregisters a broker."""
 
 from __future__ import annotations
 

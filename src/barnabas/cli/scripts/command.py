@@ -1,4 +1,7 @@
-"""`barnabas scripts`. pip installs none of Kafka's script names, because they would hide real ones."""
+"""`barnabas scripts`, which installs launchers with the names of Kafka's scripts.
+
+pip does not install these names, because they could hide Kafka's real scripts on the PATH.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,15 @@ from barnabas.cli.common.output import note
 from barnabas.cli.scripts import SCRIPTS
 
 _RUN: Final = "-P -m barnabas.cli.scripts"
-"""-P keeps modules in the current directory from replacing those that the scripts import."""
+"""Python's arguments in each launcher.
+
+-P keeps modules in the current directory from shadowing those that the scripts import.
+"""
 
 
 @click.group("scripts")
 def command() -> None:
-    """Install kafka-topics.sh and its relatives."""
+    """Install replacements for Kafka's scripts, such as kafka-topics.sh."""
 
 
 @command.command(
@@ -63,7 +69,7 @@ def install(directories: tuple[Path, ...], cub: bool) -> None:
 
 
 def launchers(names: list[str], python: str, *, windows: bool) -> dict[str, str]:
-    """The text of each file, by its name. On Windows, those with `.sh` are for Git Bash."""
+    """Return each launcher's text by file name. On Windows, the `.sh` files are for Git Bash."""
     files = {}
     for name in names:
         shell = f'#!/bin/sh\nexec {shlex.quote(python)} {_RUN} {name} "$@"\n'

@@ -1,4 +1,4 @@
-"""`kafka-configs`: configs of topics, brokers and groups; quotas and passwords of clients."""
+"""The script `kafka-configs`, which describes and alters configs, quotas and SCRAM passwords."""
 
 from __future__ import annotations
 
@@ -25,9 +25,12 @@ from barnabas.client.admin.quotas import ANY_NAME, AnyName, QuotaAlteration
 from barnabas.wire.errors import ErrorCode
 
 Entities = dict[str, str | AnyName | None]
-"""Names by entity type. None is the default entity, and `ANY_NAME` means that none was named."""
+"""The entity's name for each entity type on the command line.
+
+None is the default entity, and `ANY_NAME` means that no name was given.
+"""
 Changes = Mapping[str, str | None]
-"""New values by name. None deletes the value."""
+"""The new value of each config, by name. None deletes the config."""
 
 _RESOURCES: Final = {
     "topics": (ResourceType.TOPIC, ConfigSource.DYNAMIC_TOPIC_CONFIG),
@@ -36,7 +39,7 @@ _RESOURCES: Final = {
     "client-metrics": (ResourceType.CLIENT_METRICS, ConfigSource.DYNAMIC_CLIENT_METRICS_CONFIG),
     "groups": (ResourceType.GROUP, ConfigSource.DYNAMIC_GROUP_CONFIG),
 }
-"""The entity types that have configs, and the source of the values that were set on them."""
+"""For each entity type that has configs, its resource type and the source of its dynamic values."""
 _QUOTA_TYPES: Final = {"users": "user", "clients": "client-id", "ips": "ip"}
 _SCRAM: Final = {
     "SCRAM-SHA-256": ScramMechanism.SCRAM_SHA_256,
@@ -108,7 +111,8 @@ def _changes(flags: Flags) -> Changes:
     if (path := flags.get("add-config-file")) is not None:
         changes |= load_properties(path, Exit.USAGE)
     for text in flags.all("add-config"):
-        for pair in filter(None, re.split(r",(?![^\[]*\])", text)):  # commas outside brackets
+        # Split at the commas that are outside brackets.
+        for pair in filter(None, re.split(r",(?![^\[]*\])", text)):
             name, equals, value = (part.strip() for part in pair.partition("="))
             if not equals:
                 raise Failure(

@@ -1,7 +1,8 @@
-"""Finds the cluster, and waits until it is up.
+"""Connects the scripts to a cluster, and waits until the cluster is up.
 
-Java's clients keep trying to connect, and init services rely on that: their first command is often only
-there to block until the broker answers. Our own clients fail at once, so the scripts add the wait.
+Java's clients keep trying to connect, and init services rely on that: their first command often
+serves only to block until the broker responds. Barnabas's clients fail immediately, so the scripts
+add the wait.
 """
 
 from __future__ import annotations
@@ -41,12 +42,15 @@ API_TIMEOUT: Final = "default.api.timeout.ms"
 RETRY_MS: Final = 200
 WARN_EVERY_MS: Final = 5_000
 SAME_SIGNAL_MS: Final = 1_000
-"""`timeout` sends its signal twice: to the process and to its group. A later one ends the script."""
+"""A second signal within this time is ignored. A later one kills the script.
+
+The `timeout` command sends its signal twice, to the process and to its process group.
+"""
 _JAAS_FILE: Final = r"""-Djava\.security\.auth\.login\.config=+["']?([^\s"']+)"""
 
 
 class Target:
-    """How a command line names its cluster: by brokers or by ZooKeeper, and with which settings."""
+    """The cluster that a command line names (by brokers or ZooKeeper), with client settings."""
 
     def __init__(
         self, brokers: str | None, zookeeper: str | None, given: Mapping[str, str]
@@ -58,7 +62,7 @@ class Target:
     def settings(
         self, role: Role, defaults: Mapping[str, object], options: Mapping[str, object]
     ) -> dict[str, object]:
-        """A client's settings. `options` win over those of the files, and these over `defaults`."""
+        """Return a client's settings. `options` override `given`, which overrides `defaults`."""
         with click.Context(click.Command(None)):
             given_settings().file.update(self.given)
             defaults = {API_TIMEOUT: 60_000, **defaults}
@@ -66,7 +70,11 @@ class Target:
 
 
 def target(flags: Flags, files: str = "command-config", properties: str = "") -> Target:
-    """The cluster of a command line. `files` and `properties` are the flags that give settings."""
+    """Return the `Target` that a command line names.
+
+    `files` names the flags that give a file of settings, and `properties` those that give
+    NAME=VALUE.
+    """
     given = given_properties(flags.get(files), flags.all(properties))
     brokers = flags.get("bootstrap-server") or flags.get("broker-list")
     zookeeper = None if brokers else flags.get("zookeeper")
@@ -78,13 +86,13 @@ def target(flags: Flags, files: str = "command-config", properties: str = "") ->
 
 
 def given_properties(path: str | None, pairs: Iterable[str]) -> dict[str, str]:
-    """The properties of a file, overridden by `NAME=VALUE` arguments."""
+    """Return the properties of a file, overridden by `NAME=VALUE` arguments."""
     file = {} if path is None else load_properties(path, Exit.USAGE)
     return merged(file, {name: value for name, _, value in (p.partition("=") for p in pairs)})
 
 
 def _with_hosts(addresses: str) -> str:
-    """In Java, an address without a host, such as `:9092`, means this machine."""
+    """Add `localhost` to addresses without a host, such as `:9092`, which Java reads that way."""
     return re.sub(r"(^|,|//)(?=:[0-9])", r"\1localhost", addresses)
 
 
@@ -112,7 +120,7 @@ async def when_up(
 ) -> T:
     """Call `connect` with the settings until it succeeds. Raises `RequestTimedOut`.
 
-    As in Java, a refused login and a host name that does not exist end the wait at once.
+    As in Java, a refused login or an unresolvable host name ends the wait immediately.
     """
     reason, warned = "no response", None
     try:
@@ -135,7 +143,7 @@ async def when_up(
 
 
 async def pause(ms: int) -> None:
-    """Let other tasks run for this long."""
+    """Sleep for `ms`, letting other tasks run."""
     await HostClock(asyncio.get_running_loop()).sleep(ms)
 
 
@@ -166,7 +174,10 @@ def with_cluster(
     brokers: int = 1,
     wait: bool = True,
 ) -> T:
-    """Do `work` once the cluster has this many `brokers`. Without `wait`, try only once."""
+    """Run `work` once the cluster is up and has at least `brokers` brokers.
+
+    If `wait` is false, only one attempt is made to connect.
+    """
     options = {} if timeout_ms is None else {API_TIMEOUT: timeout_ms}
     settings = where.settings("admin", {"client.id": "adminclient-1"}, options)
     config = admin_settings(settings, {}).client
@@ -200,14 +211,17 @@ def with_cluster(
 def with_admin(
     where: Target, work: Callable[[Admin], Awaitable[T]], timeout_ms: int | None = None
 ) -> T:
-    """As `with_cluster`, for administration."""
+    """Like `with_cluster`, but `work` gets an `Admin`."""
     from barnabas.client.admin.api import Admin
 
     return with_cluster(where, lambda cluster: work(Admin.over(cluster)), timeout_ms=timeout_ms)
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """Run `work`. Ctrl-C and SIGTERM cancel it, and give the exit code that a JVM has then."""
+    """Run `work` on a new event loop.
+
+    Ctrl-C and SIGTERM cancel it. The exit code is then 128 plus the signal's number, as with a JVM.
+    """
     received: list[tuple[int, int]] = []
     stops = [n for n in STOP_SIGNALS if signal.getsignal(n) != signal.SIG_IGN]
     logging.basicConfig(format="%(levelname)s %(message)s")
@@ -219,7 +233,8 @@ def run(work: Coroutine[Any, Any, T]) -> T:
             if not received:
                 received.append((number, monotonic_ms()))
                 loop.call_soon_threadsafe(task.cancel)
-            elif monotonic_ms() - received[0][1] > SAME_SIGNAL_MS:  # the clean-up hangs
+            elif monotonic_ms() - received[0][1] > SAME_SIGNAL_MS:
+                # A later signal means that the clean-up hangs, so let the signal kill the process.
                 signal.signal(number, signal.SIG_DFL)
                 signal.raise_signal(number)
 

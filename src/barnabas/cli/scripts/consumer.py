@@ -1,4 +1,4 @@
-"""`kafka-console-consumer`. A record's offset is committed only after the record was printed."""
+"""The script `kafka-console-consumer`. It commits a record's offset only after printing it."""
 
 from __future__ import annotations
 
@@ -47,7 +47,8 @@ def main(arguments: list[str]) -> int:
         flags.refuse("Options from-beginning and offset cannot be specified together.")
     for old, new in _RENAMED.items():
         if old in flags:
-            # Kafka 4.2 began to print this among the records, which breaks older pipelines.
+            # This notice goes to stderr. Since 4.2, Kafka prints it among the records, which breaks
+            # older pipelines.
             notice = "is deprecated and will be removed in a future version"
             warn(f"Option --{old} {notice}. Use --{new} instead.")
     where = target(flags, "command-config consumer.config", "consumer-property command-property")
@@ -109,7 +110,7 @@ def _subscription(flags: Flags) -> list[str] | re.Pattern[str]:
 
 
 class ConsumerRun:
-    """One run of the script, which counts its records."""
+    """One run of the script. It prints records, and reports their number at the end."""
 
     def __init__(self, flags: Flags, where: Target) -> None:
         self._flags = flags
@@ -126,7 +127,7 @@ class ConsumerRun:
         """Whether all records that the consumer has returned were printed."""
 
     async def run(self) -> None:
-        """Print records until a limit is reached. As in Java, a timeout is no failure."""
+        """Print records until a limit is reached. As in Java, a timeout is not a failure."""
         try:
             consumer = await when_up(self._where, self._settings, self._start, self._timeout_ms)
             try:
@@ -154,7 +155,8 @@ class ConsumerRun:
         except BaseException as error:
             await consumer.stop(finished=False)
             if getattr(error, "code", None) is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                raise CannotConnect(str(error)) from None  # Java waits for the partition
+                # Java waits until the partition exists, so make `when_up` retry.
+                raise CannotConnect(str(error)) from None
             if isinstance(error, ValueError):
                 raise Failure(str(error)) from None
             raise
@@ -169,7 +171,7 @@ class ConsumerRun:
             self._printed_all = False
             self._print(batch)
             self._printed_all = True
-            await pause(0)  # a signal must get through while records keep coming
+            await pause(0)  # let a signal cancel the run even while records keep arriving
 
     def _print(self, batch: Batch) -> None:
         lines = []

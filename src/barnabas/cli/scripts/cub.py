@@ -1,4 +1,4 @@
-"""`cub` of Confluent's images, with which init services wait for other services."""
+"""A replacement for `cub`, a tool in Confluent's images that waits until a service is ready."""
 
 from __future__ import annotations
 

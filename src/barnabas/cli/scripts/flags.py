@@ -22,7 +22,7 @@ CONNECTION: Final = "bootstrap-server=HOST:PORT command-config=FILE zookeeper=HO
 
 
 class Finished(Exception):
-    """The script has printed all that it has to say, and ends with `code`."""
+    """Ends the script with the exit code `code`. Any output has already been printed."""
 
     def __init__(self, code: int) -> None:
         super().__init__(code)
@@ -30,10 +30,13 @@ class Finished(Exception):
 
 
 class Flags:
-    """The flags of one command line, by their names without dashes.
+    """The parsed flags of one command line, looked up by their names without dashes.
 
-    `known` lists the flags that exist: `name` takes no value, `name=VALUE` needs one, and `name=[VALUE]`
-    may have one. A mistake prints its reason and the usage, and raises `Finished`.
+    `known` lists the valid flags, separated by spaces: `name` takes no value, `name=VALUE` needs
+    one, and `name=[VALUE]` may have one. For an invalid command line, the constructor prints the
+    reason and the usage, and raises `Finished`.
+
+    Methods with a parameter `names` or `others` take several flag names, separated by spaces.
     """
 
     def __init__(self, purpose: str, known: str, arguments: Sequence[str]) -> None:
@@ -53,7 +56,7 @@ class Flags:
     def _take(self, left: list[str]) -> None:
         word = left.pop(0)
         if not _is_flag(word):
-            # Not quoted, because it may be the rest of a password that lacks its quotes.
+            # The argument is not printed, because it may be the rest of an unquoted password.
             warn("WARN An argument that belongs to no option is ignored.")
             return
         typed, equals, value = word.lstrip("-").partition("=")
@@ -79,19 +82,19 @@ class Flags:
         return bool(self.in_order(name))
 
     def among(self, names: str) -> list[str]:
-        """Those of the space-separated `names` that were given."""
+        """Return those of `names` that are on the command line."""
         return [name for name in names.split() if name in self]
 
     def in_order(self, names: str) -> list[tuple[str, str]]:
-        """Each use of these flags with its value, in the order of the command line."""
+        """Return each use of these flags with its value, in the order of the command line."""
         return [(name, value) for name, value in self._given if name in names.split()]
 
     def all(self, names: str) -> list[str]:
-        """Every value of a flag. `names` are its spellings."""
+        """Return every value of a repeatable flag. `names` are its alternative spellings."""
         return [value for _, value in self.in_order(names)]
 
     def get(self, names: str) -> str | None:
-        """The value of a flag that may be given once. Raises `Failure`."""
+        """Return a flag's value, or None if it is absent. Raises `Failure` if it is given twice."""
         values = self.all(names)
         if len(values) > 1:
             name = self.among(names)[0]
@@ -99,7 +102,7 @@ class Flags:
         return values[0] if values else None
 
     def number(self, name: str) -> int | None:
-        """The same as a number that fits into 64 bits."""
+        """Like `get`, but parse the value as an integer that fits into 64 bits."""
         text = self.get(name)
         if text is None:
             return None
@@ -113,13 +116,15 @@ class Flags:
             self.refuse(f'Missing required argument "[{name}]"')
 
     def exclude(self, name: str, others: str) -> None:
-        """Refuse a command line that has this flag and one of the others."""
+        """Refuse a command line that has both the flag `name` and one of `others`."""
         for other in self.among(others):
             if name in self and other != name:
                 self.refuse(f'Option "[{name}]" can\'t be used with option "[{other}]"')
 
     def action(self, names: str, message: str) -> str:
-        """The one flag among `names` that was given."""
+        """Return the flag among `names` that was given. Refuses the command line unless there is
+        just one.
+        """
         found = self.among(names)
         if len(found) != 1:
             self.refuse(f"Command must include exactly one action: {message}")
@@ -138,10 +143,10 @@ def _is_flag(word: str) -> bool:
 
 
 class Parser(argparse.ArgumentParser):
-    """`argparse` with argparse4j's exit code."""
+    """An `argparse` parser that exits with 1 instead of 2 on errors, as argparse4j does."""
 
     def exit(self, status: int = 0, message: str | None = None) -> NoReturn:
-        """End the script."""
+        """Print `message` if there is one, and end the script by raising `Finished`."""
         if message:
             warn(message.rstrip())
         raise Finished(min(status, 1))

@@ -1,4 +1,4 @@
-"""`kafka-consumer-groups --reset-offsets` and `--delete-offsets`."""
+"""The actions `--reset-offsets` and `--delete-offsets` of `kafka-consumer-groups`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ SCENARIOS: Final = (
 
 
 async def with_leader(admin: Admin, partitions: Collection[TopicPartition]) -> list[TopicPartition]:
-    """Those that exist and have a leader. A request for the others would wait until its timeout."""
+    """Return the partitions that exist and have a leader.
+
+    An offset request for any other partition would wait until its timeout.
+    """
     try:
         topics = await admin.describe_topics({topic for topic, _ in partitions})
     except AdminError as error:
@@ -38,13 +41,13 @@ async def with_leader(admin: Admin, partitions: Collection[TopicPartition]) -> l
 async def offsets_at(
     admin: Admin, partitions: Iterable[TopicPartition], at: int
 ) -> dict[TopicPartition, int]:
-    """The offset of each partition at a time or an `OffsetSpec`; -1 if it has no such record."""
+    """Return each partition's offset at a time or an `OffsetSpec`, or -1 if there is none."""
     found = await admin.list_offsets(dict.fromkeys(partitions, at))
     return {partition: each.offset for partition, each in found.items()}
 
 
 async def _named(admin: Admin, flags: Flags) -> list[TopicPartition]:
-    """The partitions of --topic, which is `NAME` or `NAME:0,1`."""
+    """Return the partitions that the --topic flags name, each as `NAME` or `NAME:0,1`."""
     found: list[TopicPartition] = []
     for text in flags.all("topic"):
         topic, colon, numbers = text.partition(":")
@@ -94,6 +97,7 @@ async def _state(admin: Admin, group: str) -> str:
 
 
 async def _planned(admin: Admin, flags: Flags, group: str) -> dict[TopicPartition, int]:
+    """Return the group's new offsets under the reset scenario on the command line."""
     found = (await admin.list_consumer_group_offsets([group]))[group]
     committed = {partition: at.offset for partition, at in found.items() if at is not None}
     wanted = _from_file(flags, group) if "from-file" in flags else None
@@ -170,7 +174,10 @@ async def _at_time(
 
 
 def _from_file(flags: Flags, group: str) -> dict[TopicPartition, int]:
-    """A group's rows in a file of --export. They name no group if --group was given once."""
+    """Read a group's offsets from a file that --export wrote.
+
+    If --group is given exactly once, the rows may omit the group, as --export then does.
+    """
     path, alone = flags.get("from-file") or "", len(flags.all("group")) == 1
     found = {}
     try:

@@ -1,4 +1,8 @@
-"""`kafka-consumer-groups`. As in Java, only a wrong command line has an exit code other than 0."""
+"""The script `kafka-consumer-groups`.
+
+As in Java, the exit code is 0 even if the operation fails. Only an invalid command line gives
+another code.
+"""
 
 from __future__ import annotations
 

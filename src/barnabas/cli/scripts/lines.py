@@ -1,4 +1,4 @@
-"""Lines to records and back, with the properties of Java's console producer and consumer."""
+"""Converts lines to records and back, with the properties of Java's console tools."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _NUMBERS: Final = {"Short": ">h", "Integer": ">i", "Long": ">q", "Float": ">f", 
 
 
 class Parsed(NamedTuple):
-    """The record of one line."""
+    """The record that was parsed from one line."""
 
     key: bytes | None
     value: bytes | None
@@ -55,7 +55,11 @@ def _is_true(value: bytes) -> bool:
 
 
 class LineReader:
-    """Splits lines of the form `HEADERS KEY VALUE`, of which only the value is there by default."""
+    """Parses the lines of the console producer, which have the form `HEADERS KEY VALUE`.
+
+    Headers and key are present only with parse.headers and parse.key. By default a line is the
+    value.
+    """
 
     def __init__(self, given: Mapping[str, str]) -> None:
         self._settings = settings = _properties(_READER, given)
@@ -69,7 +73,7 @@ class LineReader:
         self._number = 0
 
     def parse(self, line: bytes) -> Parsed:
-        """The next line's record. Raises `Failure` for a missing separator."""
+        """Parse the next line into a record. Raises `Failure` if a separator is missing."""
         self._number += 1
         headers, rest = (
             self._split(line, "headers.delimiter") if self._has_headers else (None, line)
@@ -78,7 +82,8 @@ class LineReader:
         pairs = []
         if headers is not None and headers != self._null:
             texts = headers.split(self._settings["headers.separator"])
-            while len(texts) > 1 and not texts[-1]:  # as Java's split does
+            # Drop trailing empty strings, as Java's split does.
+            while len(texts) > 1 and not texts[-1]:
                 texts.pop()
             pairs = [self._header(text) for text in texts]
         return Parsed(self._nullable(key), self._nullable(rest), pairs)
@@ -106,7 +111,7 @@ class LineReader:
 
 
 class Formatter:
-    """Turns records into lines. For a `terminal`, it escapes the control characters in them."""
+    """Turns records into lines. If `terminal` is set, control characters are escaped."""
 
     def __init__(self, given: Mapping[str, str], *, terminal: bool) -> None:
         self._settings = settings = _properties(_FORMATTER, given)
@@ -118,7 +123,9 @@ class Formatter:
         self._terminal = terminal
 
     def line(self, event: Event[bytes, bytes], timestamp_type: str) -> bytes:
-        """The record's line with its separator. Raises `Failure` if a deserializer refuses it."""
+        """Return a record's line, with the line separator. Raises `Failure` if a deserializer
+        fails.
+        """
         cells = [self._cell(field, event, timestamp_type) for field in self._fields]
         end = self._settings["line.separator"] if cells else b""
         return self._settings["key.separator"].join(cells) + end
@@ -172,7 +179,7 @@ def _deserializer(name: str) -> Callable[[bytes], bytes]:
 
 
 def _float_text(number: float, layout: struct.Struct) -> str:
-    """The fewest digits that give the same number at the layout's precision."""
+    """Format a float with the fewest digits that give the same number at `layout`'s precision."""
     from barnabas.connect.logical import float_text
 
     for digits in range(1, 17):
@@ -180,6 +187,6 @@ def _float_text(number: float, layout: struct.Struct) -> str:
         try:
             if layout.unpack(layout.pack(short))[0] == number:
                 return float_text(short)
-        except OverflowError:  # rounded up beyond the largest float
+        except OverflowError:  # rounding has exceeded the largest float
             continue
     return float_text(number)

@@ -21,13 +21,14 @@ def main() -> NoReturn:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
     code = run(sys.argv[1] if sys.argv[1:] else "", sys.argv[2:])
-    # All output is flushed. After a failed write, the interpreter's last flush would fail again.
+    # All output has been flushed. Redirect stdout to the null device, because after a failed write
+    # the interpreter's final flush would fail again.
     os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
     sys.exit(code)
 
 
 def run(name: str, arguments: list[str]) -> int:
-    """Run a script and return its exit code. Raises only what is a bug."""
+    """Run a script and return its exit code. An exception escapes only if it indicates a bug."""
     if name not in SCRIPTS:
         warn(f"There is no script {name!r}. There are: {', '.join(SCRIPTS)}")
         return Exit.FAILED

@@ -19,17 +19,17 @@ _CLASSES: Final = {
     ErrorCode.MESSAGE_TOO_LARGE: "RecordTooLarge",
     ErrorCode.REQUEST_TIMED_OUT: "Timeout",
 }
-"""The exceptions that are not named after their error code."""
+"""The names of Java's exceptions that can't be derived from their error code's name."""
 _MESSAGES: Final = {
     ErrorCode.GROUP_ID_NOT_FOUND: "The group id does not exist.",
     ErrorCode.NON_EMPTY_GROUP: "The group is not empty.",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "This server does not host this topic-partition.",
 }
-"""Java's texts for frequent errors whose response has no message."""
+"""Java's messages for frequent errors, used when the response has no message."""
 
 
 class JavaError(NamedTuple):
-    """An error with the name of Java's exception, which init scripts search the output for."""
+    """An error with the name of Java's exception, because init scripts search the output for it."""
 
     exception: str
     message: str
@@ -39,7 +39,10 @@ class JavaError(NamedTuple):
 
 
 def say(text: str = "") -> None:
-    """Print a line. Like Java, go on if the reader has left, as `grep -q` does at its first match."""
+    """Print a line to stdout.
+
+    As in Java, a closed pipe is ignored. `grep -q`, for example, closes it at its first match.
+    """
     _print(text, sys.stdout)
 
 
@@ -57,7 +60,10 @@ def _print(text: str, stream: TextIO) -> None:
 
 
 def table(header: Sequence[str], rows: Sequence[Sequence[object]], widths: Sequence[int]) -> None:
-    """Print padded columns, with `-` for None. A negative width is a minimum that grows to fit."""
+    """Print padded columns, with `-` for None.
+
+    A width of -N means at least N, and the column grows to fit its cells.
+    """
     lines = [header, *(["-" if cell is None else str(cell) for cell in row] for row in rows)]
     sizes = [
         width if width >= 0 else max([-width, *(len(line[at]) for line in lines[1:])])
@@ -68,7 +74,7 @@ def table(header: Sequence[str], rows: Sequence[Sequence[object]], widths: Seque
 
 
 def java_error(error: Exception) -> JavaError:
-    """The error as Java would name it. Raises it again if it is a bug."""
+    """Translate an error to Java's exception and message. Re-raises one that indicates a bug."""
     # Imported here because a run without errors does not need them.
     from barnabas.cli.common.explain import explain
     from barnabas.client.admin.errors import AdminError
@@ -92,12 +98,12 @@ def java_error(error: Exception) -> JavaError:
 
 
 def error_text(error: Exception) -> str:
-    """The same as one text."""
+    """Return the result of `java_error` as one string."""
     return str(java_error(error))
 
 
 def hash_order(names: Collection[str]) -> list[str]:
-    """ASCII names in the order in which a `HashMap` of Java, sized for them, gives them back."""
+    """Sort ASCII names into the iteration order of a Java `HashMap` that is sized for them."""
     buckets = 1
     while len(names) > buckets * 3 // 4:
         buckets *= 2

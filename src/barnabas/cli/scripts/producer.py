@@ -1,4 +1,7 @@
-"""`kafka-console-producer`. As in Java, a record that fails is logged, and only --sync makes it fatal."""
+"""The script `kafka-console-producer`.
+
+As in Java, a record that fails is only logged. With --sync, the failure ends the script.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ _SETTINGS: Final = {
     "socket-buffer-size": "send.buffer.bytes",
     "timeout": "linger.ms",
 }
-"""The flags that stand for a setting of the producer."""
+"""The producer setting that each of these flags stands for."""
 _RENAMED: Final = {
     "producer-property": "command-property",
     "producer.config": "command-config",
@@ -69,7 +72,10 @@ def main(arguments: list[str]) -> int:
 
 
 class Sender:
-    """Sends records to a topic. It connects at the first record, and again if that has failed."""
+    """Sends records to a topic.
+
+    It connects when the first record is sent. If that fails, it tries again with the next records.
+    """
 
     def __init__(
         self, where: Target, settings: Mapping[str, object], topic: str, *, sync: bool
@@ -89,7 +95,9 @@ class Sender:
             try:
                 (await self._queue(records)).add_done_callback(self._delivered)
             except (ClientError, KafkaError) as error:
-                if isinstance(error, RecordTooLarge) and len(records) > 1:  # none was queued
+                # None of the records was queued. Send them one by one, so that only the large ones
+                # fail.
+                if isinstance(error, RecordTooLarge) and len(records) > 1:
                     for record in records:
                         await self.send([record])
                 else:
@@ -103,7 +111,7 @@ class Sender:
         keys, values, headers = zip(*records, strict=True)
         try:
             return await self._producer.send_many(self._topic, values, keys=keys, headers=headers)
-        except ValueError as error:  # the topic's name
+        except ValueError as error:  # the topic's name is invalid
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, str(error)) from None
 
     def _delivered(self, deliveries: Deliveries) -> None:
@@ -115,7 +123,7 @@ class Sender:
         warn(f"ERROR Error when sending {what} to topic {self._topic}: {error_text(error)}")
 
     async def close(self) -> None:
-        """Deliver what is queued."""
+        """Deliver the queued records and close the producer."""
         if self._producer is not None:
             await self._producer.close()
 
@@ -131,21 +139,22 @@ async def _produce(reader: LineReader, sender: Sender) -> None:
             try:
                 for line in lines:
                     records.append(reader.parse(line))
-            finally:  # the lines before a bad one are sent
+            finally:  # if a line is invalid, still send the lines before it
                 await sender.send(records)
     finally:
         await sender.close()
 
 
 async def _lines() -> AsyncIterator[list[bytes]]:
-    """The lines of the standard input, as they come. A line ends with LF, CR or both."""
+    """Yield the lines of standard input as they arrive. A line ends with LF, CR or CRLF."""
     with opened("-", twice=False) as fd:
         prompts = os.isatty(fd) and os.isatty(1)
         print(">" * prompts, end="", flush=True)
         pending = bytearray()
         async for chunk, last in chunks(fd, HostClock(asyncio.get_running_loop())):
             pending += chunk
-            # A CR at the very end may be the first half of CRLF.
+            # A CR at the very end does not end a line yet, because it may be the first half of
+            # CRLF.
             start = max(len(pending) - len(chunk) - 1, 0)
             end = max(pending.rfind(b"\n", start), pending.rfind(b"\r", start, -1)) + 1
             end = len(pending) if last else end

@@ -1,4 +1,7 @@
-"""`kafka-storage`, over `barnabas format`, `barnabas log info` and `barnabas random-uuid`."""
+"""The script `kafka-storage`.
+
+It uses the code of `barnabas format`, `barnabas log info` and `barnabas random-uuid`.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +73,12 @@ def _format(given: Namespace) -> int:
 
 
 def _cluster_id(given: Namespace) -> str:
-    """Services for older images format with a new random id at each start, which those ignored."""
+    """Return the cluster id to format with.
+
+    In the container image, with --ignore-formatted, an id that is already stored wins over
+    --cluster-id. Services written for older Kafka images pass a new random id at each start, which
+    those images ignored.
+    """
     if in_image() and given.ignore_formatted:
         found, problems = inspect_directories(given.config, None)
         stored = {meta and meta.cluster_id for _, meta, _ in found}
@@ -82,7 +90,10 @@ def _cluster_id(given: Namespace) -> str:
 
 
 def _bootstrap_line(levels: Mapping[str, int]) -> str:
-    """Java also prints the records of --add-scram here. They hold secrets, so they are left out."""
+    """Return the "Bootstrap metadata" line that Java prints.
+
+    Java includes the records of --add-scram. They hold secrets, so they are left out here.
+    """
     names = sorted(levels.keys() - {METADATA_VERSION, "kraft.version"})
     records = ", ".join(
         f"ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={levels[name]}) "

@@ -1,4 +1,4 @@
-"""`kafka-topics`."""
+"""The script `kafka-topics`, which creates, lists, describes, alters and deletes topics."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ _ONLY_WITH: Final = {
     "topic-id": "describe",
     **dict.fromkeys([*_FILTERS.split(), "topics-with-overrides"], "describe"),
 }
-"""The actions that each flag goes with."""
+"""The actions with which each flag may be used."""
 _COLLISION: Final = (
     "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') "
     "could collide. To avoid issues it is best to use either, but not both."
@@ -82,7 +82,8 @@ def main(arguments: list[str]) -> int:
 def _check(flags: Flags, action: str) -> None:
     if action not in ("list", "describe"):
         flags.require("topic")
-    # Before Kafka 3.0, this script changed configs, but only through ZooKeeper.
+    # Before Kafka 3.0 this script could alter configs, but only with --zookeeper, so that
+    # combination is still accepted.
     if action == "alter" and "config" in flags and "zookeeper" not in flags:
         flags.refuse("--alter can't change configs. Use kafka-configs --alter --add-config.")
     if action == "alter" and "config" not in flags:
@@ -96,7 +97,10 @@ def _check(flags: Flags, action: str) -> None:
 
 
 async def _matching(admin: Admin, flags: Flags, *, needed: bool = True) -> list[str]:
-    """The topics that --topic matches. It is a regular expression, in which a comma means "or"."""
+    """Return the topics that --topic matches, as a regular expression in which a comma means "or".
+
+    If `needed` is set and nothing matches, this raises `Failure` unless --if-exists was given.
+    """
     names = list(await admin.list_topics(list_internal="exclude-internal" not in flags))
     text = flags.get("topic")
     if text is None:
@@ -189,7 +193,7 @@ async def _describe(admin: Admin, flags: Flags) -> None:
     configs = await admin.describe_configs(map(_resource, names))
     try:
         moves: Moves = await admin.list_partition_reassignments()
-    except KafkaError as error:  # a user may describe topics, but not the cluster
+    except KafkaError as error:  # the user may be allowed to describe topics but not the cluster
         if not is_denial(error) and error.code is not ErrorCode.UNSUPPORTED_VERSION:
             raise
         moves = {}

@@ -1,4 +1,7 @@
-"""`--zookeeper` of old command lines: look up the brokers there, and then talk to them."""
+"""Supports `--zookeeper` on old command lines.
+
+ZooKeeper is used only to look up the brokers. The script then talks to those brokers.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,10 @@ _BROKERS: Final = "/brokers/ids"
 
 @contextmanager
 def session(connect: str) -> Iterator[Any]:
-    """A session of kazoo, without the chroot, which does not exist before the first broker starts.
+    """Open a ZooKeeper session with kazoo.
 
-    Raises `CannotConnect` if another attempt may succeed, or else `Failure`.
+    The chroot in `connect` is ignored, because it does not exist before the first broker has
+    started. Raises `CannotConnect` if another attempt may succeed, and otherwise `Failure`.
     """
     try:
         from kazoo.client import KazooClient
@@ -44,7 +48,7 @@ def session(connect: str) -> Iterator[Any]:
 
 
 def registered_brokers(connect: str, protocol: str) -> str:
-    """The addresses of all listeners with this security protocol, as `bootstrap.servers`."""
+    """Return the addresses of all listeners with this security protocol, as `bootstrap.servers`."""
     path = f"/{connect.partition('/')[2]}".rstrip("/") + _BROKERS
     with session(connect) as client:
         ids = client.get_children(path) if client.exists(path) else []

@@ -1,4 +1,9 @@
-"""`barnabas streams`."""
+"""The commands of `barnabas streams`: run, check, describe and reset.
+
+An application's "manifest" is the record of its deployed topology that it keeps in the cluster (see
+`streams/deployment/`). `check` compares a program with it, and `reset` reads it to find the
+application's internal topics.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +45,7 @@ DELETION_WAIT_MS = 10_000
 
 @click.group("streams")
 def command() -> None:
-    """Stream processing applications: run one, check a change, show its topology, start it over."""
+    """Run, check, describe and reset stream processing applications."""
 
 
 @command.command(
@@ -52,7 +57,7 @@ def command() -> None:
     ),
 )
 @click.argument("program", type=filled)
-@click.option("--application-id", metavar="ID", help="Instances with one id share the work.")
+@click.option("--application-id", metavar="ID", help="Instances with the same id share the work.")
 @click.option("--processes", type=click.IntRange(1), metavar="N", help="Use N cores.")
 @click.option("--state-dir", metavar="DIR", help="Where local state is kept.")
 @click.option("--http", metavar="[HOST:]PORT", help="Serve store queries, /metrics and /health.")
@@ -60,9 +65,9 @@ def command() -> None:
 def run(program: str, bootstrap: str, **options: object) -> None:
     """Run an application until Ctrl-C or SIGTERM.
 
-    PROGRAM is FILE.py or MODULE, with :NAME if need be. It holds a KafkaStreams, a Topology, a
-    StreamsBuilder, or a function that returns one. Options override the program's own settings;
-    -X and --command-config take any setting of Streams or its clients.
+    PROGRAM is FILE.py or MODULE. It must define a KafkaStreams, a Topology or a StreamsBuilder.
+    Append :NAME to choose among several, or to name a function that returns one. Options override
+    the program's own settings. -X and --command-config take any setting of Streams or its clients.
     """
     options["http_listener"] = options.pop("http")
     with _explained():
@@ -77,14 +82,19 @@ def run(program: str, bootstrap: str, **options: object) -> None:
 )
 @click.argument("program", type=filled)
 @click.option("--application-id", metavar="ID", help="The application to compare with.")
-@click.option("--strict", is_flag=True, help="Also refuse a changed function before a store.")
+@click.option(
+    "--strict",
+    is_flag=True,
+    help="Also refuse the program if a function upstream of a store has changed.",
+)
 @bootstrap_option
 @output_option
 def check(program: str, bootstrap: str, output: str, strict: bool, **options: object) -> None:
-    """Say whether a program can replace the deployed one.
+    """Check whether a program can safely replace the deployed version.
 
-    It runs the program's top-level code, but does not start its topology. Exits with 0 if it finds
-    no conflict, and with 1 if the start would be refused. PROGRAM and the settings are as for `run`.
+    The command runs the program's top-level code, but does not start its topology. The exit code is
+    0 if there is no conflict, and 1 if the start would be refused. PROGRAM and the settings are the
+    same as for `run`.
     """
     with _explained():
         verdict = _application(program, bootstrap, options).check(strict=strict)
@@ -125,6 +135,7 @@ def _application(
 
 @contextmanager
 def _explained() -> Iterator[None]:
+    """Turn a `StreamsError` into a `Failure`, after printing the traceback of its cause."""
     from barnabas.streams import StreamsError
     from barnabas.streams.errors import cause_traceback
 
@@ -148,7 +159,7 @@ def _explained() -> Iterator[None]:
 @click.argument("program", type=filled)
 @click.option("--mermaid", is_flag=True, help="Print a Mermaid flowchart instead of text.")
 def describe(program: str, mermaid: bool) -> None:
-    """Print an application's topology. It needs no cluster; PROGRAM is as for `run`."""
+    """Print an application's topology. No cluster is needed. PROGRAM is the same as for `run`."""
     from barnabas.cli.streams.program import load
     from barnabas.streams import KafkaStreams
 
@@ -158,13 +169,19 @@ def describe(program: str, mermaid: bool) -> None:
 
 
 class _Plan(NamedTuple):
+    """What a reset will do. `topics` and `manifest` (the manifest's topic, if any) are deleted."""
+
     changes: list[Change]
     topics: list[str]
     unmoved: dict[tuple[str, int], int]
-    """Committed again without their metadata, which describes the deleted state."""
+    """The offsets of inputs that are not rewound.
+
+    They are committed again without their metadata, because that describes the deleted state.
+    """
     manifest: list[str]
     doubtful: list[str]
-    """Topics that stay, since their names also fit another application."""
+    """Topics that are not deleted, because by their names they could belong to another application.
+    """
 
 
 @command.command(
@@ -176,17 +193,23 @@ class _Plan(NamedTuple):
     ),
 )
 @click.argument("application_id", type=filled)
-@click.option("--to", metavar="PLACE", help="beginning (the default), end, 42, -10, -1h, a time.")
-@click.option("--shift", type=int, metavar="N", help="Forward by N records, back when negative.")
+@click.option(
+    "--to",
+    metavar="PLACE",
+    help="The new position: beginning (the default), end, 42, -10, -1h or a time.",
+)
+@click.option(
+    "--shift", type=int, metavar="N", help="Move forward by N records, or back if N is negative."
+)
 @click.option(
     "--input-topic",
     "inputs",
     multiple=True,
     metavar="TOPIC",
-    help="Move only these. Default: every input that it has read. Repeatable.",
+    help="Rewind only this topic. Default: every input that the application has read. Repeatable.",
 )
 @click.option("--force", is_flag=True, help="Remove the members of crashed instances first.")
-@click.option("--execute", is_flag=True, help="Do it. Without it the changes are only shown.")
+@click.option("--execute", is_flag=True, help="Apply the changes. Otherwise they are only shown.")
 @bootstrap_option
 @output_option
 def reset(
@@ -201,8 +224,10 @@ def reset(
 ) -> None:
     """Make a stopped application start over: rewind its inputs and delete its internal topics.
 
-    It deletes the topics that the application's manifest lists. Without a manifest, it deletes
-    none that another application may own. Output topics stay. Each instance discards its logged stores by itself at its next start.
+    The internal topics are those listed in the application's manifest, which it stores in the
+    cluster when it starts. Without a manifest, topics are recognised by name, and any that could
+    belong to another application are kept. Output topics are never deleted. At its next start, each
+    instance discards its local copies of the stores that have a changelog.
     """
     where = parse_reset("beginning" if to is None and shift is None else to, shift, None)
 
@@ -238,6 +263,7 @@ def reset(
 
 
 async def _members(admin: Admin, application_id: str, *, force: bool) -> int:
+    """Return the number of the group's members. Raises `Failure` if it has any, unless `force`."""
     try:
         group = (await admin.describe_classic_groups([application_id]))[application_id]
     except AdminError as error:
@@ -265,7 +291,8 @@ async def _plan(
     recorded, (own, doubtful) = await _owned(cluster, admin, application_id, existing, read)
     doomed = [topic for topic in own if topic not in inputs]
     manifest = [topic for topic in existing if topic == application_id + MANIFEST_SUFFIX]
-    read = read or recorded  # The group's offsets may have expired.
+    # If the group's offsets have expired, fall back on the topics in the manifest.
+    read = read or recorded
     kept = {topic for topic in read if topic in existing and topic not in doomed}
     topics = inputs or sorted(kept)
     if not (topics or doomed or manifest or doubtful):
@@ -292,7 +319,10 @@ async def _plan(
 async def _owned(
     cluster: Cluster, admin: Admin, application_id: str, existing: Collection[str], read: set[str]
 ) -> tuple[set[str], Ownership]:
-    """All topics that the manifest records, and the application's internal ones."""
+    """Return the topics that the manifest records, and the application's internal topics.
+
+    The first result omits topics that the manifest has adopted by their names alone.
+    """
     from barnabas.streams.config import streams_settings
     from barnabas.streams.deployment.ownership import ownership, readable_manifest
     from barnabas.streams.topics import MetadataAccess
@@ -310,7 +340,11 @@ async def _owned(
 
 
 async def _wait_until_deleted(cluster: Cluster, topics: list[str]) -> None:
-    """Brokers learn of a deletion after the controller. A start must not find the old topics."""
+    """Wait until no broker lists the deleted topics.
+
+    Brokers learn of a deletion later than the controller, and an application that starts next must
+    not find the old topics.
+    """
     request = MetadataRequest(
         [MetadataRequestTopic(name=name) for name in topics], allow_auto_topic_creation=False
     )
@@ -319,7 +353,8 @@ async def _wait_until_deleted(cluster: Cluster, topics: list[str]) -> None:
     remaining = []
     await cluster.retrying(cluster.refresh)
     for node in list(cluster.metadata.nodes):
-        with suppress(ClientError):  # A broker that is down learns of it before it serves again.
+        # Skip a broker that is down. It learns of the deletion before it serves again.
+        with suppress(ClientError):
             while topics:
                 response = await cluster.ask(request, MetadataResponse, node=node)
                 listed = [str(topic.name) for topic in response.topics if topic.partitions]
@@ -341,10 +376,14 @@ async def _wait_until_deleted(cluster: Cluster, topics: list[str]) -> None:
 
 
 async def _execute(admin: Admin, application_id: str, plan: _Plan) -> None:
-    """The offsets first: the broker refuses them if an instance has started meanwhile."""
+    """Commit the new offsets, then delete the topics.
+
+    The offsets come first, because the broker refuses them if an instance has started meanwhile.
+    """
     offsets = {(change.topic, change.partition): change.new_offset for change in plan.changes}
     if offsets:
         await admin.alter_consumer_group_offsets(application_id, plan.unmoved | offsets)
-    # The manifest goes last: it guards a reset that is cut short.
+    # Delete the manifest last. If this reset is interrupted, the next start or reset can then still
+    # check the topics against it.
     for topics in filter(None, (plan.topics, plan.manifest)):
         await admin.delete_topics(topics)

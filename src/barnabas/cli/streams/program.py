@@ -18,22 +18,25 @@ _KINDS = (KafkaStreams, Topology, StreamsBuilder)
 
 
 class _Ran(BaseException):
-    """The program started its application while it was imported."""
+    """Aborts the import of a program at the point where it starts its application."""
 
     def __init__(self, streams: KafkaStreams) -> None:
         self.streams = streams
 
 
 def _intercept(streams: KafkaStreams, *_: object, **options: object) -> None:
+    """Replaces the methods that start a `KafkaStreams` while a program is loaded."""
     if options.get("until_drained"):
         streams._options["stop_when_drained"] = True
     raise _Ran(streams)
 
 
 def load(program: str, *, may_start: bool = False) -> KafkaStreams | Topology:
-    """`FILE.py[:NAME]` or `MODULE[:NAME]`. Raises `Failure`.
+    """Load the application or topology in `FILE.py[:NAME]` or `MODULE[:NAME]`. Raises `Failure`.
 
-    The program is stopped where it calls `run`, and unless it `may_start`, at any other start.
+    If the program calls `KafkaStreams.run` while it is loaded, it is stopped there and that
+    application is returned. Unless `may_start` is set, the same applies to `start` and
+    `async with`.
     """
     calls = ["run"] if may_start else ["run", "start", "__aenter__"]
     stops: dict[str, Any] = dict.fromkeys(calls, _intercept)
@@ -50,7 +53,8 @@ def load(program: str, *, may_start: bool = False) -> KafkaStreams | Topology:
     except TopologyError as error:
         raise Failure(str(error), Exit.USAGE) from None
     except Exception as error:
-        traceback.print_exception(error)  # it is about the user's own code
+        # Show the traceback, because the error is in the user's code.
+        traceback.print_exception(error)
         raise Failure(f"{source} failed while it was loaded.", Exit.USAGE) from None
     if not isinstance(found, KafkaStreams | Topology):
         raise Failure(
