@@ -1,4 +1,16 @@
-"""Kafka Connect in Python: the API for connectors, converters and transforms. See docs/connect.md."""
+"""Kafka Connect in Python: the API for connectors, converters and transforms.
+
+The user's guide is docs/connect.md. The package is laid out as follows:
+
+- `connector` has `Source` and `Sink`, the classes that connectors extend. Begin there.
+- `records` and `schema` have the data that passes between connectors, transforms and converters.
+  `logical`, `temporal`, `dates` and `microseconds` handle decimals, dates and times.
+- `config` declares and parses a plugin's settings, and `plugins` finds a plugin by its name.
+- `changes` and `change_events` decode change capture's records for sinks that write tables.
+- `connectors/`, `converters/` and `transforms/` hold the built-in plugins.
+- `runtime/` is the worker, which runs the plugins. `rest/` is its REST API.
+- `testing` runs a plugin without a worker or a broker.
+"""
 
 from barnabas.connect.changes import ChangePolicy
 from barnabas.connect.config import Config, Refused, Setting, Unused

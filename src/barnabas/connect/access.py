@@ -1,4 +1,7 @@
-"""Which files and commands connectors may use. Only the worker's own config decides that."""
+"""Limits which files and commands connectors may use.
+
+The limits come only from the worker's config, so a connector's config can't widen them.
+"""
 
 from __future__ import annotations
 
@@ -17,20 +20,24 @@ class AccessDenied(ConnectError):
 
 
 def real_path(path: str | os.PathLike[str]) -> Path:
-    """An absolute path without links or `..`; the file need not exist."""
+    """Return `path` as an absolute path without links or `..`. The file need not exist."""
     return Path(os.path.realpath(os.path.expanduser(path)))
 
 
 @dataclass(frozen=True, slots=True)
 class FileAccess:
-    """`folders` is None where any folder is allowed. `protected` paths never are."""
+    """The files and commands that a worker allows its connectors to use.
+
+    A path must be inside one of `folders`, unless `folders` is None. A path inside `protected` is
+    refused in either case. `commands` maps the name of each allowed command to its arguments.
+    """
 
     folders: Sequence[Path] | None = None
     protected: Sequence[Path] = ()
     commands: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def path(self, path: str | os.PathLike[str]) -> Path:
-        """The path with its links resolved. Raises `AccessDenied`."""
+        """Return `path` with its links resolved. Raises `AccessDenied` if it is not allowed."""
         if "\0" in os.fspath(path):
             raise AccessDenied("a path can't contain a NUL character")
         real = real_path(path)
@@ -52,7 +59,10 @@ class FileAccess:
                 raise ConfigError(file.setting, str(error)) from None
 
     def command(self, name: str) -> list[str]:
-        """The arguments of the worker's `commands.NAME`. Raises `AccessDenied`."""
+        """Return the program and arguments of the worker's setting `commands.NAME`.
+
+        Raises `AccessDenied` if the worker has no such setting.
+        """
         if name not in self.commands:
             raise AccessDenied(
                 f"the worker has no command {name!r}; define commands.NAME=PROGRAM ARGUMENTS in "

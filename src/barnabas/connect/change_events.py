@@ -1,7 +1,12 @@
-"""What change capture and the sinks agree on beyond Connect's types, in Debezium's forms.
+"""The conventions that change capture and the sinks share, where Connect's types are not enough.
 
-Infinite intervals are reserved numbers. A large value that an update did not touch is missing from the
-database's log, so a placeholder of the column's own type stands for it.
+They follow Debezium's formats:
+
+- An infinite interval is written as a reserved number.
+- The database's log omits a large value that an update did not change. The change event then has a
+  *placeholder* of the column's own type, which means "keep the stored value".
+
+The `__barnabas.*` headers mark truncates, and rows that are sent a second time.
 """
 
 from __future__ import annotations
@@ -21,7 +26,7 @@ UNAVAILABLE: Final = "__debezium_unavailable_value"
 TRUNCATE_HEADER: Final = "__barnabas.truncate"
 REPEAT_HEADER: Final = "__barnabas.repeat"
 SHARED_HEADER: Final = "__barnabas.shared"
-"""On a TRUNCATE whose topic also has the rows of tables that were not emptied."""
+"""Marks a TRUNCATE whose topic also holds the rows of other tables, which were not emptied."""
 _BYTES: Final = UNAVAILABLE.encode()
 _FROM_NUMBER: Final[dict[str | None, Callable[[int], object]]] = {
     DATE_NAME: logical.from_days,
@@ -31,12 +36,18 @@ _FROM_NUMBER: Final[dict[str | None, Callable[[int], object]]] = {
 
 
 def avro_name(name: str) -> str:
-    """A dotted name with '_' for what Avro does not allow."""
+    """Return a dotted name that is valid in Avro.
+
+    Each invalid character becomes '_', and a part that begins with a digit gets '_' in front.
+    """
     return re.sub(r"(?:^|(?<=\.))(?=[0-9])|[^A-Za-z0-9_.]", "_", name)
 
 
 def is_change_event(record: Record) -> bool:
-    """Whether the value is Debezium's envelope, and not a row with the columns `op` and `source`."""
+    """Whether the record's value is a change event in Debezium's envelope.
+
+    A plain row may also have columns named `op` and `source`, so those two fields are not enough.
+    """
     event, schema = record.value, record.value_schema
     if not isinstance(event, dict) or not {"op", "source"} <= event.keys():
         return False
@@ -50,18 +61,24 @@ def is_change_event(record: Record) -> bool:
 
 
 def is_truncate(headers: Headers) -> bool:
-    """Whether a record without key and value says that its table was emptied."""
+    """Whether `headers` mark a record without key and value as a TRUNCATE of its table."""
     return any(name == TRUNCATE_HEADER for name, _ in headers)
 
 
 def is_repeat(headers: Headers) -> bool:
-    """Whether capture has sent the row before, and sends it again only to correct copies of it."""
+    """Whether `headers` mark a row that change capture has sent before.
+
+    Such a row is sent again only to correct the copies of it that sinks have stored.
+    """
     return any(name == REPEAT_HEADER for name, _ in headers)
 
 
 @lru_cache(maxsize=1024)
 def placeholder(schema: Schema) -> Any:
-    """What stands for an unchanged large value; None for types that are never large."""
+    """Return the placeholder for an unchanged large value of `schema`.
+
+    The result is None for types whose values are never large.
+    """
     if schema.type == "array" and schema.values is not None:
         return _items(schema.values)
     if schema.name == DECIMAL_NAME:
@@ -73,6 +90,7 @@ def placeholder(schema: Schema) -> Any:
 
 
 def _items(item: Schema) -> list[Any]:
+    """Return the placeholder for an array whose elements have the schema `item`."""
     if item.type == "boolean":
         return [bit == "1" for byte in _BYTES for bit in f"{byte:08b}"]
     if item.type.startswith(("int", "float")):
@@ -85,12 +103,12 @@ _DEBEZIUMS: Final[dict[str, Any]] = {
     "map": {UNAVAILABLE: UNAVAILABLE},
     "array": ["b68a35a7-17ad-35b3-af2a-ae46edb4545a"],
 }
-"""Debezium's further placeholders, for hstore and for an array of UUIDs."""
+"""The additional placeholders that Debezium writes for hstore and for an array of UUIDs."""
 
 
 @lru_cache(maxsize=1024)
 def placeholders(schema: Schema) -> tuple[Any, ...]:
-    """Each value that stands for an unchanged large value of `schema`."""
+    """Return every placeholder that a column of `schema` may hold, including Debezium's."""
     further = None if schema.type == "string" and not schema.name else _DEBEZIUMS.get(schema.type)
     return tuple(each for each in (placeholder(schema), further) if each is not None)
 
@@ -113,7 +131,7 @@ _TEXTS: Final = frozenset(each for each in _WITHOUT_SCHEMA if isinstance(each, s
 
 
 def has_unavailable(schema: Schema | None, values: Sequence[Any]) -> bool:
-    """`is_unavailable` for any value of a column."""
+    """Whether any of a column's `values` is a placeholder."""
     if schema is not None:
         return any(mark in values for mark in placeholders(schema))
     if set(map(type, values)) <= {str, int, float, bool, type(None)}:
@@ -122,7 +140,7 @@ def has_unavailable(schema: Schema | None, values: Sequence[Any]) -> bool:
 
 
 def is_unavailable(schema: Schema | None, value: Any) -> bool:
-    """Whether a field's value is the placeholder, so that the column must stay as it is."""
+    """Whether `value` is a placeholder, in which case a sink must leave the column unchanged."""
     if not isinstance(value, str | bytes | list | dict | Decimal | float):
         return False
     return value in (_WITHOUT_SCHEMA if schema is None else placeholders(schema))

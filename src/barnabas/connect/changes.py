@@ -1,8 +1,9 @@
-"""Records as typed changes to a table, and the one policy that decides which reach a sink.
+"""Decodes records into changes to a table, and decides which of the changes reach a sink.
 
-A topic may hold a change as Debezium's envelope, as a plain row, as a tombstone, or as a null with
-a header of `change_events`. The worker decodes these forms here, after the transforms. A sink with a
-`ChangePolicy` therefore gets only rows with an `Operation` that it has asked for, and reads no header.
+A topic may hold a change in four formats: Debezium's envelope, a plain row, a tombstone, or a null
+record with the truncate header (see `change_events`). The worker decodes all of them here, after
+the transforms. A sink with a `ChangePolicy` therefore needs to read no headers. It gets only rows,
+each with an `Operation` that its policy accepts.
 """
 
 from __future__ import annotations
@@ -27,12 +28,13 @@ TRUNCATE: Final = Setting(
     "truncate.enabled",
     "boolean",
     None,
-    "A TRUNCATE empties the table; by default as delete.enabled.",
+    "Whether a TRUNCATE at the source empties the table. It defaults to delete.enabled.",
 )
 NULL_VALUES: Final = Setting(
     "behavior.on.null.values",
     default=None,
-    doc="Whether a tombstone that deletes nothing is a bad record or is skipped.",
+    doc="What happens to a tombstone if deletes are off. fail makes it a bad record, and ignore "
+    "skips it.",
     choices=("fail", "ignore"),
 )
 _BY_CODE: Final = {"u": Operation.UPDATE, "d": Operation.DELETE, "t": Operation.TRUNCATE}
@@ -47,7 +49,7 @@ class TaskContext(Protocol):
 
     @property
     def report(self) -> Callable[[Record, Exception], None]:
-        """Takes a bad record."""
+        """The callback that hands a bad record and its error to the task's error handling."""
 
     @property
     def log(self) -> Logger:
@@ -55,24 +57,24 @@ class TaskContext(Protocol):
 
     @property
     def subscribed(self) -> Callable[[], Sequence[str]]:
-        """Lists the topics of all the sink's tasks."""
+        """The callback that lists the topics that the sink reads, over all its tasks."""
 
     @property
     def renamed(self) -> Callable[[Record], str]:
-        """Gives the topic that the transforms make of a record's."""
+        """The callback that returns the topic to which the transforms would route a record."""
 
     def partition_count(self, topic: str) -> int:
         """The number of partitions of an assigned topic."""
 
 
 class RowChange(NamedTuple):
-    """What one record says about a table."""
+    """The change that one record makes to a table."""
 
     operation: Operation
     repeat: bool
-    """Capture has sent the row before, and sends it again only to correct copies of it."""
+    """True if change capture is sending the row again, only to correct stored copies."""
     shared: bool
-    """A truncate's topic also has the rows of tables that were not emptied."""
+    """True for a truncate whose topic also holds the rows of tables that were not emptied."""
 
 
 @lru_cache(256)
@@ -81,21 +83,23 @@ def _change(code: str, repeat: bool, shared: bool) -> RowChange:
 
 
 def _has_marks(batch: Batch) -> bool:
+    """Whether any record of `batch` has the header of a truncate or of a repeated row."""
     return not _MARKS.isdisjoint(map(itemgetter(0), chain.from_iterable(batch.headers or ())))
 
 
 def nested_field(value: Any, path: str) -> Any:
-    """The field with a dotted path; None if there is none."""
+    """Return the field of `value` at the dotted `path`, or None if there is no such field."""
     for name in path.split("."):
         value = value.get(name) if isinstance(value, dict) else None
     return value
 
 
 def _source_of(other: str, topic: str, source: Mapping[str, Any]) -> dict[str, Any]:
-    """The `source` of the events in the topic `other`, as far as an event of `topic` tells.
+    """Guess the `source` field of the events in the topic `other`, from an event of `topic`.
 
-    Capture names a topic after its database, schema and table. So a name that `topic` shows and `other`
-    does not is different there. All else may be the same.
+    Change capture names a topic after its database, schema and table. If such a name appears in
+    `topic` but not in `other`, the events of `other` must have a different name, so the result has
+    an altered one. Every other field may be the same in both topics, and is left unchanged.
     """
 
     def differs(value: Any) -> bool:
@@ -109,42 +113,55 @@ def _source_of(other: str, topic: str, source: Mapping[str, Any]) -> dict[str, A
 
 @dataclass(frozen=True, kw_only=True)
 class ChangePolicy:
-    """Which changes a sink applies. `Sink.change_policy` returns it.
+    """Describes which changes a sink applies to its tables. `Sink.change_policy` returns it.
 
     Example:
         policy = ChangePolicy(keyed=True, deletes=True, topics=["orders"])
     """
 
     keyed: bool = False
-    """A row replaces the earlier row with its key. Otherwise the sink appends."""
+    """True if a row replaces the earlier row with the same key. False if the sink only appends."""
     deletes: bool = False
     skips_deletes: bool = False
-    """Without `deletes`, a delete is skipped instead of being a bad record."""
+    """If `deletes` is false, skip a delete instead of treating it as a bad record."""
     truncates: bool | None = None
-    """The setting `truncate.enabled`."""
+    """The value of the setting `truncate.enabled`, or None if it is not set."""
     can_truncate: bool = True
     unwraps: bool = False
-    """Debezium's envelope stands for the row that it leaves."""
+    """Replace each change event in Debezium's envelope by its row.
+
+    That is the old row for a delete, and otherwise the new row.
+    """
     route: Callable[[str, Mapping[str, Any]], str] | None = None
-    """Gives a record's new topic from its topic and its envelope's `source`. Raises `DataError`."""
+    """A function that returns a record's new topic.
+
+    Its arguments are the topic and the `source` field of the envelope. It may raise `DataError`.
+    """
     deletes_by_row: bool = False
-    """A delete needs the old row or its envelope, so the tombstone that follows it is skipped. Any
-    other tombstone deletes if its key has all `key_fields`, and is skipped with a warning if not."""
+    """True if the sink finds the row to delete by its old values, not by the key.
+
+    A change event has those values, so the tombstone that follows it is skipped. Any other
+    tombstone deletes a row if its key has all `key_fields`, and is otherwise skipped with a
+    warning.
+    """
     key_fields: Sequence[str] = ()
     operation_field: str | None = None
-    """The path of a field that has I, U or D."""
+    """The dotted path of a field that has I for an insert, U for an update or D for a delete."""
     topics: Sequence[str] = ()
-    """All topics of the sink; empty if it reads by a pattern."""
+    """All topics that the sink reads. Empty if it subscribes with `topics.regex`."""
     table_of: Callable[[str], object] = str
     _deleted: dict[TopicPartition | None, Any] = field(default_factory=dict, init=False)
-    """The key of each partition's last record, if that was a delete with its row."""
+    """For each partition, the key of its last record if that record was a delete with the old row.
+
+    It identifies the delete's tombstone, which may arrive in the next batch.
+    """
     _warned: set[str] = field(default_factory=set, init=False)
 
     def apply(self, batch: Batch, context: TaskContext) -> list[Batch]:
-        """Return the changes of `batch` that the sink gets, and report the bad records to `context`.
+        """Return the changes in `batch` that the sink gets. Report bad records to `context`.
 
         Raises:
-            ConnectError: A truncate can be neither followed nor skipped.
+            ConnectError: The batch has a truncate that can be neither applied nor skipped.
         """
         deleted = self._deleted.pop(batch.origin, _NO_DELETE)
         if self._needs_no_decision(batch):
@@ -182,13 +199,17 @@ class ChangePolicy:
         return batched(records, merge_nulls=True)
 
     def _needs_no_decision(self, batch: Batch) -> bool:
+        """Whether `batch` has only plain rows and deletes by key, all of which the sink accepts."""
         by_key = self.deletes and not self.deletes_by_row
         if self.unwraps or self.operation_field or (not by_key and None in batch.values):
             return False
         return not _has_marks(batch)
 
     def _only_rows(self, batch: Batch) -> Batch | None:
-        """The rows of a batch in which each envelope is an insert or an update; else None."""
+        """Unwrap a batch in one step if all its change events are inserts or updates.
+
+        Return None if the batch must be decoded record by record.
+        """
         schema = batch.value_schema and batch.value_schema.by_name.get("after")
         if (
             not self.unwraps
@@ -212,7 +233,10 @@ class ChangePolicy:
         )
 
     def _decode(self, record: Record) -> RowChange | None:
-        """Leaves the row in the record's value. None for a record that changes no table."""
+        """Return the change that `record` makes, or None if it changes no table.
+
+        If the value is an envelope that is to be unwrapped, it is replaced by the row.
+        """
         event, names = record.value, dict(record.headers)
         if event is None:
             code = "t" if record.key is None and change_events.TRUNCATE_HEADER in names else "d"
@@ -238,7 +262,7 @@ class ChangePolicy:
         return _change(code, *marks)
 
     def _key_as_row(self, record: Record, context: TaskContext) -> bool:
-        """Make a tombstone's key its row, if that is enough to delete it."""
+        """Use a tombstone's key as the row to delete. Return False if the key lacks a key field."""
         key, fields = record.key, self.key_fields
         if fields and isinstance(key, dict) and all(name in key for name in fields):
             record.value, record.value_schema = key, record.key_schema
@@ -253,6 +277,10 @@ class ChangePolicy:
         return False
 
     def _passes(self, change: RowChange, record: Record, event: Any, context: TaskContext) -> bool:
+        """Whether the sink should get this change.
+
+        Raises if it can be neither applied nor skipped.
+        """
         if change.operation is Operation.TRUNCATE:
             return self._follows_truncate(change, record, event, context)
         if change.operation is not Operation.DELETE or self.deletes:
@@ -267,12 +295,14 @@ class ChangePolicy:
     def _other_tables(
         self, topic: str, record: Record, event: Any, context: TaskContext
     ) -> Iterator[object]:
-        """The tables that the sink's other topics go to, as if each of them had sent this record."""
+        """Yield the table to which each of the sink's other topics would send this record."""
         others = [each for each in self.topics or context.subscribed() if each != topic]
-        if not self.topics and self.route is None:  # a topic that matched may be gone
+        # A topic that once matched `topics.regex` may have been deleted, so test a made-up name
+        # too.
+        if not self.topics and self.route is None:
             yield self.table_of(f"{record.topic}_")
         for other in others:
-            with suppress(DataError):  # that topic has no table
+            with suppress(DataError):  # no table can be derived from this topic
                 name = context.renamed(record.replace(topic=other, value=event))
                 if self.route is not None and event is not None:
                     name = self.route(name, _source_of(other, topic, event["source"]))
@@ -281,6 +311,11 @@ class ChangePolicy:
     def _follows_truncate(
         self, change: RowChange, record: Record, event: Any, context: TaskContext
     ) -> bool:
+        """Whether the sink should empty its table for this TRUNCATE.
+
+        Raises if the config does not say what to do, or if emptying the table could delete rows
+        that the TRUNCATE did not remove from the source.
+        """
         topic = record.origin[0] if record.origin else record.topic
         what = f"the source table of {topic} was emptied by TRUNCATE"
         if self.truncates is None and self.keyed and not self.deletes:

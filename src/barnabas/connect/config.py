@@ -1,9 +1,19 @@
-"""Definitions of settings, and configs parsed by them.
+"""Declares the settings of plugins, and parses configs according to them.
 
-Every ignored setting is reported. A plugin puts each setting that it knows of into one of four
-class attributes: `settings` and `accepted` (read from `config.raw`) work, `unused` are harmless and
-reported, and `refused` fail the config. Any other key is reported too, or refused if its name says
-that it guards data.
+No setting is ignored silently. A plugin lists each key that it knows in one of four class
+attributes:
+
+- `settings` are parsed, and take effect.
+- `accepted` take effect too, but the plugin reads them as text from `config.raw`.
+- `unused` are harmless to ignore. They are reported to the user.
+- `refused` make the config invalid.
+
+Any other key is reported as unknown. If its name suggests that it protects or selects data (see
+`guards_data`), a built-in plugin refuses it instead.
+
+Some plugins have two *output forms*, which the setting `output.form` chooses between. The Java form
+is what the Java plugin writes, and the other is Barnabas's native output. See
+`runtime.output_forms`.
 """
 
 from __future__ import annotations
@@ -50,8 +60,8 @@ _GUARDS_DATA: Final = re.compile(
 class Setting:
     """One setting of a plugin. Without a `default` it is required.
 
-    Beyond Kafka's types: a "regex" is compiled by RE2, a "path" must lie in the worker's allowed
-    folders, and a "command" must name one of the worker's `commands.*`.
+    The types are Kafka's, with three additions. A "regex" is compiled by RE2, a "path" must lie in
+    the worker's allowed folders, and a "command" must name one of the worker's `commands.*`.
 
     Example:
         assert Setting("batch.size", "int", 100, "Rows per write.", minimum=1).parse("5") == 5
@@ -63,28 +73,31 @@ class Setting:
     doc: str = ""
     _: KW_ONLY
     choices: Sequence[str] = ()
-    """Matched without regard to case; the parsed value is spelled as here."""
+    """The allowed values.
+
+    They match in any case, and the parsed value has the spelling given here.
+    """
     minimum: float | None = None
     maximum: float | None = None
     aliases: Sequence[str] = ()
     """Other names for the same setting."""
     check: Callable[[Any], object] | None = None
-    """Called with the parsed value; raises `ValueError` to refuse it."""
+    """A function that is called with the parsed value, and raises `ValueError` to refuse it."""
     group: str | None = None
     java_default: Any = _SAME
-    """Replaces `default` where `output.form` is java."""
+    """The default to use instead of `default` when `output.form` is java."""
 
     def in_form(self, form: str) -> Setting:
-        """Return the setting with the default that it has in this `form` of output."""
+        """Return this setting with the default that applies in the given output `form`."""
         differs = form == JAVA and self.java_default is not _SAME
         return replace(self, default=self.java_default) if differs else self
 
     def text_in(self, raw: Mapping[str, str]) -> str | None:
-        """Return the text under this setting's name or an alias in `raw`, or None."""
+        """Return the text that `raw` has under this setting's name or an alias, or None."""
         return next((raw[name] for name in (self.name, *self.aliases) if name in raw), None)
 
     def parse(self, text: str) -> Any:
-        """The value that `text` stands for. Raises `ValueError`."""
+        """Return `text` converted to the setting's type. Raises `ValueError` if it is not valid."""
         value = self._typed(text if self.type == "password" else text.strip())
         if self.choices:
             value = list(map(self._chosen, value)) if self.type == "list" else self._chosen(value)
@@ -119,19 +132,24 @@ class Setting:
 OUTPUT_FORM: Final = Setting(
     "output.form",
     default=None,
-    doc="java writes what the Java class writes. Unset: the form that the connector has written so "
-    "far; for a new one java under a Java class name, else barnabas.",
+    doc="java writes the same output as the Java plugin, and barnabas writes Barnabas's native "
+    "output. If it is not set, a connector keeps the form that it has written so far. A new "
+    "connector gets java if it is configured with a Java class name, and otherwise barnabas.",
     choices=(JAVA, BARNABAS),
 )
-"""A plugin with two forms of output lists it in `settings`. The worker always gives it a value."""
+"""A plugin that has two output forms lists this in `settings`.
+
+The worker always fills in a value.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Unused:
-    """Settings that have no effect here and would not change the data, such as Java's tuning.
+    """Settings that are safe to ignore because they don't change the data, such as Java's tuning.
 
-    `names` are glob patterns, separated by spaces. Each start of the connector logs those that
-    its config has, with the `reason`. `settings`, `refused` and `accepted` take precedence.
+    `names` are glob patterns, separated by spaces. Each time the connector starts, the matching
+    keys of its config are logged with `reason`. A key that is also in `settings`, `refused` or
+    `accepted` is handled by those instead.
 
     Example:
         unused = (Unused("max.queue.size*", "There is no queue."),)
@@ -154,9 +172,10 @@ def matches(key: str, patterns: Iterable[str]) -> bool:
 class Refused:
     """Settings that a plugin does not implement, and that would change what happens to the data.
 
-    `names` are glob patterns, separated by spaces. `advice` says what to do instead. A value in
-    `unless` (matched without regard to case) asks for what happens anyway and passes, as does an
-    empty one. A name that is one of the plugin's `settings` is never refused.
+    `names` are glob patterns, separated by spaces. `advice` tells the user what to do instead.
+    `unless` lists the values that are accepted because they describe what the plugin does anyway.
+    They match in any case, and an empty value is accepted too. A name that is in the plugin's
+    `settings` is never refused.
 
     Example:
         refused = (Refused("s3.object.tagging*", "Use a bucket rule.", unless=["false"]),)
@@ -172,7 +191,7 @@ class Refused:
         return matches(key, self.names.split())
 
     def problem(self, key: str, text: str) -> Problem | None:
-        """Return what is wrong with `key` set to `text`, or None. The message omits the value."""
+        """Return the problem with setting `key` to `text`, or None. The message omits the value."""
         if text.strip().lower() in ("", *map(str.lower, self.unless)):
             return None
         only = f"supports only {' or '.join(self.unless)}" if self.unless else "is not supported"
@@ -219,21 +238,21 @@ class Config(Mapping[str, Any]):
 
     @property
     def java_form(self) -> bool:
-        """Whether the plugin must write what Java's class writes; see `output.form`."""
+        """Whether `output.form` is java, so that the output must match the Java plugin's."""
         return self._values.get(OUTPUT_FORM.name) == JAVA
 
     def prefixed(self, prefix: str) -> dict[str, str]:
-        """The keys that begin with `prefix`, without it."""
+        """Return the raw settings whose keys begin with `prefix`, with the prefix removed."""
         return prefixed(self.raw, prefix)
 
 
 def prefixed(raw: Mapping[str, str], prefix: str) -> dict[str, str]:
-    """The keys that begin with `prefix`, without it."""
+    """Return the entries of `raw` whose keys begin with `prefix`, with the prefix removed."""
     return {key[len(prefix) :]: value for key, value in raw.items() if key.startswith(prefix)}
 
 
 def parse(settings: Iterable[Setting], raw: Mapping[str, str]) -> tuple[Config, list[Problem]]:
-    """A config and what is wrong with it. Settings with a problem are None."""
+    """Parse `raw`, and return the config and its problems. A setting with a problem gets None."""
     settings = list(settings)
     known = {name for each in settings for name in (each.name, *each.aliases)}
     values: dict[str, Any] = {}
@@ -259,14 +278,17 @@ def parse(settings: Iterable[Setting], raw: Mapping[str, str]) -> tuple[Config, 
 
 
 def parsed(settings: Iterable[Setting], raw: Mapping[str, str]) -> Config:
-    """As `parse`, but raises `ConfigError`."""
+    """Like `parse`, but return only the config and raise `ConfigError` if it has problems."""
     config, problems = parse(settings, raw)
     raise_problems(problems)
     return config
 
 
 def overridden(settings: Iterable[Setting], raw: Mapping[str, str]) -> dict[str, str]:
-    """The keys whose setting has another value under another name, each with that reason."""
+    """Find the keys that have no effect because another name of the same setting takes precedence.
+
+    Return the reason for each such key. Two names that have the same value are not reported.
+    """
     found: dict[str, str] = {}
     for setting in settings:
         names = [name for name in (setting.name, *setting.aliases) if name in raw]
@@ -277,9 +299,9 @@ def overridden(settings: Iterable[Setting], raw: Mapping[str, str]) -> dict[str,
 def refusals(
     settings: Iterable[Setting], raw: Mapping[str, str], refused: Sequence[Refused]
 ) -> tuple[list[Problem], dict[str, str]]:
-    """The problems that the rules find, and the part of `raw` that no rule covers.
+    """Apply the `refused` rules to `raw`. Return the problems, and the entries that no rule covers.
 
-    The first rule that covers a key decides.
+    If several rules cover a key, the first one decides.
     """
     known = {name for each in settings for name in (each.name, *each.aliases)}
     problems, rest = [], {}
@@ -293,17 +315,17 @@ def refusals(
 
 
 def guards_data(key: str) -> bool:
-    """Whether the name of an unknown setting says that it protects or selects data."""
+    """Whether the name of an unknown setting suggests that it protects or selects data."""
     return _GUARDS_DATA.search(key) is not None
 
 
 def unknown_keys(
     settings: Iterable[Setting], raw: Mapping[str, str], accepted: Iterable[str] = ()
 ) -> tuple[list[Problem], list[str]]:
-    """Keys that are misspelled settings, and keys that are simply not known.
+    """Return a problem for each misspelled key of `raw`, and a list of the other unknown keys.
 
-    Only the first kind is an error: configs written for Java carry many keys that mean nothing
-    here. `accepted` has glob patterns of further valid keys.
+    Only misspellings are errors, because configs written for Java carry many keys that mean nothing
+    here. `accepted` has glob patterns of additional valid keys.
     """
     known = [name for each in settings for name in (each.name, *each.aliases)]
     patterns = list(accepted)
@@ -340,14 +362,14 @@ def _within(a: str, b: str, edits: int) -> bool:
 
 
 def suggestion(name: str, known: Iterable[str]) -> str:
-    """ " Did you mean 'x'?", or nothing if no name is close."""
+    """Return " Did you mean 'x'?" for the closest name in `known`, or "" if none is close."""
     folded = {each.casefold(): each for each in known}
     close = get_close_matches(normalize("NFKC", name[:200]).casefold(), folded, 1)
     return f" Did you mean {folded[close[0]]!r}?" if close else ""
 
 
 def as_text(value: object) -> str:
-    """A value of a JSON or YAML config as the text that a properties file would have."""
+    """Convert a value from a JSON or YAML config to the text that a properties file would have."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, list | tuple):

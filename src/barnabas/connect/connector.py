@@ -1,7 +1,8 @@
-"""The classes that connectors extend.
+"""The classes that connectors extend, and the contexts through which they reach the worker.
 
-One instance is one task. The worker calls its methods one at a time. Plain methods run in the
-task's own thread and may block; `async def` methods run on the task's own event loop.
+One instance of a connector class is one task. The worker calls its methods one at a time. Plain
+methods run in the task's thread and may block. `async def` methods run on an event loop that
+belongs to the task.
 """
 
 from __future__ import annotations
@@ -34,13 +35,14 @@ SourceOffsets: TypeAlias = Sequence[tuple[Position, Position | None]]
 ON_RESTORE: Final = Setting(
     "on.topic.restore",
     default="fail",
-    doc="If the target has records that a restored topic has lost, resume keeps them and goes on.",
+    doc="What happens if the target has records that the topic lost in a restore. fail stops the "
+    "task. resume keeps those records and continues.",
     choices=("fail", "resume"),
 )
 
 
 def position_key(partition: Position | None) -> tuple[tuple[str, Any], ...]:
-    """A source partition in a form that can be a dict key, whatever the order of its fields."""
+    """Return a hashable key for a source partition. The order of its fields does not matter."""
     return tuple(sorted((partition or {}).items()))
 
 
@@ -50,7 +52,7 @@ def _reraise(_record: Record, error: Exception) -> None:
 
 @dataclass
 class Context:
-    """What the worker offers a connector: `self.context` in a task.
+    """The services that the worker offers a connector. A task has it as `self.context`.
 
     Example:
         context.log.info("Reading %s", context.path("orders.csv"))
@@ -61,16 +63,22 @@ class Context:
     task_id: int = -1
     access: FileAccess = field(default_factory=FileAccess)
     client_settings: Callable[[str], dict[str, str]] = lambda _kind: {}
-    """Settings for a "producer", "consumer" or "admin" client of the worker's cluster."""
+    """Returns the settings of a "producer", "consumer" or "admin" for the worker's cluster."""
     stopping: threading.Event = field(default_factory=threading.Event)
     """Set when the task should stop."""
     report: Callable[[Record, Exception], None] = _reraise
-    """Hand a bad record to `errors.*`. Raises the error unless `errors.tolerance` is all."""
+    """Reports a bad record, which the `errors.*` settings then handle.
+
+    It raises unless `errors.tolerance` is all.
+    """
     progress: tuple[int, int] | None = None
     """Set it to (done, total), in any unit, to show a percentage on the terminal."""
     unfinished: bool = field(default=False, kw_only=True)
-    """Set it while records are due later, as a line that waits for its end or a program that is still
-    running. `--until-idle` does not end the worker meanwhile."""
+    """Set it while more records are known to follow.
+
+    For example, a line may be only partly written, or a program may still be running. While it is
+    set, `--until-idle` does not stop the worker.
+    """
     commit_requested: bool = False
 
     @property
@@ -84,12 +92,13 @@ class Context:
         Call it for every file that is not a setting of type "path", such as the matches of a glob.
 
         Raises:
-            ConnectError: The path is outside `connector.allowed.paths`, or is the worker's own.
+            ConnectError: The path is outside `connector.allowed.paths`, or is part of the worker's
+                code, configuration or secrets.
         """
         return self.access.path(path)
 
     def command(self, name: str) -> list[str]:
-        """Return the arguments of the worker's `commands.NAME` with this `name`.
+        """Return the program and arguments that the worker's `commands.NAME` defines for `name`.
 
         Raises:
             ConnectError: The worker's config defines no such command.
@@ -97,7 +106,10 @@ class Context:
         return self.access.command(name)
 
     def wait(self, seconds: float) -> bool:
-        """Sleep for `seconds` in a blocking method. Return True at once if the task should stop."""
+        """Sleep for `seconds` in a blocking method.
+
+        Wake early and return True if the task should stop.
+        """
         return self.stopping.wait(seconds)
 
     def request_commit(self) -> None:
@@ -107,7 +119,7 @@ class Context:
 
 @dataclass
 class SourceContext(Context):
-    """What the worker offers a source task.
+    """The services that the worker offers a source task.
 
     Example:
         resume_at = (context.offset({"file": "orders.csv"}) or {}).get("line", 0)
@@ -116,35 +128,52 @@ class SourceContext(Context):
     stored: dict[Any, tuple[Position, Position | None]] = field(default_factory=dict)
     transaction_end: str | None = None
     store: Callable[[Position, Position], None] = lambda _partition, _offset: None
-    """Store an offset durably before returning: an intent, ahead of its side effect. Call it only
-    while no polled record of that partition is uncommitted, as in `start`."""
+    """Stores a source offset durably before it returns.
+
+    Use it to record an intent before causing a side effect. Call it only while all polled records
+    of that partition are committed, for example in `start`.
+    """
     backlog: bool = False
-    """Set it while the source has more to read although a poll gives no records. The worker polls
-    again at once and does not count the task as idle."""
+    """Set it while the source has more to read even though `poll` returns no records.
+
+    The worker then polls again immediately, and does not count the task as idle.
+    """
     needs_key: Callable[[Record], bool] = field(default=lambda _record: False, kw_only=True)
-    """Whether a record would reach a compacted topic without a key. It asks the cluster each time."""
+    """Returns whether a record would reach a compacted topic without a key.
+
+    The result is not cached, so each call may send a request to the cluster.
+    """
     topic_of: Callable[[Record], str | None] = field(default=lambda r: r.topic, kw_only=True)
-    """The topic that the transforms would give a record; None if they drop or refuse it."""
+    """Returns the topic to which the transforms would route a record.
+
+    It returns None if they drop or refuse the record.
+    """
 
     def offset(self, partition: Position) -> Position | None:
         """Return the last committed offset of a source `partition`, or None."""
         return self.stored.get(position_key(partition), (None, None))[1]
 
     def offsets(self) -> SourceOffsets:
-        """All committed offsets of the connector."""
+        """Return all committed offsets of the connector, each with its source partition."""
         return [pair for pair in self.stored.values() if pair[1] is not None]
 
     def commit_transaction(self) -> None:
-        """With `transaction.boundary=connector`: commit after the records of this poll."""
+        """Commit the transaction after this poll's records.
+
+        Needs `transaction.boundary=connector`.
+        """
         self.transaction_end = "commit"
 
     def abort_transaction(self) -> None:
-        """With `transaction.boundary=connector`: abort after the records of this poll."""
+        """Abort the transaction after this poll's records.
+
+        Needs `transaction.boundary=connector`.
+        """
         self.transaction_end = "abort"
 
 
 class TopicInfo(NamedTuple):
-    """A topic that a sink reads."""
+    """The id and the partition count of a topic that a sink reads."""
 
     id: str | None = None
     """Changes when the topic is deleted and created again. None if the brokers have no ids."""
@@ -153,7 +182,7 @@ class TopicInfo(NamedTuple):
 
 @dataclass
 class SinkContext(Context):
-    """What the worker offers a sink task.
+    """The services that the worker offers a sink task.
 
     Example:
         context.check_position(("orders", 0), 42, context.topic_id("orders"), "The table")
@@ -163,24 +192,39 @@ class SinkContext(Context):
     assignment: set[TopicPartition] = field(default_factory=set)
     seeks: dict[TopicPartition, int] = field(default_factory=dict)
     flush_reports: Callable[[], None] = lambda: None
-    """Wait until the dead letters so far are written. Call it before storing offsets with data."""
+    """Waits until the bad records reported so far are in the dead-letter topic.
+
+    A sink that stores offsets with its data calls it before storing them.
+    """
     topics: dict[str, TopicInfo] = field(default_factory=dict)
-    """The topics of the assignment, as they were when `open` was called."""
+    """The id and partition count of each assigned topic, as they were when `open` was called."""
     end_offset: Callable[[TopicPartition], int | None] = lambda _partition: None
-    """Asks the cluster where a partition ends."""
+    """Fetches a partition's end offset from the cluster."""
     locate: Callable[[str, lineage.Position], lineage.Verdict] | None = None
-    """Asks the cluster what a stored position means in a topic; see `resume_offset`."""
+    """Checks with the cluster whether a topic still has the records that a stored position covers.
+
+    `resume_offset` calls it.
+    """
     timestamp_before: Callable[[TopicPartition, int], int | None] = lambda _partition, _at: None
-    """The timestamp to store with a next offset, if the record before it was read a moment ago."""
+    """Returns the timestamp of the record just before an offset, to be stored with that offset.
+
+    It returns None unless the record is in the batch that was read last from its partition.
+    """
     last_commit: Callable[[TopicPartition], lineage.Position | None] = lambda _partition: None
-    """Asks the cluster for the sink's committed offset, with the topic's id and the time then."""
+    """Fetches the sink's last committed offset of a partition.
+
+    The result includes the topic's id and the time of that commit.
+    """
     subscribed: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
-    """Asks the cluster for the topics that match `topics.regex`, of whichever task."""
+    """Fetches all topics that match `topics.regex`, including those that other tasks read."""
     renamed: Callable[[Record], str] = field(default=lambda r: r.topic, kw_only=True)
-    """The topic that the transforms would give a record. Those that drop or refuse it don't count."""
+    """Returns the topic to which the transforms would route a record.
+
+    A transform that drops or refuses the record is skipped.
+    """
 
     def seek(self, offsets: Offsets) -> None:
-        """Continue from these `offsets` after the current call."""
+        """Continue reading from these `offsets` after the current call returns."""
         self.seeks.update(offsets)
 
     def topic_id(self, topic: str) -> str | None:
@@ -191,7 +235,10 @@ class SinkContext(Context):
         return self.topics.get(topic, TopicInfo()).id
 
     def position(self, partition: TopicPartition, offset: int) -> lineage.Position:
-        """Return what to store for the next `offset` of a `partition`; see `resume_offset`."""
+        """Return the position to store for `partition`, where `offset` is the next offset to read.
+
+        It adds the topic's id and a timestamp, which `resume_offset` checks later.
+        """
         timestamp = self.timestamp_before(partition, offset)
         return lineage.Position(self.topic_id(partition[0]), partition[1], offset, timestamp)
 
@@ -202,12 +249,12 @@ class SinkContext(Context):
     def check_position(
         self, partition: TopicPartition, offset: int, topic_id: str | None, where: str
     ) -> None:
-        """Check that a stored offset belongs to the partition as it is now.
+        """Check that the partition still has the records that a stored offset covers.
 
         Args:
             partition, offset: The stored position.
-            topic_id: The id stored with it, or None.
-            where: Names the store, for the message.
+            topic_id: The topic id that was stored with the offset, or None.
+            where: The name of the place that stores the offset, for the error message.
 
         Raises:
             ConnectError: The topic was created again, or has lost records before the offset.
@@ -217,11 +264,15 @@ class SinkContext(Context):
     def resume_offset(
         self, topic: str, stored: lineage.Position, where: str, on_restore: str | None = None
     ) -> int:
-        """Return the first offset of a partition that a stored position does not cover.
+        """Return the offset at which to resume reading, given a position that the sink has stored.
+
+        This is normally the stored offset. If a restore has removed records that the position
+        covers and `on_restore` is "resume", it is the topic's first offset that the sink has not
+        seen.
 
         Args:
             topic, stored: The position, with the topic id and timestamp that were stored with it.
-            where: Names the store, for the message.
+            where: The name of the place that stores the position, for the error message.
             on_restore: The sink's setting `on.topic.restore`, if it has that setting.
 
         Raises:
@@ -258,40 +309,51 @@ class SinkContext(Context):
 
 
 class Connector:
-    """What sources and sinks share."""
+    """The base class of `Source` and `Sink`."""
 
     settings: ClassVar[Sequence[Setting]] = ()
     accepted: ClassVar[Sequence[str]] = ()
-    """Glob patterns of further valid keys, which `config.raw` has: "source.cluster.*"."""
+    """Glob patterns of additional valid keys, such as "source.cluster.*".
+
+    Read them from `config.raw`.
+    """
     unused: ClassVar[Sequence[Unused]] = ()
     """Settings of the Java connector that are harmless to ignore. They are logged."""
     refused: ClassVar[Sequence[Refused]] = ()
     """Settings of the Java connector that this one lacks, and must not ignore."""
     copies_bytes: ClassVar[bool] = False
-    """The worker's converters don't apply: keys, values and headers stay bytes unless the
-    connector's config names a converter."""
+    """If true, the worker's default converters are not used.
+
+    Keys, values and headers stay bytes unless the connector's config names a converter.
+    """
     only_form: ClassVar[str | None] = None
-    """For a connector with one form of output: that form. Its transforms and converters follow it."""
+    """Set it to "java" or "barnabas" if the connector has only one `output.form`.
+
+    Its transforms and converters then use that form too.
+    """
     version: ClassVar[str | None] = None
     default_converter: ClassVar[str] = "JsonConverter"
-    """For keys and values, where neither the connector's config nor the worker's names one."""
+    """The converter for keys and values, unless the connector's or worker's config names one."""
     reconfigure_seconds: ClassVar[float | None] = None
-    """Call `task_configs` again this often; tasks restart when its result changes."""
+    """If set, `task_configs` is called again at this interval.
+
+    The tasks restart when its result changes.
+    """
 
     config: Config
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> MaybeAsync[None]:
-        """Check the settings in `config` against each other. `context` belongs to no task.
+        """Check the settings in `config` against each other. Raise `ConfigError` to refuse them.
 
-        Called when a config is validated or submitted. Raise `ConfigError` to refuse it.
+        Called when a config is validated or submitted, so `context` does not belong to any task.
         """
 
     @classmethod
     def task_configs(
         cls, config: Config, context: Context
     ) -> MaybeAsync[Sequence[Mapping[str, str]]]:
-        """One dict per task, at most `config["tasks.max"]`, with the keys to add to its config."""
+        """Return a dict of extra settings for each task, `config["tasks.max"]` at most."""
         raise NotImplementedError
 
     @classmethod
@@ -300,13 +362,13 @@ class Connector:
     ) -> MaybeAsync[bool]:
         """Called when a user changes the offsets of the stopped connector.
 
-        Return True if offsets kept elsewhere are changed too, or there are none. Raise
-        `ConnectError` to refuse the change.
+        Return True if the connector keeps no offsets in another system, or has changed those too.
+        Raise `ConnectError` to refuse the change.
 
         Args:
             config, context: As in `validate`.
-            offsets: Pairs of partition and offset; None resets. A sink's are `TopicPartition` and
-                int.
+            offsets: Pairs of partition and offset, where the offset None means a reset. For a sink,
+                each pair is a `TopicPartition` and an int.
         """
         del config, context, offsets
         return False
@@ -315,14 +377,14 @@ class Connector:
     def earlier_form(
         cls, config: Config, context: Context, offsets: SourceOffsets
     ) -> MaybeAsync[str | None]:
-        """Return the `output.form` of what the connector wrote before, or None if that is unknown.
+        """Return the `output.form` in which the connector wrote before, or None if that is unknown.
 
-        Called for a connector that has that setting, if the worker's own records don't say. An
-        error fails the connector's start, unless `is_transient` accepts it.
+        Called for a connector that has that setting, if the worker has no record of the form. An
+        error fails the connector's start, unless `is_transient` returns True for it.
 
         Args:
             config, context: As in `validate`.
-            offsets: A source's stored offsets. A sink looks at its target instead.
+            offsets: A source's stored offsets. A sink inspects its target instead.
         """
 
     @classmethod
@@ -359,9 +421,15 @@ class Source(Connector):
     """
 
     exactly_once: ClassVar[bool] = False
-    """Whether the task resumes exactly at its stored offsets."""
+    """Whether the task resumes exactly at its stored offsets.
+
+    `exactly.once.support=required` is refused without it.
+    """
     defines_transactions: ClassVar[bool] = False
-    """Whether it calls `context.commit_transaction`."""
+    """Whether the source calls `context.commit_transaction`.
+
+    `transaction.boundary=connector` is refused without it.
+    """
 
     def __init__(self, config: Config, context: SourceContext) -> None:
         self.config = config
@@ -382,9 +450,9 @@ class Source(Connector):
         return [{}]
 
     def poll(self) -> MaybeAsync[Polled]:
-        """Return the next records, or None if there are none; the worker then waits a moment.
+        """Return the next records, or None if there are none. The worker then waits briefly.
 
-        Return within about a second: offsets are committed between two calls. After
+        Return within about a second, because offsets are committed only between calls. After
         `RetriableError` the worker repeats the call with back-off.
         """
         raise NotImplementedError
@@ -414,7 +482,10 @@ class Sink(Connector):
     """
 
     follows_truncates: ClassVar[bool] = False
-    """Whether ExtractNewRecordState passes a TRUNCATE on. Set it with `change_policy`."""
+    """Whether the transform ExtractNewRecordState should pass a TRUNCATE on to this sink.
+
+    Set it in a sink that has a `change_policy`.
+    """
 
     def __init__(self, config: Config, context: SinkContext) -> None:
         self.config = config
@@ -424,9 +495,10 @@ class Sink(Connector):
     def task_configs(
         cls, config: Config, context: Context
     ) -> MaybeAsync[Sequence[Mapping[str, str]]]:
-        """Return one dict of extra settings for each task. By default `tasks.max` empty ones.
+        """Return one dict of extra settings for each task. By default, `tasks.max` empty dicts.
 
-        Their consumer group divides the partitions. `config` and `context` are as in `validate`.
+        The tasks' consumer group divides the partitions among them. `config` and `context` are as
+        in `validate`.
         """
         del context
         return [{} for _ in range(config["tasks.max"])]
@@ -434,8 +506,8 @@ class Sink(Connector):
     def change_policy(self) -> ChangePolicy | None:
         """Return which changes to tables the sink applies. Called once, after `start`.
 
-        With a policy, each record that `put` gets has an `operation`. With None, the default,
-        records come as the transforms left them.
+        With a policy, each record that `put` gets has an `operation`. With None, the default, `put`
+        gets the records exactly as the transforms returned them.
         """
 
     def open(self, partitions: Sequence[TopicPartition]) -> MaybeAsync[Offsets | None]:
@@ -449,7 +521,7 @@ class Sink(Connector):
         raise NotImplementedError
 
     def tick(self) -> MaybeAsync[None]:
-        """Called about once a second, with or without records: for work that a clock triggers."""
+        """Do time-based work. Called about once a second, whether or not there are records."""
 
     def flush(self) -> MaybeAsync[None]:
         """Make everything that `put` received durable. Called before each commit."""
@@ -459,4 +531,7 @@ class Sink(Connector):
         return offsets
 
     def close(self, partitions: Sequence[TopicPartition]) -> MaybeAsync[None]:
-        """Called when `partitions` are revoked. Drop their buffers: the records are read again."""
+        """Called when `partitions` are revoked.
+
+        Drop their buffered records, which will be read again.
+        """

@@ -1,7 +1,10 @@
-"""Java's date patterns (`yyyy-MM-dd'T'HH:mm:ss.SSSXXX`), with English names.
+"""Formats and parses dates by Java's patterns, such as `yyyy-MM-dd'T'HH:mm:ss.SSSXXX`.
 
-Parsing is strict: Java would read month 13 as January and ignore text after the date. Three
-or more `S` are a fraction of a second; Java would read both .12 and .000012 as 12 milliseconds.
+The names of months and days are English. Parsing differs from Java's in two ways:
+
+- It is strict. Java would read month 13 as January, and ignore text after the date.
+- Three or more `S` mean a fraction of a second. Java would read both .12 and .000012 as 12
+  milliseconds.
 """
 
 from __future__ import annotations
@@ -22,7 +25,10 @@ _TOKEN: Final = re.compile(r"'((?:[^']|'')*)'|(([A-Za-z])\3*)|([^A-Za-z']+)|'")
 
 
 def _week(at: datetime) -> tuple[int, int]:
-    """Week year and week as Java counts them in the US: week 1 has January 1, from Sunday on."""
+    """Return the week-based year and the week number, as Java counts them in the US locale.
+
+    Weeks begin on Sunday, and week 1 is the week that contains January 1.
+    """
     saturday = at + timedelta(days=6 - at.isoweekday() % 7)
     return saturday.year, (saturday.timetuple().tm_yday + 6) // 7
 
@@ -48,10 +54,10 @@ _ZONE: Final = r"(Z|UTC|GMT|(?:GMT)?[+-]\d\d(?::?\d\d)?)"
 
 
 class DatePattern:
-    """A compiled pattern."""
+    """A compiled Java date pattern."""
 
     def __init__(self, pattern: str) -> None:
-        """Raises `ValueError`."""
+        """Compile `pattern`. Raises `ValueError` if it is not valid."""
         self._pattern = pattern
         self._parts: list[tuple[str, int] | str] = []
         for match in _TOKEN.finditer(pattern):
@@ -67,18 +73,21 @@ class DatePattern:
         )
 
     def format(self, at: datetime, nanos: int = 0) -> str:
-        """`at` in its own time zone. `nanos` are those beyond its microseconds."""
+        """Format `at` in its own time zone. `nanos` adds 0 to 999 nanoseconds to it."""
         return "".join(p if isinstance(p, str) else _field(at, nanos, *p) for p in self._parts)
 
     def parse(self, text: str) -> datetime:
-        """A time in UTC; text without a zone is UTC. Raises `DataError`."""
+        """Parse `text` into a time in UTC.
+
+        Text without a zone counts as UTC. Raises `DataError`.
+        """
         at, nanos = self.parse_with_nanos(text)
         if nanos:
             raise DataError("the time has digits beyond microseconds")
         return at
 
     def parse_with_nanos(self, text: str) -> tuple[datetime, int]:
-        """As `parse`, and the nanoseconds beyond the time's microseconds."""
+        """Like `parse`, but also return the 0 to 999 nanoseconds that a `datetime` can't hold."""
         match = self._regex.fullmatch(text)
         try:
             if match is None:
@@ -89,6 +98,7 @@ class DatePattern:
             raise DataError(f"the text is not a date of the form {self._pattern}") from None
 
     def _expression(self, index: int) -> str:
+        """Return the regular expression that matches the pattern's part at `index`."""
         part = self._parts[index]
         if isinstance(part, str):
             return re.escape(part)
@@ -99,7 +109,8 @@ class DatePattern:
             return "([a-z]{2,9})"
         following = self._parts[index + 1] if index + 1 < len(self._parts) else ""
         packed = not isinstance(following, str) and following[0] in _NUMBERS
-        if letter in "yY" and not packed:  # Java would read 24 as the year 24 with yyyy
+        # For `yyyy`, require four digits. Java would read "24" as the year 24 AD.
+        if letter in "yY" and not packed:
             return r"(\d{4})" if width > 2 else r"(\d{2}|\d{4})"
         return rf"(\d{{{width}}})" if packed else r"(\d{1,9})"
 
@@ -124,6 +135,7 @@ def _field(at: datetime, nanos: int, letter: str, width: int) -> str:
 
 
 def _assemble(fields: dict[tuple[str, int], str]) -> tuple[datetime, int]:
+    """Build a UTC time and its extra nanoseconds from the text that each pattern letter matched."""
     got: dict[str, int] = {}
     zone = UTC
     for (letter, width), text in fields.items():

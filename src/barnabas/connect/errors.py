@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 
 class ConnectError(Exception):
-    """A failure whose message is complete: status and log show it without a traceback."""
+    """A failure that its message fully explains. Statuses and logs show it without a traceback."""
 
 
 class RetriableError(ConnectError):
@@ -16,7 +16,7 @@ class RetriableError(ConnectError):
 
 
 class Unavailable(ConnectError, ConnectionError):
-    """The other system is down. The task restarts with back-off from its committed offsets."""
+    """The external system is down. The task restarts with back-off from its committed offsets."""
 
 
 class DataError(ConnectError):
@@ -26,7 +26,8 @@ class DataError(ConnectError):
 class MismatchError(DataError):
     """A record does not fit the config or the target, and similar records will fail too.
 
-    It is a bad record, but its message does not advise `errors.tolerance=all`.
+    It is handled like any other bad record, except that the error message does not suggest
+    `errors.tolerance=all`.
     """
 
 
@@ -52,7 +53,7 @@ def raise_problems(problems: list[Problem]) -> None:
 
 
 def require(module: str, extra: str) -> Any:
-    """Import an optional library. Raises `ConnectError` that says how to install it."""
+    """Import an optional library. If it is missing, raise `ConnectError` with an install hint."""
     try:
         return import_module(module)
     except ModuleNotFoundError as error:

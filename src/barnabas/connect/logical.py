@@ -1,4 +1,8 @@
-"""Logical types and their stored form, and values as the text that Java makes of them."""
+"""Converts Connect's logical types to and from the integers and bytes that store them.
+
+The logical types are Decimal, Date, Time and Timestamp. The module also formats any value as the
+text that Java would print.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,10 @@ from barnabas.connect.schema import Schema
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 DAY_MS: Final = 86_400_000
 MAX_DECIMAL_DIGITS: Final = 150_000
-"""A little more than PostgreSQL's numeric holds. Bounds the work that `1e999999999` causes."""
+"""The most digits that a Decimal may have, a little more than PostgreSQL's numeric holds.
+
+It limits the work that a value such as `1e999999999` can cause.
+"""
 _EPOCH_DAY: Final = EPOCH.toordinal()
 _MS: Final = timedelta(milliseconds=1)
 _EXACT: Final = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
@@ -54,7 +61,7 @@ def to_epoch_ms(value: date | time) -> int:
 
 
 def from_epoch_ms(ms: int) -> datetime:
-    """A time in UTC. Raises `DataError`."""
+    """Return the UTC time for milliseconds since the epoch. Raises `DataError` if out of range."""
     try:
         return EPOCH + ms * _MS
     except OverflowError:
@@ -73,7 +80,10 @@ def scale_of(schema: Schema) -> int:
 
 
 def unscaled(value: Decimal, scale: int) -> int:
-    """The digits of `value` at `scale`. Raises `DataError` instead of rounding."""
+    """Return `value` times 10 to the power `scale` as an integer.
+
+    Raises `DataError` if that would need rounding.
+    """
     if not value.is_finite() or abs(value.adjusted()) > MAX_DECIMAL_DIGITS:
         raise DataError("the Decimal is not finite, or has too many digits")
     shifted = value.scaleb(scale, _EXACT)
@@ -102,7 +112,10 @@ def decimal_from_bytes(data: bytes, scale: int) -> Decimal:
 
 
 def to_float32(value: float) -> float:
-    """The shortest decimal number that is the same float32: 0.1, not 0.10000000149."""
+    """Round `value` to float32, and return the shortest decimal that denotes the result.
+
+    For example, the result for 0.1 is 0.1 and not 0.10000000149.
+    """
     try:
         packed = struct.pack(">f", value)
     except OverflowError:
@@ -116,7 +129,7 @@ def to_float32(value: float) -> float:
 
 
 def float_text(value: float) -> str:
-    """As Java's `Double.toString`: 1.5, 1.0E10, NaN."""
+    """Format a float as Java's `Double.toString` does: 1.5, 1.0E10, NaN."""
     if not math.isfinite(value):
         return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
     if value == 0 or 1e-3 <= abs(value) < 1e7:
@@ -127,7 +140,7 @@ def float_text(value: float) -> str:
 
 
 def temporal_text(value: date | time) -> str:
-    """ISO 8601 in UTC with milliseconds, or with microseconds if it has them."""
+    """Format a date or time as ISO 8601 in UTC, with milliseconds or, if needed, microseconds."""
     if not isinstance(value, datetime | time):
         return value.isoformat()
     digits = "microseconds" if value.microsecond % 1000 else "milliseconds"
@@ -137,7 +150,7 @@ def temporal_text(value: date | time) -> str:
 
 
 def text_of(value: Any, schema: Schema | None = None) -> str:
-    """A value as Java's `toString` shows it; bytes are base64 and times ISO 8601."""
+    """Format a value as Java's `toString` does, with bytes as base64 and times as ISO 8601."""
     if isinstance(value, str):
         return value
     if value is None or isinstance(value, bool):

@@ -1,4 +1,9 @@
-"""Writes and applies the header with the microseconds of times. See `wire.micros_header`."""
+"""Preserves the microseconds of times in a record header.
+
+Connect's Time and Timestamp are stored as milliseconds. For a record with more precise times, a
+source adds a header that has the full values (`headers_of`), and a sink puts them back (`restore`).
+`wire.micros_header` defines the header's format.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +26,19 @@ from barnabas.wire.micros_header import Times, step
 HEADER: Final = micros_header.HEADER
 SETTING: Final = "microseconds.header"
 _Find: TypeAlias = Callable[[Any, str, dict[str, int]], None]
-"""Gets a value and its pointer, and adds the times in it that are not whole milliseconds."""
+"""A function that searches a value for times that are not whole milliseconds.
+
+Its arguments are the value, the value's JSON pointer, and a dict to which it adds each time that it
+finds, as microseconds by pointer.
+"""
 _dump: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 
 
 def _count(value: object) -> int | None:
-    """A finite time's microseconds since midnight or since 1970."""
+    """Return a time's microseconds since midnight, or a timestamp's since 1970.
+
+    The result is None for an infinite timestamp, and for a value that is not a time.
+    """
     if isinstance(value, datetime):
         return Timestamp.of(value).micros
     if isinstance(value, time):
@@ -37,12 +49,12 @@ def _count(value: object) -> int | None:
 
 
 def has_fraction(value: object) -> bool:
-    """Whether this is a time that milliseconds can't hold."""
+    """Whether `value` is a time that is not a whole number of milliseconds."""
     return bool((_count(value) or 0) % 1000)
 
 
 def cut(value: Time | Timestamp) -> Time | Timestamp:
-    """The time in whole milliseconds, rounded down."""
+    """Return the time rounded down to whole milliseconds."""
     return replace(value, micros=value.micros // 1000 * 1000) if has_fraction(value) else value
 
 
@@ -53,7 +65,10 @@ def _find_time(value: Any, pointer: str, found: dict[str, int]) -> None:
 
 @lru_cache(maxsize=1000)
 def _finder(schema: Schema | None) -> _Find | None:
-    """None for a schema without times. A value of the wrong type is left to the converter."""
+    """Build the search function for values of `schema`, or return None if it has no times.
+
+    The function skips a value of the wrong type, which the converter reports.
+    """
     if schema is None:
         return None
     if schema.name in (TIME_NAME, TIMESTAMP_NAME):
@@ -82,9 +97,10 @@ def _items(value: Any) -> Iterator[tuple[Any, Any]]:
 
 
 def headers_of(batch: Batch, *, key: bool, value: bool) -> list[str | None] | None:
-    """The header's text for each record; None where none is needed. Raises `DataError`.
+    """Return the header's text for each record of `batch`. Raises `DataError`.
 
-    `key` and `value` say which parts need it.
+    An entry is None if its record needs no header, and the whole result is None if no record does.
+    `key` and `value` say whether to search the keys and the values.
     """
     in_key = _finder(batch.key_schema) if key else None
     in_value = _finder(batch.value_schema) if value else None
@@ -102,10 +118,14 @@ def headers_of(batch: Batch, *, key: bool, value: bool) -> list[str | None] | No
 
 
 def restore(data: bytes | None, parts: dict[str, Any], schemas: dict[str, Schema | None]) -> bool:
-    """Put a header's digits into the `key` and `value` of `parts`. Raises `DataError`.
+    """Restore the microseconds from the header `data` into a record's key and value.
 
-    A time that is read without its schema stays a number of milliseconds, and gets decimals.
-    Returns whether each field that the header names was found with the same millisecond.
+    `parts` holds the value and any key, under the names "value" and "key", and is changed in place.
+    A time that was read without its schema stays a number of milliseconds, and gains decimal
+    places.
+
+    Return True if every field that the header names was found and still had the same millisecond.
+    Raises `DataError`.
     """
     try:
         times = micros_header.parse(data)
@@ -123,6 +143,7 @@ def restore(data: bytes | None, parts: dict[str, Any], schemas: dict[str, Schema
 
 
 def _put(parts: dict[str, Any], steps: tuple[str, ...], micros: int, *, typed: bool) -> bool:
+    """Restore one time, at the path `steps`. Return False if no field there has its millisecond."""
     for holder, name in micros_header.places(parts, steps):
         value = holder[name]
         if _count(value) in (micros, micros - micros % 1000):

@@ -1,4 +1,7 @@
-"""Regular expressions from configs: RE2's syntax, so no pattern can take exponential time."""
+"""Compiles the regular expressions in configs, and makes valid topic names.
+
+The expressions use RE2's syntax, so that no pattern can take exponential time.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,15 @@ _TOKEN: Final = re.compile(r"\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*+\]|.", re.DO
 
 
 def topic_name(text: str) -> str:
-    """`text` with '_' for each character that a topic's name can't have."""
+    """Return `text` with '_' in place of each character that a topic name may not contain."""
     return re.sub(r"[^A-Za-z0-9._-]", "_", text)
 
 
 def check_own_topics(tables: Iterable[tuple[str, str]]) -> None:
-    """Raise `ConnectError` if two tables would share a topic. Each comes with its topic's name."""
+    """Raise `ConnectError` if two tables would be written to the same topic.
+
+    `tables` has pairs of a table's name and its topic's name, before `topic_name` is applied.
+    """
     owners: dict[str, str] = {}
     for table, text in tables:
         if (other := owners.setdefault(topic := topic_name(text), table)) != table:
@@ -33,7 +39,7 @@ def check_own_topics(tables: Iterable[tuple[str, str]]) -> None:
 
 
 class _Excluding:
-    """A pattern that matches only where a second one does not."""
+    """A compiled pattern that matches where `rest` matches and `excluded` does not."""
 
     def __init__(self, text: str, rest: Any, excluded: Any) -> None:
         self.pattern, self.groups, self.groupindex = text, rest.groups, rest.groupindex
@@ -50,7 +56,7 @@ class _Excluding:
 
 
 def _outside_groups(text: str, character: str) -> int | None:
-    """The first place of `character` that is in no group or class, and is not escaped."""
+    """Return the index of the first unescaped `character` outside any group or character class."""
     depth = 0
     for token in _TOKEN.finditer(text):
         if token[0] == character and not depth:
@@ -60,10 +66,11 @@ def _outside_groups(text: str, character: str) -> int | None:
 
 
 def compile_pattern(text: str) -> Any:
-    """An object with `fullmatch`, `match` and `search`, as `re` has. Raises `ValueError`.
+    """Compile `text` into an object with `fullmatch`, `match` and `search`. Raises `ValueError`.
 
-    RE2 has no look-ahead, which is how Java's configs say "all but these". After plain text, as in
-    `shop.(?!audit).*`, it has a fixed place and can run as a pattern of its own.
+    Configs written for Java use negative look-ahead to say "all but these", and RE2 has no
+    look-ahead. It is supported here if only plain text precedes it, as in `shop.(?!audit).*`. Its
+    position in the input is then fixed, so it can run as a separate pattern.
     """
     found = _LOOK_AHEAD.match(text)
     if found is None or "\\Q" in text or _outside_groups(text, "|") is not None:
@@ -75,7 +82,8 @@ def compile_pattern(text: str) -> Any:
     if not conditions or tail.startswith(tuple("*+?{")):
         return _compile(text)
     excluded = f"(?:{'|'.join(conditions)})"
-    # Repeated no times, the look-ahead's groups keep their numbers.
+    # The main pattern keeps the look-ahead, repeated zero times, so that no group changes its
+    # number.
     return _Excluding(text, _compile(f"{prefix}{excluded}{{0}}{tail}"), _compile(prefix + excluded))
 
 
@@ -93,6 +101,7 @@ def _compile(text: str) -> Any:
 
 
 def _by_best_engine(text: str) -> Any:
+    """Compile with the RE2 library if it is installed, and otherwise with `barnabas.automata`."""
     try:
         import re2
     except ImportError:

@@ -1,4 +1,4 @@
-"""An entry in the table of plugins."""
+"""Describes a plugin by its names and its class, without having to import the class."""
 
 from __future__ import annotations
 
@@ -19,8 +19,12 @@ PluginClass: TypeAlias = "type[Connector | Converter | Transform | Predicate]"
 
 @dataclass(frozen=True, slots=True)
 class Plugin:
-    """`kind` is source, sink, converter, transformation or predicate. `name` is Java's class name
-    where there is one. `target` is the class, or the name of a module that has `attribute`."""
+    """One plugin that a worker can load.
+
+    `kind` is source, sink, converter, transformation or predicate. `name` is the Java class name if
+    the plugin has a Java counterpart. `target` is either the class itself, or the name of a module
+    in which `attribute` names the class.
+    """
 
     kind: str
     name: str
@@ -28,21 +32,27 @@ class Plugin:
     attribute: str = ""
     aliases: Sequence[str] = ()
     own_names: Sequence[str] = ()
-    """Short names that Barnabas's manual uses for its own output, although Java would find them."""
+    """Short names that select Barnabas's native output, even though Java would accept them too.
+
+    Barnabas's manual uses these names, so `is_java_name` is false for them.
+    """
 
     @property
     def names(self) -> set[str]:
-        """The full name, the simple name with and without its suffix, and the aliases."""
+        """All names of the plugin: the full name, its short forms and the aliases."""
         return {*_spellings(self.name), *self.aliases}
 
     def is_java_name(self, name: str) -> bool:
-        """Whether Java's worker would find one of its own classes under this name."""
+        """Whether `name` is a name under which Java's worker would find the Java counterpart."""
         classes = [n for n in (self.name, *self.aliases) if n.startswith(("io.", "org.", "com."))]
         name = name.strip()
         return name not in self.own_names and any(name in _spellings(each) for each in classes)
 
     def load(self) -> PluginClass:
-        """The class. Raises `ConnectError` if a library that it needs is missing."""
+        """Import and return the class.
+
+        Raises `ConnectError` if a library that it needs is missing.
+        """
         if not isinstance(self.target, str):
             return self.target
         try:
@@ -53,5 +63,6 @@ class Plugin:
 
 
 def _spellings(name: str) -> set[str]:
+    """Return a class's full name, and its simple name with and without Connector or Converter."""
     simple = name.rpartition(".")[2]
     return {name, simple, simple.removesuffix("Connector").removesuffix("Converter") or simple}

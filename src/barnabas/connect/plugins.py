@@ -1,6 +1,7 @@
-"""Finds plugins by name: built in, installed with an entry point, or in `plugin.path`.
+"""Finds plugins by name.
 
-A name from a connector's config is only ever looked up here. It is never imported.
+A plugin is built in, installed with an entry point, or found in `plugin.path`. A class name in a
+connector's config is only looked up among these plugins. It is never used to import a module.
 """
 
 from __future__ import annotations
@@ -45,19 +46,25 @@ class Plugins:
     """All plugins of a worker. Built-in ones are imported when they are first used."""
 
     def __init__(self, paths: Iterable[Path] = (), extra: Iterable[Any] = ()) -> None:
-        """`extra` are classes or functions. Raises `ConnectError` for a file that fails to load."""
+        """Load the plugins in `paths`, and add the classes or functions in `extra`.
+
+        Raises `ConnectError` if a file fails to load.
+        """
         self._own = [plugin_of(each) for each in extra]
         for path in paths:
             self._own += _in_path(path)
 
     @cached_property
     def all(self) -> list[Plugin]:
-        """Every plugin."""
+        """All plugins: first the user's, then the installed ones, then the built-in ones."""
         built_in = (*connectors.BUILT_IN, *converters.BUILT_IN, *transforms.BUILT_IN)
         return [*self._own, *_installed(), *built_in]
 
     def find(self, name: str, *kinds: str) -> Plugin:
-        """The plugin with this full name, simple name or alias. Raises `UnknownPlugin`."""
+        """Return the plugin with this full name, simple name or alias. Raises `UnknownPlugin`.
+
+        If `kinds` are given, only plugins of those kinds are considered.
+        """
         name = name.strip()
         candidates = [each for each in self.all if not kinds or each.kind in kinds]
         found = [each for each in candidates if each.name == name][:1] or [
@@ -72,7 +79,7 @@ class Plugins:
 
 
 def _advice(name: str, installed: list[Plugin]) -> str:
-    """The name that was probably meant, if it is a slip of the finger, and what is installed."""
+    """Return a hint for an unknown plugin name, with a likely correction and what is installed."""
     simple = name.rstrip(".").rpartition(".")[2][:200]
     known = sorted(other for each in installed for other in each.names if "." not in other)
     meant = next((other for other in known if is_typo(simple, other)), None)
@@ -87,12 +94,12 @@ def _advice(name: str, installed: list[Plugin]) -> str:
 
 
 def version_of(kind: type) -> str:
-    """What a plugin's class says, or else the version of Barnabas."""
+    """Return the `version` that a plugin's class declares, or else the version of Barnabas."""
     return getattr(kind, "version", None) or __version__
 
 
 def plugin_of(found: Any, *aliases: str) -> Plugin:
-    """The entry for a class, or for a function that is a transform or predicate."""
+    """Make a `Plugin` from a class, or from a function that is a transform or a predicate."""
     name = f"{found.__module__}.{found.__name__}"
     made = from_function(found) if inspect.isfunction(found) else found
     for kind, base in _BASES.items():
@@ -136,7 +143,7 @@ def _import(file: Path) -> ModuleType:
     if loaded is not None or name in sys.stdlib_module_names:
         raise ConnectError(f"plugin.path: rename {top}; Python already has a module {name!r}")
     if str(top.parent) not in sys.path:
-        sys.path.append(str(top.parent))  # plugins may import their neighbours
+        sys.path.append(str(top.parent))  # so that a plugin can import the modules next to it
     spec = importlib.util.spec_from_file_location(name, file)
     assert spec is not None
     assert spec.loader is not None

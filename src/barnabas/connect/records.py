@@ -48,15 +48,21 @@ class Record:
     """Milliseconds since the epoch."""
     partition: int | None = None
     offset: int | None = None
-    """Sinks: the record's offset in `origin`."""
+    """In a sink, the record's offset in the partition `origin`."""
     origin: TopicPartition | None = None
-    """Sinks: where the record was read, whatever transforms did to `topic`."""
+    """In a sink, the topic and partition that the record was read from.
+
+    Transforms don't change it.
+    """
     source_partition: Position | None = None
-    """Sources: which file, table or stream it comes from."""
+    """In a source, identifies the file, table or stream that the record was read from."""
     source_offset: Position | None = None
-    """Sources: where to go on once it is written."""
+    """In a source, the position at which to resume once this record has been written."""
     operation: Operation = Operation.INSERT
-    """Sinks with a `change_policy`: what to do with the row. A delete's value may be the old row."""
+    """In a sink with a `change_policy`, what to do with the row.
+
+    A delete's value may be the old row.
+    """
 
     def replace(self, **changes: Any) -> Record:
         """Return a copy with the attributes in `changes`."""
@@ -65,11 +71,11 @@ class Record:
 
 @dataclass(slots=True)
 class Batch:
-    """Records as columns of equal length. Iterating gives a `Record` for each.
+    """Records that share a topic and schemas, stored as columns of equal length.
 
-    A column that is None is empty for all records. The other attributes are those of `Record`;
-    `source_offset` is the position after the last record. A source may return a batch without
-    values to move its offset.
+    Iterating over a batch gives a `Record` for each row. A column may be None if no record has a
+    value in it. The other attributes are those of `Record`, and `source_offset` is the position
+    after the last record. A source may return a batch without values, just to advance its offset.
 
     Raises:
         ValueError: The columns differ in length.
@@ -93,7 +99,7 @@ class Batch:
     source_partition: Position | None = None
     source_offset: Position | None = None
     operations: Sequence[Operation] | None = None
-    """None if all records are inserts."""
+    """The operation of each record, or None if all records are inserts."""
 
     def __post_init__(self) -> None:
         if isinstance(self.values, str | bytes | dict):
@@ -140,9 +146,10 @@ class Batch:
 
 
 def batched(records: Iterable[Record], *, merge_nulls: bool = False) -> list[Batch]:
-    """Consecutive records with the same topic, partitions and schemas as batches, in order.
+    """Group consecutive records that have the same topic, partitions and schemas into batches.
 
-    With `merge_nulls` a null key or value without a schema joins the batch before it.
+    The order is kept. With `merge_nulls`, a null key or value without a schema fits any schema, so
+    it does not start a new batch.
     """
     runs: list[list[Record]] = []
     first: Record | None = None

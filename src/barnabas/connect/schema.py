@@ -60,9 +60,9 @@ class Schema:
     parameters: Mapping[str, str] = field(default_factory=dict)
     fields: tuple[Field, ...] = ()
     keys: Schema | None = None
-    """Of a map."""
+    """The schema of a map's keys."""
     values: Schema | None = None
-    """Of a map or an array."""
+    """The schema of a map's values or of an array's elements."""
 
     INT8: ClassVar[Schema]
     INT16: ClassVar[Schema]
@@ -94,7 +94,7 @@ class Schema:
 
     @cached_property
     def by_name(self) -> dict[str, Schema]:
-        """The schemas of a struct's fields."""
+        """The schemas of a struct's fields, by field name."""
         return dict(self.fields)
 
     @staticmethod
@@ -120,7 +120,7 @@ class Schema:
         """Return the schema of a decimal number.
 
         Args:
-            scale, precision: The number of digits after the point, and in all.
+            scale, precision: The number of digits after the decimal point, and the total number.
             **options: As in `struct`.
         """
         parameters = {"scale": str(scale)}
@@ -129,7 +129,7 @@ class Schema:
         return Schema("bytes", name=DECIMAL_NAME, version=1, parameters=parameters, **options)
 
     def as_optional(self, optional: bool = True) -> Schema:
-        """Return the same schema, which allows None if `optional` is true."""
+        """Return this schema with `optional` set. An optional schema allows None."""
         return self if self.optional == optional else replace(self, optional=optional)
 
     def replace(self, **changes: Any) -> Schema:
@@ -137,9 +137,9 @@ class Schema:
         return replace(self, **changes)
 
     def with_fields(self, fields: Iterable[tuple[str, Schema]], **options: Any) -> Schema:
-        """Return a required struct of `fields` with this one's name, version, doc and parameters.
+        """Return a struct of `fields` that keeps this schema's name, version, doc and parameters.
 
-        `options` sets other attributes.
+        `options` sets other attributes. The struct is not optional unless they say so.
         """
         return Schema.struct(
             fields,

@@ -1,7 +1,8 @@
-"""Dates, times and intervals over the whole range that databases have.
+"""Dates, times and intervals that cover the whole range that databases allow.
 
-Python's own types end at the years 1 and 9999 and at 23:59:59.999999, and know neither infinity nor
-months. These hold plain integers, on the proleptic Gregorian calendar in which 1 BC is the year 0.
+Python's types are limited to the years 1 to 9999 and to times before 24:00. They also have no
+infinity, and `timedelta` has no months. The classes here hold plain integers instead. They use the
+proleptic Gregorian calendar, in which 1 BC is the year 0.
 """
 
 from __future__ import annotations
@@ -14,10 +15,13 @@ from typing import Final
 
 DAY_US: Final = 86_400_000_000
 DATE_INFINITY: Final = 2**31 - 1
-"""The day number of `infinity`; that of `-infinity` is -2**31."""
+"""The day number that stands for `infinity`. The number for `-infinity` is -2**31."""
 TIMESTAMP_INFINITY: Final = 9223372036825200000
 TIMESTAMP_MINUS_INFINITY: Final = -9223372036832400000
-"""Debezium's numbers for the infinite timestamps. In microseconds it also uses int64's ends."""
+"""The numbers that Debezium writes for the infinite timestamps.
+
+For timestamps in microseconds it also uses the largest and the smallest int64.
+"""
 _DEBEZIUM_DAYS: Final = {
     2146033979: DATE_INFINITY,
     -2147472692: DATE_INFINITY,
@@ -27,7 +31,7 @@ _FOREVER_US: Final = 1 << 80
 _FOREVER_MONTHS: Final = 1 << 31
 _SIGNS: Final = {"infinity": 1, "+infinity": 1, "-infinity": -1}
 _CYCLE_DAYS: Final = 146_097
-"""The calendar repeats after 400 years."""
+"""The number of days in 400 years, after which the calendar repeats."""
 _EPOCH: Final = datetime(1970, 1, 1)
 _UTC_EPOCH: Final = _EPOCH.replace(tzinfo=UTC)
 _EPOCH_DAY: Final = _EPOCH.toordinal()
@@ -42,7 +46,7 @@ _TIMESTAMP_TEXT: Final = re.compile(
 _USUAL_TIMESTAMP: Final = re.compile(
     r"[12]\d{3}-\d\d-\d\d[T ](?!24)\d\d:\d\d:\d\d(?:\.\d{1,6})?(?:Z|\+00)?", re.ASCII
 )
-"""What Python's own, faster parser reads in the same way."""
+"""Matches the common timestamps, which the faster `datetime.fromisoformat` parses correctly."""
 _PART: Final = r"(?:(-?\d{{1,12}}){})?"
 _INTERVAL_TEXT: Final = re.compile(
     f"P(?=.){''.join(map(_PART.format, 'YMWD'))}"
@@ -71,23 +75,26 @@ def _infinity_text(sign: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Date:
-    """A day, counted from 1970-01-01."""
+    """A date, as the number of days since 1970-01-01."""
 
     days: int
 
     @staticmethod
     def of(value: date) -> Date:
-        """The same day as Python's."""
+        """Convert from Python's `date`."""
         return Date(value.toordinal() - _EPOCH_DAY)
 
     @staticmethod
     def from_number(days: int) -> Date:
-        """From a record's day number, which may be Debezium's for an infinity."""
+        """Convert from the day number in a record, including Debezium's numbers for infinity."""
         return Date(_DEBEZIUM_DAYS.get(days, days))
 
     @staticmethod
     def parse(text: str) -> Date:
-        """From ISO 8601 or PostgreSQL's text, with `BC` or `infinity`. Raises `ValueError`."""
+        """Parse ISO 8601 or PostgreSQL's format, including `BC` and `infinity`.
+
+        Raises `ValueError`.
+        """
         if text in _SIGNS:
             return Date(DATE_INFINITY if _SIGNS[text] > 0 else ~DATE_INFINITY)
         if not (found := _DATE_TEXT.fullmatch(text)):
@@ -100,18 +107,18 @@ class Date:
         return (self.days >= DATE_INFINITY) - (self.days <= -DATE_INFINITY)
 
     def civil(self) -> tuple[int, int, int]:
-        """Year, month and day."""
+        """Return the year, month and day."""
         cycles, rest = divmod(self.days + _EPOCH_DAY - 1, _CYCLE_DAYS)
         day = date.fromordinal(rest + 1)
         return day.year + cycles * 400, day.month, day.day
 
     def native(self) -> date | Date:
-        """Python's date if it can hold this one, else this one."""
+        """Return Python's `date` if it can hold this value, and otherwise `self`."""
         ordinal = self.days + _EPOCH_DAY
         return date.fromordinal(ordinal) if 1 <= ordinal <= 3_652_059 else self
 
     def __str__(self) -> str:
-        """ISO 8601; years outside 0 to 9999 have a sign."""
+        """Format as ISO 8601. A year outside 0 to 9999 gets a sign."""
         if self.infinite:
             return _infinity_text(self.infinite)
         year, month, day = self.civil()
@@ -120,25 +127,28 @@ class Date:
 
 @dataclass(frozen=True, slots=True)
 class Time:
-    """Microseconds since midnight. It may be 24:00, and in MySQL negative or up to 838 hours."""
+    """A time of day, as microseconds since midnight.
+
+    It may be 24:00. A value from MySQL may also be negative, or as large as 838 hours.
+    """
 
     micros: int
 
     @staticmethod
     def of(value: time) -> Time:
-        """The same time as Python's."""
+        """Convert from Python's `time`."""
         seconds = (value.hour * 60 + value.minute) * 60 + value.second
         return Time(seconds * 1_000_000 + value.microsecond)
 
     @staticmethod
     def parse(text: str) -> Time:
-        """From `HH:MM[:SS[.ffffff]]`. Raises `ValueError`."""
+        """Parse `HH:MM[:SS[.ffffff]]`. Raises `ValueError`."""
         if not (found := _TIME_TEXT.fullmatch(text)):
             raise ValueError("it is not a time such as 23:59:59")
         return Time(_micros(*found.groups()[1:]) * (-1 if found[1] else 1))
 
     def native(self) -> time | Time:
-        """Python's time if it can hold this one, else this one."""
+        """Return Python's `time` if it can hold this value, and otherwise `self`."""
         return (_EPOCH + self.micros * _US).time() if 0 <= self.micros < DAY_US else self
 
     def __str__(self) -> str:
@@ -149,27 +159,37 @@ class Time:
 
 @dataclass(frozen=True, slots=True)
 class Timestamp:
-    """Microseconds since 1970: an instant if `zoned`, else what a clock on the wall shows."""
+    """A timestamp, as microseconds since 1970.
+
+    If `zoned` is true it is an instant, counted in UTC. Otherwise it is a local time without a
+    zone.
+    """
 
     micros: int
     zoned: bool = False
 
     @staticmethod
     def of(value: datetime) -> Timestamp:
-        """The same as Python's; zoned if that has a zone."""
+        """Convert from Python's `datetime`. The result is zoned if `value` has a time zone."""
         zoned = value.tzinfo is not None
         return Timestamp((value - (_UTC_EPOCH if zoned else _EPOCH)) // _US, zoned)
 
     @staticmethod
     def from_number(number: int, unit_us: int = 1, *, zoned: bool = False) -> Timestamp:
-        """From a record's count of units of `unit_us` microseconds, or its number for an infinity."""
+        """Convert from the number in a record, which counts units of `unit_us` microseconds.
+
+        The numbers that are reserved for infinity give an infinite timestamp.
+        """
         if number in (TIMESTAMP_INFINITY, TIMESTAMP_MINUS_INFINITY, 2**63 - 1, -(2**63)):
             return Timestamp(_FOREVER_US if number > 0 else -_FOREVER_US, zoned)
         return Timestamp(number * unit_us, zoned)
 
     @staticmethod
     def parse(text: str) -> Timestamp:
-        """From ISO 8601 or PostgreSQL's text; zoned if it has an offset. Raises `ValueError`."""
+        """Parse ISO 8601 or PostgreSQL's format. Raises `ValueError`.
+
+        The result is zoned if the text has a UTC offset.
+        """
         if text in _SIGNS:
             return Timestamp(_SIGNS[text] * _FOREVER_US)
         if _USUAL_TIMESTAMP.fullmatch(text):
@@ -192,7 +212,7 @@ class Timestamp:
         return (self.micros >= _FOREVER_US) - (self.micros <= -_FOREVER_US)
 
     def number(self, unit_us: int = 1) -> int:
-        """The reverse of `from_number`, rounded down. Raises `ValueError` beyond int64."""
+        """The reverse of `from_number`, rounded down. Raises `ValueError` if int64 is too small."""
         if self.infinite:
             return TIMESTAMP_INFINITY if self.micros > 0 else TIMESTAMP_MINUS_INFINITY
         number = self.micros // unit_us
@@ -201,17 +221,17 @@ class Timestamp:
         return number
 
     def native(self) -> datetime | Timestamp:
-        """Python's datetime, in UTC if zoned, if it can hold this one; else this one."""
+        """Return Python's `datetime` (UTC if zoned) if it can hold this value, else `self`."""
         try:
             return (_UTC_EPOCH if self.zoned else _EPOCH) + self.micros * _US
         except OverflowError:
             return self
 
     def in_zone(self, zone: tzinfo, *, zoned: bool) -> Timestamp:
-        """The instant of a wall clock in `zone`, or the wall clock there of an instant.
+        """Convert a local time in `zone` to an instant (`zoned=True`), or back (`zoned=False`).
 
-        A wall time that occurs twice is the first. Outside Python's years the offset is that of the
-        nearest time inside them.
+        A local time that occurs twice is taken as its first occurrence. Outside the years that
+        Python supports, the UTC offset is that of the nearest supported time.
         """
         if self.zoned == zoned or self.infinite or zone is UTC:
             return Timestamp(self.micros, zoned)
@@ -221,7 +241,7 @@ class Timestamp:
         return Timestamp(self.micros - offset if zoned else self.micros + offset, zoned)
 
     def __str__(self) -> str:
-        """ISO 8601 with microseconds, and `Z` if zoned."""
+        """Format as ISO 8601 with microseconds, and with `Z` if zoned."""
         if self.infinite:
             return _infinity_text(self.infinite)
         days, clock = divmod(self.micros, DAY_US)
@@ -230,7 +250,10 @@ class Timestamp:
 
 @dataclass(frozen=True, slots=True)
 class Interval:
-    """Months, days and microseconds, kept apart because months and days differ in length."""
+    """A duration in months, days and microseconds.
+
+    The three are stored separately because the length of a month or a day varies.
+    """
 
     months: int = 0
     days: int = 0
@@ -238,14 +261,14 @@ class Interval:
 
     @staticmethod
     def from_number(micros: int) -> Interval:
-        """From a record's count of microseconds; the ends of int64 are the infinities."""
+        """Convert from the microseconds in a record. The extremes of int64 mean infinity."""
         if micros in (2**63 - 1, -(2**63)):
             return Interval.parse(_infinity_text(micros))
         return Interval(micros=micros)
 
     @staticmethod
     def parse(text: str) -> Interval:
-        """From ISO 8601 with a sign on each part, or `infinity`. Raises `ValueError`."""
+        """Parse `infinity`, or ISO 8601 in which each part may have a sign. Raises `ValueError`."""
         if text in _SIGNS:
             return Interval(_SIGNS[text] * _FOREVER_MONTHS * 2)
         if not (found := _INTERVAL_TEXT.fullmatch(text)):
@@ -262,7 +285,7 @@ class Interval:
         return (self.months > _FOREVER_MONTHS) - (self.months < -_FOREVER_MONTHS)
 
     def __str__(self) -> str:
-        """As Debezium writes it: P1Y2M3DT4H5M6.78S."""
+        """Format as Debezium does: P1Y2M3DT4H5M6.78S."""
         if self.infinite:
             return _infinity_text(self.infinite)
         years, months = _split(self.months, 12)
@@ -273,6 +296,6 @@ class Interval:
 
 
 def _split(number: int, unit: int) -> tuple[int, int]:
-    """As `divmod`, but both parts have the number's sign."""
+    """Like `divmod`, but both results have the sign of `number`."""
     whole, rest = divmod(abs(number), unit)
     return (whole, rest) if number >= 0 else (-whole, -rest)

@@ -79,7 +79,7 @@ def apply_transforms(
 
 
 class _Harness:
-    """One task of a connector. Use it in a `with` block."""
+    """Runs one task of a connector. Use it in a `with` block."""
 
     task: Any
     """The instance of the connector's class."""
@@ -115,7 +115,7 @@ class _Harness:
         self._spec = load(self.task_configs[task_id], *known).checked()
         self._task_id = task_id
         self.reported: list[tuple[Record, Exception]] = []
-        """The bad records that the task has reported, whatever `errors.tolerance` says."""
+        """The bad records that the task has reported, regardless of `errors.tolerance`."""
 
     def __enter__(self) -> Self:
         self._call = Caller()
@@ -145,7 +145,9 @@ class _Harness:
 
 
 class SourceHarness(_Harness):
-    """Drives a source. Before entering, `offsets` may be set to what is stored.
+    """Runs a source task in a test.
+
+    To start from stored offsets, set `offsets` before entering the `with` block.
 
     Example:
         with SourceHarness(Counter) as source:
@@ -170,7 +172,7 @@ class SourceHarness(_Harness):
         self.offsets = self.task.context.offsets()
 
     def poll(self) -> list[Record]:
-        """The records of one poll, transformed. Raises if the converters refuse one."""
+        """Poll once and return the transformed records. Raises if a converter refuses a record."""
         batches = as_batches(self._call(self.task.poll))
         self._polled |= positions_of(batches)
         records = _transformed(self._spec, (record for batch in batches for record in batch))
@@ -178,14 +180,14 @@ class SourceHarness(_Harness):
         return records
 
     def read(self) -> list[Record]:
-        """Poll until a poll gives nothing and the source has no backlog."""
+        """Poll until there are no more records and no backlog, and return all the records."""
         records: list[Record] = []
         while (more := self.poll()) or self.task.context.backlog:
             records += more
         return records
 
     def commit(self) -> SourceOffsets:
-        """Store the offsets of everything polled, and tell the task. Returns all offsets."""
+        """Store the polled offsets, call the task's `commit`, and return all stored offsets."""
         polled, self._polled = self._polled, {}
         self.task.context.stored |= polled
         self.offsets = self.task.context.offsets()
@@ -195,9 +197,10 @@ class SourceHarness(_Harness):
 
 
 class SinkHarness(_Harness):
-    """Drives a sink. It keeps what was put, and `restart` delivers the uncommitted part again.
+    """Runs a sink task in a test.
 
-    It takes the `arguments` and `options` of `SourceHarness`.
+    The harness keeps the records that you `put`, and `restart` delivers the uncommitted ones again.
+    It takes the same `arguments` and `options` as `SourceHarness`.
 
     Example:
         with SinkHarness(Printer, {"topics": "orders"}) as sink:
@@ -209,7 +212,7 @@ class SinkHarness(_Harness):
         super().__init__(*arguments, **options)
         self.committed: dict[TopicPartition, int] = {}
         self.topic_ids: dict[str, str] = {}
-        """A topic that is not here has its name as its id."""
+        """The id of each topic. A topic that is not listed uses its name as its id."""
         self._logs: dict[TopicPartition, list[Record]] = {}
         self._departures: list[Departure] = []
         self._committed_ids: dict[TopicPartition, str | None] = {}
@@ -233,8 +236,8 @@ class SinkHarness(_Harness):
 
         Args:
             items: Records, or plain values.
-            topic: The topic of plain values. By default the first of `topics`.
-            partition: The partition of the items that name none.
+            topic: The topic for plain values. By default, the first in the config's `topics`.
+            partition: The partition for items that don't specify one.
         """
         topic = topic or next(iter(self._spec.config["topics"]), "test")
         for item in items:
@@ -270,7 +273,7 @@ class SinkHarness(_Harness):
         self._call(self.task.tick)
 
     def commit(self) -> dict[TopicPartition, int]:
-        """Flush, and commit what the task says is safe. Returns all committed offsets."""
+        """Flush, commit what the task's `pre_commit` allows, and return all committed offsets."""
         self._call(self.task.flush)
         self.committed |= self._call(self.task.pre_commit, dict(self._positions)) or {}
         self._committed_ids |= {n: self.task.context.topic_id(n[0]) for n in self.committed}

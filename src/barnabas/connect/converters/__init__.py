@@ -1,4 +1,10 @@
-"""The built-in converters. Their modules are imported when they are first used."""
+"""The built-in converters. Their modules are imported when they are first used.
+
+`base` has the class that all converters extend. `registry` adds what Avro, Protobuf and JSON Schema
+share: the schema registry and Confluent's wire format. `mapping` checks values against their
+schemas and translates them, for those three and for `json_`. `simple`, `headers` and `binary`
+handle text, numbers and bytes.
+"""
 
 from barnabas.connect.plugin import Plugin
 

@@ -1,4 +1,8 @@
-"""Avro with a schema registry. Connect's attributes travel as `connect.*` properties."""
+"""The converter for Avro with a schema registry, built on fastavro.
+
+Attributes of Connect's schemas that Avro lacks are stored as `connect.*` properties. In the *Java
+form* (`output.form=java`), schemas are translated as Confluent's converter translates them.
+"""
 
 from __future__ import annotations
 
@@ -58,25 +62,30 @@ _COUNTS: Final = {
     "time-micros": Schema("int64", name="io.debezium.time.MicroTime"),
     "timestamp-micros": Schema("int64", name="io.debezium.time.MicroTimestamp"),
 }
-"""Confluent's converter passes these on as numbers. The names keep their meaning for a column."""
+"""The schemas that the Java form gives to Avro's times with microseconds.
+
+Confluent's converter passes such times on as plain numbers. Debezium's type names are added so that
+a sink can still choose a time type for the column.
+"""
 STYLE_SETTINGS: Final = (
     Setting(
         "connect.meta.data",
         "boolean",
         True,
-        "false leaves `connect.*` out of the Java form's Avro schemas.",
+        "Whether Avro schemas include the `connect.*` properties. Only with output.form=java.",
     ),
     Setting(
         "enhanced.avro.schema.support",
         "boolean",
         False,
-        "The Java form keeps Avro's enums, and the namespaces of a union's branches.",
+        "Preserve Avro's enums, and the namespaces of a union's branches. Only with "
+        "output.form=java.",
     ),
     Setting(
         "decimal.min.precision",
         "int",
         0,
-        "Avro's decimals get at least this many digits.",
+        "The minimum precision, in digits, of the decimals in Avro schemas.",
         minimum=0,
     ),
 )
@@ -84,18 +93,18 @@ STYLE_SETTINGS: Final = (
 
 @dataclass(frozen=True, kw_only=True)
 class AvroStyle:
-    """The settings that shape Avro schemas."""
+    """The settings that control how schemas are translated to and from Avro."""
 
     java: bool = False
     properties: bool = True
     enhanced: bool = False
     min_precision: int = 0
     micros: bool = False
-    """Connect's times get Avro's types with microseconds."""
+    """Write Connect's Time and Timestamp as Avro's `time-micros` and `timestamp-micros`."""
 
     @staticmethod
     def of(config: Config) -> AvroStyle:
-        """From a config with `STYLE_SETTINGS`."""
+        """Read the style from a config that includes `STYLE_SETTINGS`."""
         properties, enhanced, digits = (config[each.name] for each in STYLE_SETTINGS)
         java = config.java_form
         return AvroStyle(
@@ -107,7 +116,7 @@ class AvroStyle:
 
 
 class _Defaults(Writer):
-    """Values as Avro's JSON wants them in `default`."""
+    """Converts values to the JSON that the `default` of an Avro field expects."""
 
     def decimal(self, scale: int) -> Convert:
         return lambda value: logical.decimal_to_bytes(value, scale).decode("latin-1")
@@ -117,7 +126,10 @@ class _Defaults(Writer):
 
 
 class _Describer:
-    """Connect's schema as Avro's. A record is defined once and referred to by name after that."""
+    """Translates a Connect schema to an Avro schema.
+
+    Each record type is defined once, and is referred to by name after that.
+    """
 
     def __init__(self, style: AvroStyle) -> None:
         self._style = style
@@ -163,6 +175,7 @@ class _Describer:
         return node["type"] if len(node) == 1 else node
 
     def _unused(self, wanted: str) -> str:
+        """Return a valid Avro name like `wanted` that this schema does not use yet."""
         parts = (re.sub(r"\W|^(?=\d)|^$", "_", part, flags=re.ASCII) for part in wanted.split("."))
         name = base = ".".join(parts)
         number = 1
@@ -191,6 +204,7 @@ class _Describer:
 
 
 def _is_fine(schema: Schema, style: AvroStyle) -> bool:
+    """Whether `schema` is a time or timestamp that this style writes with microseconds."""
     return style.micros and schema.name in (TIME_NAME, TIMESTAMP_NAME)
 
 
@@ -218,7 +232,7 @@ def _properties(schema: Schema, style: AvroStyle) -> dict[str, Any]:
 
 
 class _Interpreter:
-    """Avro's schema, as fastavro has parsed it, as Connect's."""
+    """Translates an Avro schema, as parsed by fastavro, to a Connect schema."""
 
     def __init__(self, named: Mapping[str, Any], style: AvroStyle) -> None:
         self._named, self._style = named, style
@@ -247,7 +261,7 @@ class _Interpreter:
         if meaning == "decimal":
             return Schema.decimal(node.get("scale", 0), node.get("precision"))
         if meaning in _COUNTS and self._style.java and "connect.name" not in node:
-            del node["logicalType"]  # so that `_layout` leaves it a number
+            del node["logicalType"]  # so that `_layout` keeps it as a plain number
             node["connect.name"] = _COUNTS[meaning].name
             return _COUNTS[meaning]
         if meaning in _TEMPORAL:
@@ -286,7 +300,11 @@ class _Interpreter:
 
 
 class _Limits(_Interpreter):
-    """For writing: parameters say what the Avro type holds, whatever Connect's own claim."""
+    """An `_Interpreter` for writing, whose schemas state the limits of the Avro types.
+
+    A decimal's precision and scale, and whether a time has microseconds, are taken from the Avro
+    type itself. Any `connect.parameters` that say otherwise are ignored.
+    """
 
     def schema(self, node: Any) -> Schema:
         schema = super().schema(node)
@@ -300,7 +318,11 @@ class _Limits(_Interpreter):
 
 
 def _hide_default(node: dict[str, Any]) -> dict[str, Any]:
-    """Registries hold defaults of the wrong type, for which fastavro rejects the whole schema."""
+    """Move a field's default to another key, so that fastavro does not validate it.
+
+    Registries contain schemas whose defaults have the wrong type, and fastavro would reject the
+    whole schema for that.
+    """
     if node.keys() >= {"name", "type", "default"}:
         node[_DEFAULT] = node.pop("default")
     return node
@@ -316,7 +338,10 @@ def _default(schema: Schema, value: Any) -> Any:
 
 
 def _branch_names(branches: list[Any], *, whole: bool) -> list[str]:
-    """Names without their namespace, unless two branches would share one."""
+    """Return the field name for each branch of a union.
+
+    The namespace is dropped, unless `whole` is set or two branches would get the same name.
+    """
     full = [each if isinstance(each, str) else each.get("name", each["type"]) for each in branches]
     if whole:
         return full
@@ -328,10 +353,11 @@ def _branch_names(branches: list[Any], *, whole: bool) -> list[str]:
 
 
 def _layout(node: Any, named: Mapping[str, Any], numbers: Iterator[int]) -> Any:
-    """A schema with the same bytes as `node`, in which fastavro has nothing to guess or round.
+    """Rewrite the Avro schema `node` so that fastavro has nothing to guess or round.
 
-    A branch of a union is a record whose one field is named by the branch's position, since a value
-    does not say which branch it is from. Of the logical types only dates and times remain.
+    The result has the same binary encoding. A value does not say which branch of a union it belongs
+    to, so each branch is wrapped in a record whose only field is named after the branch's position.
+    All logical types except dates and times are removed.
     """
 
     def inner(part: Any) -> Any:
@@ -364,6 +390,7 @@ def _layout(node: Any, named: Mapping[str, Any], numbers: Iterator[int]) -> Any:
 
 
 def _has_entries(schema: Schema) -> bool:
+    """Whether `schema` is a map whose keys force Avro to store it as an array of entries."""
     return schema.keys is not None and (schema.keys.type != "string" or schema.keys.optional)
 
 
@@ -400,7 +427,7 @@ class _AvroWriter(Writer):
         return lambda value: logical.decimal_to_bytes(check(value), scale)
 
     def temporal(self, schema: Schema) -> Convert:
-        """fastavro takes the objects, and knows the unit of the registered schema."""
+        """Pass times on as objects, which fastavro converts to the registered schema's unit."""
         check = super().temporal(schema)
 
         def convert(value: Any) -> Any:
@@ -434,7 +461,9 @@ class _AvroWriter(Writer):
             return flat if (flat := name.replace(".", "_")) in names else name.rpartition(".")[2]
 
         def convert(value: Any) -> dict[str, Any] | None:
-            if isinstance(value, dict) and not value.keys() <= names:  # they have namespaces
+            # The value's branch names include their namespaces, so match them to the schema's
+            # names.
+            if isinstance(value, dict) and not value.keys() <= names:
                 value = {branch(name): each for name, each in value.items()}
             branches = enumerate(inner(value).values())
             chosen = {str(place): each for place, each in branches if each is not None}
@@ -465,13 +494,14 @@ class _AvroReader(Reader):
 
 
 def avro_text(schema: Schema, style: AvroStyle) -> str:
-    """Connect's schema as Avro's. Raises `DataError`."""
+    """Return a Connect schema as the text of an Avro schema. Raises `DataError`."""
     return json.dumps(_Describer(style).nullable(schema), separators=(",", ":"))
 
 
 def _parse(
     texts: Sequence[str], interpreter: type[_Interpreter], style: AvroStyle
 ) -> tuple[Any, Schema]:
+    """Parse the last schema in `texts`, and return it as fastavro's schema and as Connect's."""
     avro, named = require("fastavro", "avro"), dict[str, Any]()
     try:
         for text in texts:
@@ -484,7 +514,11 @@ def _parse(
 
 
 def avro_encoder(texts: Sequence[str], *, use_defaults: bool, cuts: bool) -> Encode:
-    """The function that writes a value of the last of the schemas `texts`. Raises `DataError`."""
+    """Return a function that encodes values with the last schema in `texts`. Raises `DataError`.
+
+    The earlier schemas are those that it refers to. With `cuts`, a type that holds only
+    milliseconds drops a time's microseconds instead of refusing the value.
+    """
     parsed, schema = _parse(texts, _Limits, AvroStyle())
     convert = _AvroWriter(use_defaults=use_defaults, cuts=cuts)(schema)
     write = require("fastavro", "avro").schemaless_writer
@@ -498,10 +532,11 @@ def avro_encoder(texts: Sequence[str], *, use_defaults: bool, cuts: bool) -> Enc
 
 
 class AvroConverter(RegistryConverter):
-    """Avro in Confluent's wire format. It needs the extra `avro`, and refuses recursive schemas.
+    """Reads and writes Avro in Confluent's wire format. It needs the extra `avro`.
 
-    A union of several types is a struct with a field for each branch. A decimal with more digits
-    than its precision, by default 64, is a bad record; see `decimal.min.precision`.
+    Recursive schemas are refused. A union of several types becomes a struct with a field for each
+    branch. A decimal with more digits than its precision, by default 64, is a bad record; see
+    `decimal.min.precision`.
     """
 
     kind = schemas.AVRO
@@ -516,7 +551,11 @@ class AvroConverter(RegistryConverter):
         self._avro, self._style = require("fastavro", "avro"), AvroStyle.of(config)
 
     def describe(self, schema: Schema) -> str:
-        """At the top, null is a tombstone and needs no union. Java's converter writes one anyway."""
+        """Return the Avro schema to register for `schema`.
+
+        A null at the top level is written as a tombstone, so it needs no union with null. The Java
+        form has that union anyway, because Java's converter writes it.
+        """
         return avro_text(schema if self._style.java else schema.as_optional(False), self._style)
 
     def _texts(self, registered: schemas.Schema) -> list[str]:

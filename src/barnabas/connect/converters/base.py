@@ -11,7 +11,7 @@ from barnabas.serialization.base import frozen
 
 
 class Converter:
-    """Turns keys, values or headers into bytes and back. One task uses an instance.
+    """Turns keys, values or headers into bytes and back. Each instance belongs to one task.
 
     Raise `DataError` for a bad record; `errors.tolerance` decides what happens to it.
 
@@ -32,16 +32,22 @@ class Converter:
     accepted: ClassVar[Sequence[str]] = ()
     version: ClassVar[str | None] = None
     writes_microseconds: ClassVar[bool] = False
-    """Whether the bytes have all digits of a Time or Timestamp, so that no header need carry them."""
+    """Whether the encoded bytes keep the microseconds of a Time or Timestamp.
+
+    If they don't, the worker sends the microseconds in a header.
+    """
     micros_in_header = False
-    """Set by the worker, which sends the microseconds of times that have a schema in a header."""
+    """Set by the worker if a header carries the microseconds of times that have a schema.
+
+    The converter may then drop them.
+    """
 
     def __init__(self, config: Config, part: str = "value") -> None:
         self.config = config
         self.part = part
 
     def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
-        """Return the bytes of a `value` with this `schema`, on its way to `topic`."""
+        """Return the bytes to write to `topic` for a `value` with this `schema`."""
         raise NotImplementedError
 
     def decode(self, topic: str, data: bytes) -> tuple[Schema | None, Any]:
@@ -51,10 +57,10 @@ class Converter:
     def encode_many(
         self, topic: str, schema: Schema | None, values: Sequence[Any]
     ) -> Sequence[bytes | None]:
-        """`encode` for many `values` of one `topic` and `schema`.
+        """Encode many `values` that have the same `topic` and `schema`.
 
-        After any error, or a result with buffers in place of `bytes`, the worker tries the values
-        one by one.
+        If this raises, or returns a `bytearray` or `memoryview` in place of `bytes`, the worker
+        encodes the values again one by one.
         """
         encode = self.encode
         return [frozen(encode(topic, schema, value)) for value in values]
@@ -62,7 +68,10 @@ class Converter:
     def decode_many(
         self, topic: str, column: Sequence[bytes | None]
     ) -> tuple[list[Schema | None], list[Any]]:
-        """`decode` for a `column` of one `topic`. Return the schemas and the values."""
+        """Decode a `column` of keys or values from one `topic`.
+
+        Return the schemas and the values.
+        """
         decode = self.decode
         pairs = [(None, None) if data is None else decode(topic, data) for data in column]
         return [pair[0] for pair in pairs], [pair[1] for pair in pairs]

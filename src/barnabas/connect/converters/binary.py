@@ -19,10 +19,18 @@ _DELEGATES: Final[dict[str, type[Converter]]] = {
 
 
 class BinaryDataConverter(ByteArrayConverter):
-    """Bytes as they are. Other values, such as heartbeats, go to a second converter."""
+    """Passes bytes through unchanged.
+
+    Other values, such as heartbeats, go to a second converter.
+    """
 
     settings = (
-        Setting(_DELEGATE, default=None, doc="For other values.", choices=tuple(_DELEGATES)),
+        Setting(
+            _DELEGATE,
+            default=None,
+            doc="The converter for values that are not bytes.",
+            choices=tuple(_DELEGATES),
+        ),
     )
     accepted = tuple(f"{_DELEGATE}.{s.name}" for cls in _DELEGATES.values() for s in cls.settings)
 

@@ -1,4 +1,4 @@
-"""Headers as text."""
+"""Kafka's SimpleHeaderConverter, which stores header values as text."""
 
 from __future__ import annotations
 
@@ -14,7 +14,11 @@ _FLOAT: Final = re.compile(r"-?[0-9]{1,17}\.[0-9]{1,20}(E-?[0-9]{1,3})?")
 
 
 def guess(text: str) -> tuple[Schema, Any]:
-    """A boolean or number if writing it gives the same text again: `007` stays text."""
+    """Infer the schema and value of a header from its text.
+
+    The text becomes a boolean or a number only if writing that value gives the same text again. So
+    `007` stays a string.
+    """
     if text in ("true", "false"):
         return Schema.BOOLEAN, text == "true"
     if _INTEGER.fullmatch(text):
@@ -25,6 +29,7 @@ def guess(text: str) -> tuple[Schema, Any]:
 
 
 def _embedded(value: Any) -> str:
+    """Format a list, a dict or one of their elements in a JSON-like way, with strings quoted."""
     if isinstance(value, list | tuple):
         return f"[{','.join(map(_embedded, value))}]"
     if isinstance(value, dict):
@@ -35,7 +40,10 @@ def _embedded(value: Any) -> str:
 
 
 class SimpleHeaderConverter(Converter):
-    """Writes text. Reads booleans, numbers and text; bytes that are not UTF-8 stay bytes."""
+    """Writes header values as text, and reads them as booleans, numbers or strings.
+
+    Bytes that are not UTF-8 are read as bytes.
+    """
 
     def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
         """See `Converter`."""

@@ -48,7 +48,7 @@ def loads(data: bytes, *, decimals: bool = False) -> Any:
 
 
 class _Envelope(NamedTuple):
-    """How to read the records that begin with `prefix`, without parsing their schema again."""
+    """A cached reader for records that begin with `prefix`. It parses their schema only once."""
 
     prefix: bytes
     schema: Schema | None
@@ -57,24 +57,44 @@ class _Envelope(NamedTuple):
 
 
 class JsonConverter(Converter):
-    """JSON, with or without the `schema` and `payload` envelope.
+    """Reads and writes JSON, with or without the `schema` and `payload` envelope.
 
-    Unlike Java's, it refuses a field that the envelope's schema lacks, and a whole number that a
-    float field would round.
+    Unlike Java's converter, it refuses a field that the envelope's schema lacks, and an integer
+    that would be rounded in a float field.
     """
 
     settings = (
-        Setting("schemas.enable", "boolean", True, "Put the schema in each record."),
-        Setting("schemas.cache.size", "int", 1000, "Accepted; 1000 schemas are cached."),
-        Setting("schema.content", "string", None, "A schema for reading JSON without envelope."),
+        Setting(
+            "schemas.enable",
+            "boolean",
+            True,
+            "Whether each record is an envelope that has both the schema and the payload.",
+        ),
+        Setting(
+            "schemas.cache.size",
+            "int",
+            1000,
+            "Has no effect. The cache always holds up to 1000 schemas.",
+        ),
+        Setting(
+            "schema.content",
+            "string",
+            None,
+            "The schema with which to read JSON that has no envelope.",
+        ),
         Setting(
             "decimal.format",
             "string",
             "BASE64",
-            "How decimals are written. Both forms are read.",
+            "How decimals are written. Both formats can always be read.",
             choices=("BASE64", "NUMERIC"),
         ),
-        Setting("replace.null.with.default", "boolean", True, "Use a field's default for null."),
+        Setting(
+            "replace.null.with.default",
+            "boolean",
+            True,
+            "Replace null with the field's default, if it has one.",
+        ),
     )
 
     def __init__(self, config: Config, part: str = "value") -> None:
@@ -115,7 +135,7 @@ class JsonConverter(Converter):
             if schema.type == "string" and None not in values:
                 return [head + encode_basestring(convert(v)).encode() + tail for v in values]
             if len(values) > _FEW and not self._writer.has_fractions(schema):
-                with suppress(TypeError):  # a subclass of str
+                with suppress(TypeError):  # msgspec refuses subclasses of str
                     return [head + msgspec.json.encode(convert(value)) + tail for value in values]
             return [head + dumps(convert(value)).encode() + tail for value in values]
         except UnicodeEncodeError:
@@ -144,7 +164,8 @@ class JsonConverter(Converter):
                 text = data[len(known.prefix) :].decode()
                 payload, end = known.scan(text, 0)
             except (ValueError, StopIteration, RecursionError, ArithmeticError):
-                pass  # the general way explains it
+                # `_decode_any` below reports the error.
+                pass
             else:
                 if text[end:] == "}":
                     return known.schema, known.convert(payload)
@@ -153,7 +174,10 @@ class JsonConverter(Converter):
     def decode_many(
         self, topic: str, column: Sequence[bytes | None]
     ) -> tuple[list[Schema | None], list[Any]]:
-        """See `Converter`. A column usually has one schema, and then takes no call per record."""
+        """See `Converter`.
+
+        If all records have the same schema, as is usual, one loop decodes them.
+        """
         first = column[0] if self._enveloped and self._fixed is None else None
         known = first and self._envelope(first)
         if known:
@@ -175,7 +199,10 @@ class JsonConverter(Converter):
         return super().decode_many(topic, column)
 
     def _envelope(self, data: bytes) -> _Envelope | None:
-        """The fast way for records laid out as this converter writes them."""
+        """Return the cached reader for the schema at the start of `data`.
+
+        The result is None unless the record is laid out exactly as this converter writes it.
+        """
         end = data.find(_PAYLOAD)
         if end < 0 or not data.startswith(_HEAD):
             return None

@@ -1,4 +1,4 @@
-"""Connect's values and schemas in the form that JsonConverter gives them."""
+"""Translates Connect's values and schemas to and from the JSON that JsonConverter uses."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _dump: Final[Callable[[Any], str]] = json.JSONEncoder(
 
 
 def dumps(value: Any) -> str:
-    """Compact JSON. Decimals keep their digits, bytes are base64, times ISO 8601."""
+    """Return compact JSON. Decimals keep all digits, bytes become base64, and times ISO 8601."""
     try:
         return _dump(value)
     except (TypeError, ValueError):
@@ -50,7 +50,7 @@ def dumps(value: Any) -> str:
 
 
 def _dump_slowly(value: Any) -> str:
-    """For what the standard encoder can't write: Decimal and NaN."""
+    """Encode a value that the standard encoder can't write, such as one with a Decimal or NaN."""
     if isinstance(value, dict):
         members = (f"{_dump(logical.text_of(k))}:{_dump_slowly(v)}" for k, v in value.items())
         return f"{{{','.join(members)}}}"
@@ -80,40 +80,40 @@ def _from_base64(value: Any) -> bytes:
 
 
 class JsonWriter(Writer):
-    """Makes values that `dumps` takes."""
+    """Converts Connect's values to values that `dumps` can write."""
 
     def __init__(self, *, use_defaults: bool = True, numeric_decimals: bool = False) -> None:
         super().__init__(use_defaults=use_defaults)
         self._numeric = numeric_decimals
 
     def unchanged(self, schema: Schema) -> tuple[tuple[type, ...], int]:
-        """Text, nulls and plain integers."""
+        """See `Translator`. Strings, nulls and plain integers need no conversion."""
         nulls = (type(None),) if schema.optional and schema.default is None else ()
         if schema.name is None and schema.type in INTEGER_BITS:
             return nulls, 1 << INTEGER_BITS[schema.type] - 1
         return (str, *nulls) if schema.type == "string" else nulls, 0
 
     def has_fractions(self, schema: Schema) -> bool:
-        """Whether values can have numbers that are not whole, which encoders print differently."""
+        """Whether `schema` allows fractional numbers, which JSON encoders format differently."""
         if schema.type.startswith("float") or (self._numeric and schema.name == DECIMAL_NAME):
             return True
         inner = schema.keys, schema.values, *schema.by_name.values()
         return any(map(self.has_fractions, filter(None, inner)))
 
     def decimal(self, scale: int) -> Convert:
-        """A number, or base64 of the unscaled bytes."""
+        """Write a decimal as a number, or as its unscaled bytes in base64."""
         if self._numeric:
             return super().decimal(scale)
         check = instance_of(Decimal, "Decimal")
         return lambda value: _to_base64(logical.decimal_to_bytes(check(value), scale))
 
     def binary(self) -> Convert:
-        """Base64."""
+        """Write bytes as base64."""
         check = super().binary()
         return lambda value: _to_base64(check(value))
 
     def map(self, schema: Schema) -> Convert:
-        """An object if the keys are strings, else a list of pairs."""
+        """Write a map as an object if its keys are strings, and otherwise as a list of pairs."""
         inner = super().map(schema)
         if schema.keys is not None and schema.keys.type == "string":
             return inner
@@ -121,20 +121,23 @@ class JsonWriter(Writer):
 
 
 class JsonReader(Reader):
-    """Takes what `json.loads` makes."""
+    """Converts the values that `json.loads` returns to Connect's values."""
 
     def __init__(self, *, use_defaults: bool = True, selects_fields: bool = False) -> None:
-        """With `selects_fields`, a field that the schema lacks is left out; else it is an error."""
+        """With `selects_fields`, drop a field that the schema lacks instead of refusing it."""
         super().__init__(use_defaults=use_defaults)
         self._selects_fields = selects_fields
 
     def struct(self, schema: Schema) -> Convert:
-        """See `__init__`."""
+        """Read a struct.
+
+        A field that the schema lacks is an error, unless `selects_fields` is set.
+        """
         inner = super().struct(schema)
         return inner if self._selects_fields else only_fields(schema, inner)
 
     def decimal(self, scale: int) -> Convert:
-        """Either form."""
+        """Read a decimal from a number, or from its unscaled bytes in base64."""
         number = super().decimal(scale)
 
         def convert(value: Any) -> Any:
@@ -145,7 +148,7 @@ class JsonReader(Reader):
         return convert
 
     def floating(self, schema: Schema) -> Convert:
-        """NaN and the infinities come as strings."""
+        """Read a float. NaN and the infinities are given as strings."""
         inner = super().floating(schema)
 
         def convert(value: Any) -> Any:
@@ -164,11 +167,11 @@ class JsonReader(Reader):
         return convert
 
     def binary(self) -> Convert:
-        """Base64."""
+        """Read bytes from base64."""
         return _from_base64
 
     def map(self, schema: Schema) -> Convert:
-        """An object if the keys are strings, else a list of pairs."""
+        """Read a map from an object if its keys are strings, and otherwise from a list of pairs."""
         inner = super().map(schema)
         if schema.keys is not None and schema.keys.type == "string":
             return inner
@@ -186,7 +189,7 @@ class JsonReader(Reader):
 
 
 def exact_number(text: str) -> float | Decimal:
-    """A JSON number with a fraction or an exponent: a float, unless that would lose digits."""
+    """Parse a JSON number as a float, or as a `Decimal` if a float would lose digits."""
     number = float(text)
     if (len(text) < 16 and 1e-300 < abs(number) < 1e300) or repr(number) == text:
         return number
@@ -195,7 +198,7 @@ def exact_number(text: str) -> float | Decimal:
 
 
 def has_decimal(schema: Schema | None) -> bool:
-    """Whether numbers must be read without passing through float."""
+    """Whether `schema` contains a Decimal, so that numbers must not be parsed as floats."""
     return schema is not None and (
         schema.name == DECIMAL_NAME
         or any(map(has_decimal, (schema.keys, schema.values, *schema.by_name.values())))
@@ -203,7 +206,7 @@ def has_decimal(schema: Schema | None) -> bool:
 
 
 def schema_to_json(schema: Schema, writer: JsonWriter) -> dict[str, Any]:
-    """The `schema` of the envelope, with its keys in Java's order."""
+    """Return the `schema` member of the envelope, with its keys in the order that Java writes."""
     made: dict[str, Any] = {"type": _TYPE_NAMES.get(schema.type, schema.type)}
     if schema.keys is not None:
         made["keys"] = schema_to_json(schema.keys, writer)

@@ -1,4 +1,7 @@
-"""JSON with a JSON Schema in a registry. Connect's types travel as `connect.*` keywords."""
+"""The converter for JSON whose JSON Schema is in a schema registry.
+
+Attributes of Connect's schemas that JSON Schema lacks are stored as `connect.*` keywords.
+"""
 
 from __future__ import annotations
 
@@ -44,15 +47,16 @@ _TO_JSON: Final = {
 
 
 class _Untyped(Exception):
-    """The JSON Schema says something that Connect's schemas can't."""
+    """Raised for a JSON Schema that can't be expressed as a Connect schema."""
 
 
 def _has_entries(schema: Schema) -> bool:
+    """Whether `schema` is a map with non-string keys, which is stored as a list of entries."""
     return schema.keys is not None and schema.keys.type != "string"
 
 
 def _is_plain(schema: Schema) -> bool:
-    """Whether the values of `schema` are the same when their JSON is read without it."""
+    """Whether JSON of this `schema` gives the same values when it is read without the schema."""
     logical = schema.name in (DATE_NAME, TIME_NAME, TIMESTAMP_NAME, DECIMAL_NAME)
     if logical or schema.type == "bytes" or _has_entries(schema):
         return False
@@ -94,7 +98,11 @@ class _Reader(JsonReader):
 
 
 def _describe(schema: Schema, *, java: bool, closed: bool) -> dict[str, Any]:
-    """Confluent's converter requires no property, and a later version can't begin to."""
+    """Translate a Connect schema to a JSON Schema. `closed` forbids additional properties.
+
+    With `java`, no property is marked as required. Confluent's converter marks none, and a later
+    version of a schema that it has registered can't start to require one.
+    """
     inner = partial(_describe, java=java, closed=closed)
     node: dict[str, Any]
     if schema.type == "struct":
@@ -131,7 +139,10 @@ def _describe(schema: Schema, *, java: bool, closed: bool) -> dict[str, Any]:
 
 
 class _Interpreter:
-    """A JSON Schema as Connect's. `documents` are those it may refer to; "" is itself."""
+    """Translates a JSON Schema to a Connect schema.
+
+    `documents` has the schemas that `$ref` may refer to, by name. The name "" is the schema itself.
+    """
 
     def __init__(self, documents: Mapping[str, Any]) -> None:
         self._documents = documents
@@ -200,12 +211,15 @@ class _Interpreter:
 
 
 class JsonSchemaConverter(RegistryConverter):
-    """JSON with a JSON Schema, in Confluent's wire format.
+    """Reads and writes JSON with a JSON Schema, in Confluent's wire format.
 
-    Data whose schema has unions or recursion is read without a schema. So is a record with
-    properties that the schema does not list. That record is bad if the schema has a closed object,
-    or Connect's bytes, decimals, times or maps with other keys than strings. A `number` with more
-    digits than a double holds is a bad record too.
+    If the JSON Schema has unions or recursion, records are read without a Connect schema.
+
+    A record with properties that the schema does not list is also read without a schema. It is a
+    bad record instead if the schema forbids additional properties anywhere, or uses Connect's
+    bytes, decimals, times, or maps whose keys are not strings.
+
+    A `number` with more digits than a double holds is a bad record too.
     """
 
     settings = (
@@ -213,14 +227,16 @@ class JsonSchemaConverter(RegistryConverter):
         Setting(
             "decimal.format",
             default="BASE64",
-            doc="How the Java form writes decimals; Barnabas's writes numbers. Both are read.",
+            doc="How decimals are written with output.form=java. Otherwise they are written as "
+            "numbers. Both formats can always be read.",
             choices=("BASE64", "NUMERIC"),
         ),
         Setting(
             "object.additional.properties",
             "boolean",
             True,
-            "false closes the objects of the Java form.",
+            "Whether registered schemas allow properties that they do not list. Only with "
+            "output.form=java.",
         ),
     )
     unused = (
@@ -272,6 +288,6 @@ class JsonSchemaConverter(RegistryConverter):
                 if not is_open:
                     raise
             check_listed(value)
-            return None, value  # it has properties that the schema allows but does not list
+            return None, value  # the value has extra properties, which the schema allows
 
         return decode

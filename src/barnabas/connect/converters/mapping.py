@@ -1,8 +1,8 @@
-"""Checked translation between Connect's values and those of a format.
+"""Translates between Connect's values and the values of a format, and checks them on the way.
 
-A `Translator` compiles a schema into a function once. The function checks every type and range, so
-a value that doesn't fit its schema is a `DataError` that names the field. Messages never quote the
-value: they end up in logs.
+A `Translator` compiles each schema into a function once. The function checks every type and range,
+so a value that doesn't fit its schema raises a `DataError` that names the field. Error messages
+never quote the value, because they end up in logs.
 """
 
 from __future__ import annotations
@@ -47,7 +47,11 @@ def _timestamp_of(ms: int) -> datetime | temporal.Timestamp:
 
 
 class _Temporal(NamedTuple):
-    """One of Connect's types of time: Python's class, ours for what that can't hold, and the integer."""
+    """The classes and conversions of one of Connect's Date, Time and Timestamp.
+
+    `native` is Python's class, and `wide` is the class in `temporal` for values outside its range.
+    `stored` and `wide_stored` convert them to the stored integer, and `restored` converts back.
+    """
 
     native: type
     stored: Convert
@@ -84,14 +88,14 @@ def remember(cache: dict[Any, Any], key: Any, value: Any) -> Any:
 
 
 def mismatch(wanted: str, value: Any) -> DataError:
-    """The error for a value of the wrong type."""
+    """Return the error for a value of the wrong type."""
     return DataError(
         f"expected {wanted}, found {'null' if value is None else type(value).__name__}"
     )
 
 
 def instance_of(kind: type, wanted: str) -> Convert:
-    """A function that lets only values of `kind` through."""
+    """Return a function that passes values of type `kind` through, and refuses all others."""
 
     def convert(value: Any) -> Any:
         if isinstance(value, kind):
@@ -118,18 +122,22 @@ def _integer(kind: str) -> Convert:
 
 
 class Translator:
-    """What both directions share. Subclasses override the types that their format stores its way."""
+    """The base class of `Writer` and `Reader`.
+
+    Each method returns the function that converts one kind of value. A subclass overrides the
+    methods for the types that its format stores differently.
+    """
 
     def __init__(self, *, use_defaults: bool = True) -> None:
         self._use_defaults = use_defaults
         self._compiled: dict[Schema, Convert] = {}
 
     def __call__(self, schema: Schema) -> Convert:
-        """The function for values of `schema`, None included."""
+        """Return the cached function that converts values of `schema`, including None."""
         return self._compiled.get(schema) or remember(self._compiled, schema, self.nullable(schema))
 
     def nullable(self, schema: Schema) -> Convert:
-        """`present`, with the rules for None."""
+        """Like `present`, but also handle None, by the schema's default or `optional`."""
         convert = self.present(schema)
         if schema.default is not None and self._use_defaults:
             default = self.default(schema, convert)
@@ -139,12 +147,16 @@ class Translator:
         return convert
 
     def unchanged(self, schema: Schema) -> tuple[tuple[type, ...], int]:
-        """The types of the values that need no conversion, and the bound of such integers."""
+        """Say which values of `schema` a struct can copy without calling their conversion.
+
+        The result is a tuple of types and a limit. Values of those types are copied, and so are
+        integers whose absolute value is below the limit.
+        """
         del schema
         return (), 0
 
     def default(self, schema: Schema, convert: Convert) -> Any:
-        """What stands for None."""
+        """Return the schema's default, in the representation that this translator outputs."""
         raise NotImplementedError
 
     def present(self, schema: Schema) -> Convert:
@@ -164,7 +176,7 @@ class Translator:
         return {"array": self.array, "map": self.map, "struct": self.struct}[schema.type](schema)
 
     def decimal(self, scale: int) -> Convert:
-        """Decimals stay `Decimal`, at the schema's scale."""
+        """Return the function for decimals. By default it gives a `Decimal` with this `scale`."""
 
         def convert(value: Any) -> Decimal:
             if type(value) not in (Decimal, int):
@@ -174,11 +186,11 @@ class Translator:
         return convert
 
     def temporal(self, schema: Schema) -> Convert:
-        """Date, Time and Timestamp."""
+        """Return the function for a Date, Time or Timestamp."""
         raise NotImplementedError
 
     def floating(self, schema: Schema) -> Convert:
-        """float32 and float64."""
+        """Return the function for float32 or float64."""
         narrow = schema.type == "float32"
 
         def convert(value: Any) -> float:
@@ -189,11 +201,11 @@ class Translator:
         return convert
 
     def binary(self) -> Convert:
-        """Bytes."""
+        """Return the function for bytes."""
         return instance_of(bytes, "bytes")
 
     def array(self, schema: Schema) -> Convert:
-        """Lists."""
+        """Return the function for arrays, which gives a list."""
         assert schema.values is not None
         item = self.nullable(schema.values)
 
@@ -205,7 +217,7 @@ class Translator:
         return convert
 
     def map(self, schema: Schema) -> Convert:
-        """Dicts."""
+        """Return the function for maps, which gives a dict."""
         assert schema.keys is not None
         assert schema.values is not None
         key, item = self.nullable(schema.keys), self.nullable(schema.values)
@@ -218,7 +230,7 @@ class Translator:
         return convert
 
     def struct(self, schema: Schema) -> Convert:
-        """Dicts with the schema's fields, in its order."""
+        """Return the function for structs, which gives a dict of the schema's fields, in order."""
         fields = [
             (name, self.nullable(kind), *self.unchanged(kind)) for name, kind in schema.fields
         ]
@@ -241,7 +253,7 @@ class Translator:
 
 
 def only_fields(schema: Schema, inner: Convert) -> Convert:
-    """`inner`, which converts a struct, with an error for a field that the schema lacks."""
+    """Wrap the struct conversion `inner` so that it refuses a field that the schema lacks."""
     names = schema.by_name.keys()
 
     def convert(value: Any) -> Any:
@@ -255,7 +267,7 @@ def only_fields(schema: Schema, inner: Convert) -> Convert:
 
 
 def all_digits(schema: Schema, inner: Convert) -> Convert:
-    """`inner`, which makes a float, with an error for an int or Decimal that would lose digits."""
+    """Wrap a float conversion so that it refuses an int or Decimal that would lose digits."""
 
     def convert(value: Any) -> Any:
         number = inner(value)
@@ -269,7 +281,7 @@ def all_digits(schema: Schema, inner: Convert) -> Convert:
 
 
 def whole_milliseconds(inner: Convert) -> Convert:
-    """`inner`, which writes a time in milliseconds, with an error for one that has more digits."""
+    """Wrap a time conversion so that it refuses a time with fractions of a millisecond."""
 
     def convert(value: Any) -> Any:
         if has_fraction(value):
@@ -283,7 +295,7 @@ def whole_milliseconds(inner: Convert) -> Convert:
 
 
 class Writer(Translator):
-    """From Connect's values to a format's. Times become their integers."""
+    """Converts Connect's values to a format's values. Dates and times become integers."""
 
     def default(self, schema: Schema, convert: Convert) -> Any:
         """See `Translator`."""
@@ -296,12 +308,12 @@ class Writer(Translator):
         return lambda value: wide_stored(value) if type(value) is wide else stored(check(value))
 
     def struct(self, schema: Schema) -> Convert:
-        """A field that the schema lacks would be lost, so it is an error."""
+        """See `Translator`. A field that the schema lacks is an error, because it would be lost."""
         return only_fields(schema, super().struct(schema))
 
 
 class Reader(Translator):
-    """From a format's values to Connect's."""
+    """Converts a format's values to Connect's values."""
 
     def default(self, schema: Schema, convert: Convert) -> Any:
         """See `Translator`."""

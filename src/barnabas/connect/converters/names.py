@@ -1,4 +1,7 @@
-"""`scrub.invalid.names`: field names as Confluent's converters make them valid for Avro and Protobuf."""
+"""Implements `scrub.invalid.names`, which makes field names valid for Avro and Protobuf.
+
+Fields get the same names that Confluent's converters give them.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +14,20 @@ from barnabas.connect.schema import Field, Schema
 
 
 def scrubbed_name(name: str, bad_start: str) -> str:
-    """The name's URL encoding with `_` for each sign, after an `x` if it begins with `bad_start`."""
+    """Return a valid name for `name`.
+
+    The name is URL-encoded, and then each character that is not a letter or a digit becomes `_`. An
+    `x` is put in front if the encoded name begins with one of the characters in `bad_start`.
+    """
     encoded = quote_plus(name, safe="*", errors="replace").replace("~", "%7E")
     return ("x" if encoded[:1] in bad_start else "") + re.sub(r"\W", "_", encoded)
 
 
 def scrubbed_schema(schema: Schema, bad_start: str) -> Schema:
-    """Raises `MismatchError` if two fields would get one name."""
+    """Return `schema` with all its field names made valid, including the nested ones.
+
+    Raises `MismatchError` if two fields would get the same name.
+    """
     fields = {scrubbed_name(n, bad_start): scrubbed_schema(s, bad_start) for n, s in schema.fields}
     if len(fields) < len(schema.fields):
         raise MismatchError("scrub.invalid.names gives two fields one name; rename one of them")
@@ -26,7 +36,7 @@ def scrubbed_schema(schema: Schema, bad_start: str) -> Schema:
 
 
 def renamed(old: Schema, new: Schema, value: Any) -> Any:
-    """A value of `old` as one of `new`, which has the same fields under other names."""
+    """Convert a value of the schema `old` to `new`, which has the same fields under other names."""
     if old.values and new.values and isinstance(value, list | tuple):
         return [renamed(old.values, new.values, each) for each in value]
     if not isinstance(value, dict):

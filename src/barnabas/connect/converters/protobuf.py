@@ -1,7 +1,9 @@
-"""Protobuf with a schema registry. Messages are built from descriptors; protoc is not needed.
+"""The converter for Protobuf with a schema registry.
 
-A struct is a message. Date, Time and Timestamp are Google's messages of those names, and Decimal
-is `confluent.type.Decimal`.
+Message classes are built from descriptors, so protoc is not needed. A struct maps to a message.
+Date, Time and Timestamp map to Google's `Date`, `TimeOfDay` and `Timestamp`, and Decimal maps to
+`confluent.type.Decimal`. In the *Java form* (`output.form=java`), schemas are translated as
+Confluent's converter translates them.
 """
 
 from __future__ import annotations
@@ -51,7 +53,10 @@ def _repeated(field: Any) -> bool:
 def _message_schema(
     descriptor: Any, style: ProtobufStyle, above: tuple[str, ...] = ()
 ) -> tuple[Schema, Convert]:
-    """Connect's schema for a message, and the function that makes its values."""
+    """Return the Connect schema of a message type, and the function that converts its messages.
+
+    `above` names the enclosing message types, so that recursion can be detected.
+    """
     if descriptor.full_name in above:
         raise DataError(f"{descriptor.full_name} contains itself; Connect's schemas can't")
     above = (*above, descriptor.full_name)
@@ -63,7 +68,7 @@ def _message_schema(
     for at, oneof in enumerate(descriptor.oneofs if style.nested_unions else ()):
         if (
             oneof.name.lstrip("X") != f"_{oneof.fields[0].name.removeprefix('_')}"
-        ):  # else `optional`
+        ):  # a real oneof, not the synthetic one of an `optional` field
             branches = {field.name: members.pop(field.name) for field in oneof.fields}
             name = f"{oneof.name}_{at}" if style.union_index else oneof.name
             unions[name] = _union(oneof.name, branches)
@@ -86,7 +91,11 @@ def _union(name: str, branches: Mapping[str, tuple[Schema, Convert]]) -> tuple[S
 
 
 def _is_map(field: Any, style: ProtobufStyle) -> bool:
-    """Confluent's converter writes a map as a list of messages whose name ends in Entry."""
+    """Whether `field` is a map.
+
+    In the Java form, a repeated message with a name that ends in Entry and the fields `key` and
+    `value` counts too, because Confluent's converter writes maps that way.
+    """
     entry = field.message_type
     if entry is None or not _repeated(field):
         return False
@@ -117,6 +126,7 @@ def _field_schema(
 
 
 def _annotated(schema: Schema, params: Mapping[str, str]) -> Schema:
+    """Refine `schema` with the `params` of its field's option (see `protobuf_schema`)."""
     if schema.name == DECIMAL_NAME and re.fullmatch("-?[0-9]{1,6}", params.get("scale", "")):
         digits = params.get("precision", "")
         return Schema.decimal(int(params["scale"]), int(digits) if digits.isdecimal() else None)
@@ -129,7 +139,11 @@ def _annotated(schema: Schema, params: Mapping[str, str]) -> Schema:
 
 
 def _time_schema(field: Any, nanos: str) -> tuple[Schema, Convert]:
-    """For Timestamp and TimeOfDay, which have three digits more than Connect's times."""
+    """Return the schema and the conversion for a Timestamp or TimeOfDay field.
+
+    These hold nanoseconds, and Connect's times only microseconds. `nanos` is the value of the
+    setting `nanoseconds`, which decides what happens to the extra digits.
+    """
     is_clock = field.message_type.name == "TimeOfDay"
 
     def in_micros(m: Any) -> datetime | time:
@@ -152,7 +166,10 @@ def _time_schema(field: Any, nanos: str) -> tuple[Schema, Convert]:
 
 
 def _check_oneofs(descriptor: Any, value: dict[str, Any]) -> None:
-    """A message's constructor would keep only the last member of a oneof."""
+    """Raise `DataError` if `value` sets more than one member of a oneof, at any depth.
+
+    The message's constructor would silently keep only the last member.
+    """
     for oneof in descriptor.oneofs:
         if sum(value.get(field.name) is not None for field in oneof.fields) > 1:
             raise DataError(f"more than one field of the oneof {oneof.name!r} has a value")
@@ -196,10 +213,17 @@ def _has_nullable_scalar(schema: Schema) -> bool:
 
 
 class _ProtoWriter(Writer):
-    """Makes the dicts that a message's constructor takes."""
+    """Converts Connect's values to the dicts that a message's constructor takes."""
 
     def __init__(self, *, foreign: bool, empties: bool, drops: bool) -> None:
-        """A `foreign` schema may have fields that the record lacks, and those are not null."""
+        """Create a writer.
+
+        Args:
+            foreign: The registered schema was not derived from the record's. It may have fields
+                that the record lacks, and those don't count as null.
+            empties: Write a null array or map as an empty one, instead of refusing it.
+            drops: Leave out the nulls inside an array or a map, instead of refusing them.
+        """
         super().__init__()
         self._absent = () if foreign else None
         self._empties, self._drops = empties, drops
@@ -273,11 +297,12 @@ class _ProtoWriter(Writer):
 
 
 class ProtobufConverter(RegistryConverter):
-    """Protobuf in Confluent's wire format. It needs the extra `protobuf`.
+    """Reads and writes Protobuf in Confluent's wire format. It needs the extra `protobuf`.
 
-    The registry must support `format=serialized`. Recursive schemas are refused, and a field that
-    the registered schema lacks is a bad record. A Decimal without a scale gets 18. `uint64` is an
-    int64, so whatever checks that type refuses values from 2^63 up.
+    The registry must support `format=serialized`. Recursive schemas are refused, and a record with
+    a field that the registered schema lacks is a bad record. A Decimal that declares no scale gets
+    the scale 18. `uint64` is read as int64, so any later step that checks that type refuses values
+    of 2^63 and above.
     """
 
     settings = (
@@ -286,50 +311,61 @@ class ProtobufConverter(RegistryConverter):
             "nanoseconds",
             "string",
             "refuse",
-            "A time with nanoseconds is a bad record or is cut, or all times are read as text.",
+            "How a time with nanoseconds is read. refuse makes it a bad record, cut truncates "
+            "it to microseconds, and string reads all times as text.",
             choices=("refuse", "cut", "string"),
         ),
         Setting(
             "null.collections",
             default="refuse",
-            doc="A null array or map is a bad record, or is written as an empty one.",
+            doc="How a null array or map is written. refuse makes it a bad record. empty writes "
+            "an empty one, and is the default with output.form=java.",
             choices=("refuse", "empty"),
             java_default="empty",
         ),
         Setting(
             "null.elements",
             default="refuse",
-            doc="A null inside an array or a map makes a bad record, or is left out.",
+            doc="How a null inside an array or a map is written. refuse makes the record a bad "
+            "record, and drop leaves the null out.",
             choices=("refuse", "drop"),
         ),
         Setting(
             "optional.for.nullables",
             "boolean",
             None,
-            "In the Java form, mark fields that may be null as `optional`. Otherwise null is written as zero.",
+            "Mark nullable fields as `optional`. Without it, null is written as zero. Only "
+            "with output.form=java.",
         ),
         Setting(
             "wrapper.for.nullables",
             "boolean",
             False,
-            "In the Java form, such fields are Google's wrapper messages.",
+            "Write nullable fields as Google's wrapper messages. Only with output.form=java.",
         ),
         Setting(
             "connect.meta.data",
             "boolean",
             None,
-            "Field options name Debezium's logical types. On where the Java form registers a new schema.",
+            "Store the names of Debezium's logical types in field options. By default this is "
+            "done when a new schema is registered with output.form=java.",
         ),
-        Setting("int.for.enums", "boolean", False, "In the Java form, read enums as numbers."),
+        Setting(
+            "int.for.enums", "boolean", False, "Read enums as numbers. Only with output.form=java."
+        ),
         Setting(
             "flatten.unions",
             "boolean",
             True,
-            "Read the members of a oneof as fields of their message, not as a struct.",
+            "Read the members of a oneof as fields of their message. With output.form=java it "
+            "defaults to false, which reads them as a nested struct.",
             java_default=False,
         ),
         Setting(
-            "generate.index.for.unions", "boolean", True, "That struct's name ends in its index."
+            "generate.index.for.unions",
+            "boolean",
+            True,
+            "If a oneof is read as a nested struct, append the oneof's index to its field name.",
         ),
         SCRUB,
     )
@@ -374,7 +410,7 @@ class ProtobufConverter(RegistryConverter):
         return self._described(schema, self._style)
 
     def _register(self, topic: str, schema: Schema | None) -> schemas.Registered:
-        """A schema that Confluent's converter has registered keeps its id."""
+        """Register `schema`, or reuse its id if Confluent's converter has registered it."""
         style = self._style
         if schema is None or not style.java:
             return super()._register(topic, schema)
@@ -402,7 +438,7 @@ class ProtobufConverter(RegistryConverter):
         return base64.b64encode(file.SerializeToString()).decode()
 
     def _file(self, registered: schemas.Schema) -> Any:
-        """The descriptor of a registered file, in a pool of its own."""
+        """Return the file descriptor of a registered schema, in a new descriptor pool."""
         used = self.registry.referenced(registered, self.form)
         texts = {name: each.schema.text for name, each in used.items()} | {"": registered.text}
         pool, added = self._pools.DescriptorPool(), set()
@@ -427,7 +463,7 @@ class ProtobufConverter(RegistryConverter):
         return pool.FindFileByName("default")
 
     def _fill_known(self, file: Any, name: str) -> None:
-        """Files that registries have built in."""
+        """Fill `file` with the well-known .proto file `name`, which registries have built in."""
         file.syntax = "proto3"
         for source, full, fields in KNOWN.values():
             if source == name:
@@ -443,7 +479,8 @@ class ProtobufConverter(RegistryConverter):
 
     def encoder(self, registered: schemas.Schema, *, cuts: bool) -> Encode:
         """See `RegistryConverter`."""
-        del cuts  # Protobuf's times have nanoseconds
+        # Protobuf's times hold nanoseconds, so no digits need to be dropped.
+        del cuts
         descriptor = next(iter(self._file(registered).message_types_by_name.values()))
         make = self._factory.GetMessageClass(descriptor)
         foreign, style = self.has_fixed_schema, self._style
@@ -467,7 +504,8 @@ class ProtobufConverter(RegistryConverter):
     def decoder(self, registered: schemas.Schema) -> Decode:
         """See `RegistryConverter`."""
         file = self._file(registered)
-        # Unless it is told how nulls are written, Confluent's converter makes every field optional.
+        # Confluent's converter reads every field as optional, unless `optional.for.nullables` or
+        # `wrapper.for.nullables` is set.
         marked = self.config["optional.for.nullables"] or self._style.wrappers
         style = replace(self._style, optionals=marked or not self._style.java)
         known: dict[tuple[int, ...], tuple[Any, Schema, Convert]] = {}

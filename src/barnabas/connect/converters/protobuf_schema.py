@@ -1,7 +1,8 @@
-"""Connect's schemas as Protobuf descriptors.
+"""Translates Connect's schemas to Protobuf descriptors.
 
-What Protobuf's types can't say is in the `params` of Confluent's field option `field_meta`: the
-digits of a decimal, the width of a small integer, and the name of a logical type.
+Protobuf's types can't express the precision and scale of a decimal, the width of a small integer,
+or the name of a logical type. These are stored in the `params` of Confluent's field option
+`field_meta`.
 """
 
 from __future__ import annotations
@@ -81,7 +82,7 @@ PARAMETER: Final = "connect.parameter."
 
 @cache
 def _options_class() -> Any:
-    """A message with the bytes of `FieldOptions` that has only `field_meta`."""
+    """Return a message class that is encoded like `FieldOptions` but has only `field_meta`."""
     file = require("google.protobuf.descriptor_pb2", "protobuf").FileDescriptorProto(name="meta")
     pair = file.message_type.add(name="Pair")
     for number, name in enumerate(("key", "value"), 1):
@@ -99,7 +100,7 @@ def _options_class() -> Any:
 
 
 def field_params(field: Any) -> dict[str, str]:
-    """The `params` of a field's descriptor."""
+    """Return the `params` in the `field_meta` option of a field's descriptor."""
     options = _options_class().FromString(field.GetOptions().SerializeToString())
     return {each.key: each.value for each in options.meta.params}
 
@@ -116,7 +117,7 @@ def _valid(name: str) -> str:
 
 @dataclass(frozen=True, kw_only=True)
 class ProtobufStyle:
-    """The converter's settings that shape schemas."""
+    """The converter's settings that control how schemas are translated to and from Protobuf."""
 
     java: bool = False
     optionals: bool = True
@@ -129,7 +130,7 @@ class ProtobufStyle:
 
 
 class Describer:
-    """Fills one `FileDescriptorProto`."""
+    """Writes a Connect schema into a `FileDescriptorProto`."""
 
     def __init__(self, file: Any, style: ProtobufStyle) -> None:
         self._file, self._style = file, style
@@ -137,7 +138,7 @@ class Describer:
         self._defined: dict[str, Schema] = {}
 
     def describe(self, schema: Schema) -> None:
-        """Add the message of a struct. Raises `DataError`."""
+        """Add the message type for the struct `schema` to the file. Raises `DataError`."""
         full = _valid(schema.name or next(self._defaults))
         package, _, name = full.rpartition(".")
         if package:
@@ -174,7 +175,8 @@ class Describer:
 
     def _annotate(self, field: Any, schema: Schema) -> None:
         _set_params(field, params := self._params(schema))
-        if params and self._style.logical_names:  # Confluent's own schemas lack the import
+        # Confluent's converter omits this import, so add it only when logical names are written.
+        if params and self._style.logical_names:
             self._import("confluent/meta.proto")
 
     def _params(self, schema: Schema) -> dict[str, str | None]:
@@ -216,7 +218,11 @@ class Describer:
             field.type = _TO_PROTO[schema.type]
 
     def _nested(self, parent: Any, schema: Schema, path: str, camel: str) -> str:
-        """Confluent's converter names a message by its schema; Barnabas's form, by its field."""
+        """Define the nested message type for a struct, and return its full name.
+
+        The Java form names the type after the struct's schema, as Confluent's converter does.
+        Barnabas's native form names it after the field.
+        """
         name = f"{camel}Message"
         if self._style.java:
             own = _valid(schema.name or next(self._defaults)).rpartition(".")[2]

@@ -1,4 +1,8 @@
-"""What the converters with a schema registry share: Confluent's settings and wire format."""
+"""The base class of the converters that use a schema registry: Avro, Protobuf and JSON Schema.
+
+It implements Confluent's settings and wire format, in which the schema id precedes the payload. The
+*Java form* is the output with `output.form=java`, which matches that of Confluent's converters.
+"""
 
 from __future__ import annotations
 
@@ -40,11 +44,18 @@ SCRUB: Final = Setting(
 )
 _TLS: Final = (
     *(
-        Setting(f"{PREFIX}ssl.{name}.location", "path", None, "As a client's setting.")
+        Setting(
+            f"{PREFIX}ssl.{name}.location",
+            "path",
+            None,
+            "TLS for the registry, as in a Kafka client.",
+        )
         for name in ("truststore", "keystore")
     ),
     *(
-        Setting(f"{PREFIX}ssl.{name}", "password", None, "As a client's setting.")
+        Setting(
+            f"{PREFIX}ssl.{name}", "password", None, "TLS for the registry, as in a Kafka client."
+        )
         for name in ("truststore.password", "keystore.password", "key.password", "keystore.key")
     ),
 )
@@ -59,7 +70,7 @@ def _subject_format(strategy: str) -> str:
 
 
 class RegistryConverter(Converter):
-    """Registers the schema of what it writes, and looks up the schema of what it reads."""
+    """A converter that registers schemas when it writes, and looks them up by id when it reads."""
 
     settings: ClassVar[Sequence[Setting]] = (
         Setting("schema.registry.url", "list", doc="The URLs of the schema registry."),
@@ -70,18 +81,38 @@ class RegistryConverter(Converter):
             "USER:PASSWORD for the registry.",
             aliases=("schema.registry.basic.auth.user.info",),
         ),
-        Setting("bearer.auth.token", "password", None, "A token for the registry."),
-        Setting("auto.register.schemas", "boolean", True, "Register schemas that are new."),
-        Setting("use.latest.version", "boolean", False, "Write with the subject's newest schema."),
-        Setting("use.schema.id", "int", -1, "In the Java form, write with this schema."),
+        Setting("bearer.auth.token", "password", None, "A bearer token for the registry."),
+        Setting(
+            "auto.register.schemas",
+            "boolean",
+            True,
+            "Register a schema if the registry does not have it yet.",
+        ),
+        Setting(
+            "use.latest.version",
+            "boolean",
+            False,
+            "Write records with the latest schema of the subject.",
+        ),
+        Setting(
+            "use.schema.id",
+            "int",
+            -1,
+            "Write records with the schema that has this id. Only with output.form=java.",
+        ),
         OUTPUT_FORM,
         *_TLS,
-        Setting("normalize.schemas", "boolean", False, "Compare schemas in their normal form."),
+        Setting(
+            "normalize.schemas",
+            "boolean",
+            False,
+            "Have the registry normalise schemas before it compares them.",
+        ),
         Setting(
             "ignore.default.for.nullables",
             "boolean",
             False,
-            "Keep null in a field that has a default.",
+            "Keep null instead of replacing it with the field's default.",
         ),
         *(
             Setting(
@@ -123,14 +154,18 @@ class RegistryConverter(Converter):
             "proxy.* schema.registry.proxy.*", "Give the worker a direct route to the registry."
         ),
     )
-    """Refused only in the Java form, because releases up to 0.2.0 ran without them."""
+    """Unsupported settings that are refused only in the Java form.
+
+    Releases up to 0.2.0 ran configs without applying these settings, and Barnabas's native form
+    still does.
+    """
     bad_start: ClassVar[str] = "0123456789"
-    """What a scrubbed name can't begin with."""
+    """The characters that a field name may not begin with; see `scrub.invalid.names`."""
     kind: ClassVar[str]
     form: ClassVar[str] = ""
     """The format in which the registry should return schemas."""
     reads_versions: bool = False
-    """Whether a decoded schema that declares no version gets the one that it has in its subject."""
+    """If true, a decoded schema that has no version gets its version in the registry's subject."""
 
     def __init__(self, config: Config, part: str = "value") -> None:
         super().__init__(config, part)
@@ -157,25 +192,29 @@ class RegistryConverter(Converter):
         self._versioned: dict[tuple[str, int, Schema], Schema] = {}
 
     def use_settings(self, settings: Mapping[str, str]) -> None:
-        """Reach the registry as a worker's settings say. The converter's own login wins."""
+        """Connect to the registry with a worker's `settings`.
+
+        If the converter's config has a login or TLS settings, they take precedence.
+        """
         own = {name: self.config[name] for name in ("basic.auth.user.info", "bearer.auth.token")}
         if any(own.values()):
             settings = {k: v for k, v in settings.items() if k not in LOGIN_NAMES} | own
         self.registry = registry_of({**settings, **self._tls}) or self.registry
 
     def describe(self, schema: Schema) -> str:
-        """The schema in the registry's language."""
+        """Return `schema` as the text to register, in this converter's schema language."""
         raise NotImplementedError
 
     def encoder(self, registered: schemas.Schema, *, cuts: bool) -> Encode:
-        """A function that writes what follows the schema id.
+        """Return a function that encodes a value as the payload that follows the schema id.
 
-        With `cuts`, a header has the microseconds, so a type with milliseconds may drop them.
+        `cuts` says that a header carries the microseconds of times. A type that holds only
+        milliseconds may then drop them instead of refusing the value.
         """
         raise NotImplementedError
 
     def decoder(self, registered: schemas.Schema) -> Decode:
-        """A function that reads what follows the schema id."""
+        """Return a function that decodes the payload that follows the schema id."""
         raise NotImplementedError
 
     def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
@@ -259,7 +298,10 @@ class RegistryConverter(Converter):
         return schemas.Registered(number, text)
 
     def _ask(self, question: Callable[[], T]) -> T:
-        """An outage or a refused login is not the record's fault, so it is no `DataError`."""
+        """Make a call to the registry, and translate its errors to Connect's.
+
+        An outage or a refused login is not the record's fault, so neither becomes a `DataError`.
+        """
         try:
             return question()
         except schemas.RegistryUnavailable as error:

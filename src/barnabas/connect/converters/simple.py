@@ -1,4 +1,4 @@
-"""Strings, bytes, booleans and numbers, byte for byte as Kafka's converters write them."""
+"""The converters for strings, bytes, booleans and numbers. They write the same bytes as Kafka's."""
 
 from __future__ import annotations
 
@@ -25,10 +25,16 @@ def _check_encoding(name: str) -> None:
 
 
 class StringConverter(Converter):
-    """Text. Other values are written as Java prints them."""
+    """Reads and writes text. Values that are not strings are written as Java prints them."""
 
     settings = (
-        Setting("converter.encoding", "string", "UTF-8", "The encoding.", check=_check_encoding),
+        Setting(
+            "converter.encoding",
+            "string",
+            "UTF-8",
+            "The character encoding of the text.",
+            check=_check_encoding,
+        ),
     )
     writes_microseconds = True
 
@@ -36,7 +42,11 @@ class StringConverter(Converter):
         super().__init__(config, part)
         self._encoding: str = config["converter.encoding"]
         self._is_utf16 = codecs.lookup(self._encoding).name == "utf-16"
-        """Without a byte order mark Java reads big-endian, and Python the machine's order."""
+        """UTF-16 needs special handling.
+
+        Without a byte order mark, Java reads it as big-endian, but Python would use the machine's
+        byte order.
+        """
 
     def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
         """See `Converter`."""
@@ -80,7 +90,7 @@ class StringConverter(Converter):
 
 
 class ByteArrayConverter(Converter):
-    """Bytes as they are."""
+    """Passes bytes through unchanged."""
 
     def encode(self, topic: str, schema: Schema | None, value: Any) -> bytes | None:
         """See `Converter`."""
@@ -106,7 +116,7 @@ class ByteArrayConverter(Converter):
 
 
 class _Fixed(Converter):
-    """A big-endian value of fixed size."""
+    """The base class of the converters for big-endian values of a fixed size."""
 
     schema: ClassVar[Schema]
     layout: ClassVar[struct.Struct]
@@ -134,36 +144,36 @@ class _Fixed(Converter):
 
 
 class BooleanConverter(_Fixed):
-    """One byte."""
+    """Reads and writes a boolean as one byte."""
 
     schema, layout, takes = Schema.BOOLEAN.as_optional(), struct.Struct(">?"), (bool,)
 
 
 class ShortConverter(_Fixed):
-    """int16."""
+    """Reads and writes an int16 as 2 big-endian bytes."""
 
     schema, layout = Schema.INT16.as_optional(), struct.Struct(">h")
 
 
 class IntegerConverter(_Fixed):
-    """int32."""
+    """Reads and writes an int32 as 4 big-endian bytes."""
 
     schema, layout = Schema.INT32.as_optional(), struct.Struct(">i")
 
 
 class LongConverter(_Fixed):
-    """int64."""
+    """Reads and writes an int64 as 8 big-endian bytes."""
 
     schema, layout = Schema.INT64.as_optional(), struct.Struct(">q")
 
 
 class FloatConverter(_Fixed):
-    """float32."""
+    """Reads and writes a float32 as 4 big-endian bytes."""
 
     schema, layout, takes = Schema.FLOAT32.as_optional(), struct.Struct(">f"), (float, int)
 
 
 class DoubleConverter(_Fixed):
-    """float64."""
+    """Reads and writes a float64 as 8 big-endian bytes."""
 
     schema, layout, takes = Schema.FLOAT64.as_optional(), struct.Struct(">d"), (float, int)

@@ -1,4 +1,8 @@
-"""The routes of Kafka Connect's REST API."""
+"""The routes of Kafka Connect's REST API.
+
+A client may send a request to any worker. If only the leader, or the worker that runs a task, can
+handle it, the handler raises `Elsewhere` and the request is forwarded.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ from barnabas.metrics.prometheus import CONTENT_TYPE
 
 MAX_BODY_BYTES: Final = 8 << 20
 MAX_CONFIG_BYTES: Final = 900_000
-"""A config must fit in one record of the config topic."""
+"""The size limit of a connector's config, which must fit in one record of the config topic."""
 HEALTH_SECONDS: Final = 10
 _INITIAL: Final = {"RUNNING": STARTED, "PAUSED": "PAUSED", "STOPPED": "STOPPED"}
 _log = logging.getLogger("barnabas.connect")
@@ -59,11 +63,11 @@ class Call:
         self.task: int = request.path_params.get("task", -1)
 
     def flag(self, name: str, default: bool = False) -> bool:
-        """A boolean in the query."""
+        """Return the boolean query parameter `name`."""
         return self.query.get(name, str(default)).lower() == "true"
 
     def json(self, kind: type = dict) -> Any:
-        """The body. Kafka answers a body of the wrong shape with 500."""
+        """Parse the body as JSON of the type `kind`. A wrong body gets status 500, as in Kafka."""
         media = self.request.headers.get("content-type", "").partition(";")[0].strip().lower()
         if media != "application/json":
             raise RestError(415, "Send the header Content-Type: application/json")
@@ -78,12 +82,12 @@ class Call:
 
     @property
     def keeps_numbers(self) -> bool:
-        """In a config, 1.10 is the text that was written."""
+        """Whether fractional numbers in the body stay text, so that 1.10 in a config is not 1.1."""
         return not self.request.scope["path"].endswith("/offsets")
 
 
 def _config(value: Any) -> dict[str, Any]:
-    """A config's values as text; null stays None."""
+    """Check a config from a request body, and convert its values to text. A null stays None."""
     if not isinstance(value, dict) or any(isinstance(v, dict | list) for v in value.values()):
         raise RestError(500, "A config is a JSON object whose values are strings")
     if len(json.dumps(value)) > MAX_CONFIG_BYTES:
@@ -92,6 +96,7 @@ def _config(value: Any) -> dict[str, Any]:
 
 
 def _named(value: Any, name: str) -> dict[str, str]:
+    """Return the config without nulls and with its `name` set. A different name is an error."""
     config = {key: text for key, text in _config(value).items() if text is not None}
     if config.setdefault("name", name) != name:
         raise RestError(
@@ -103,13 +108,16 @@ def _named(value: Any, name: str) -> dict[str, str]:
 
 
 class Api:
-    """Each handler returns a JSON value, a status without a body, or a response."""
+    """The request handlers of one worker.
+
+    A handler returns a JSON value, an int for a status without a body, or a complete `Response`.
+    """
 
     def __init__(self, worker: Worker) -> None:
         self._worker, self._operations = worker, Operations(worker)
 
     def routes(self) -> list[Route]:
-        """All of them."""
+        """Return all routes of the API."""
         one = "/connectors/{name}"
         table: list[tuple[str, str, Callable[[Call], Awaitable[Any]]]] = [
             ("GET", "/", self._root),
@@ -156,7 +164,8 @@ class Api:
                 return error_response(error.status, secrets.redact(str(error)))
             except (TimeoutError, ClientDisconnect):
                 return error_response(500, "Request timed out")
-            except asyncio.CancelledError:  # the server ends the requests that outlast its shutdown
+            except asyncio.CancelledError:
+                # The server cancels the requests that are still running when it shuts down.
                 return error_response(503, "The worker is shutting down")
             except Exception as error:
                 text = secrets.describe(error)
@@ -184,7 +193,11 @@ class Api:
         return response
 
     async def _forward(self, call: Call, url: str | None) -> Response:
-        """At most two hops: to the leader, and from there to the owner."""
+        """Forward the request to the worker at `url`, and return its response.
+
+        A request makes at most two hops: to the leader, and from there to the worker that runs the
+        connector or task. The query parameter `forward` counts the hops.
+        """
         if url is None or call.query.get("forward") == "false":
             raise RestError(409, "Cannot complete the request during a rebalance; try again")
         request = call.request
@@ -193,7 +206,8 @@ class Api:
         headers = {name: request.headers[name] for name in passed if name in request.headers}
         target = f"{request.scope['path']}?{urlencode(query)}"
         got = await self._worker.peers.request(url, request.method, target, call.body, headers)
-        await self._worker.configs.read_to_end()  # so that the caller reads its own write here
+        # Catch up, so that the client's next request to this worker sees its write.
+        await self._worker.configs.read_to_end()
         return Response(got.body, got.status, media_type="application/json" if got.body else None)
 
     async def _root(self, _call: Call) -> Any:
@@ -275,6 +289,7 @@ class Api:
         return [{"id": {"connector": call.name, "task": i}, "config": each} for i, each in tasks]
 
     async def _check_signature(self, call: Call) -> None:
+        """Check an internal request's signature, and that this worker is the leader."""
         given, key = call.request.headers.get(SIGNATURE), self._worker.state.session_key
         if given is None or call.request.headers.get(ALGORITHM) != "HmacSHA256":
             raise RestError(400, "Internal request missing required signature")

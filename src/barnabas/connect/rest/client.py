@@ -1,4 +1,4 @@
-"""Requests to a worker's REST API, from the command line and from other workers."""
+"""Sends requests to a worker's REST API, for the command line and for other workers."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ALGORITHM: Final = "X-Connect-Request-Signature-Algorithm"
 
 
 class RestError(ConnectError):
-    """An error response."""
+    """An error response of the REST API, with its HTTP status."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -32,16 +32,16 @@ class RestError(ConnectError):
 
 
 class Unreachable(RestError):
-    """No worker answers at the address."""
+    """No worker responds at the address."""
 
 
 def path_of(*segments: object) -> str:
-    """A path with each segment quoted."""
+    """Join `segments` into a URL path, and percent-encode each of them."""
     return "/" + "/".join(quote(str(each), safe="") for each in segments)
 
 
 def signature(key: bytes, body: bytes) -> str:
-    """What proves that a request comes from a worker of the group."""
+    """Return the HMAC of `body`, which proves that a request comes from a worker of the group."""
     return base64.b64encode(hmac.digest(key, body, "sha256")).decode()
 
 
@@ -53,7 +53,7 @@ def send(
     headers: Mapping[str, str],
     context: ssl.SSLContext | None = None,
 ) -> HttpAnswer:
-    """One exchange with the worker at `url`. Blocks. Raises `Unreachable`."""
+    """Send one request to the worker at `url`, and wait for the response. Raises `Unreachable`."""
     parts = urlsplit(url)
     secure, host = parts.scheme == "https", parts.hostname or ""
     port = parts.port or (443 if secure else 80)
@@ -66,7 +66,7 @@ def send(
 
 
 def decoded(response: HttpAnswer) -> Any:
-    """The JSON of a response. Raises `RestError` for an error status."""
+    """Return the JSON body of a response. Raises `RestError` for an error status."""
     try:
         body = json.loads(response.body or b"null")
     except ValueError:
@@ -79,7 +79,7 @@ def decoded(response: HttpAnswer) -> Any:
 
 
 class Peers:
-    """A worker's way to the others of its group."""
+    """The client with which a worker sends requests to the other workers of its group."""
 
     def __init__(self, config: WorkerConfig) -> None:
         self._config = config
@@ -94,14 +94,17 @@ class Peers:
     async def request(
         self, url: str, method: str, target: str, body: bytes | None, headers: Mapping[str, str]
     ) -> HttpAnswer:
-        """See `send`."""
+        """Call `send` in a thread, with the worker's TLS settings."""
         context = self._context() if url.startswith("https") else None
         return await in_thread(partial(send, url, method, target, body, headers, context))
 
     async def signed(
         self, url: str, method: str, segments: Sequence[str], value: object, key: bytes
     ) -> None:
-        """A request to an internal route. Raises `RestError`."""
+        """Send a request to an internal route, signed with the session `key`.
+
+        Raises `RestError`.
+        """
         body = b"" if value is None else json.dumps(value).encode()
         headers = {SIGNATURE: signature(key, body), ALGORITHM: "HmacSHA256"}
         decoded(await self.request(url, method, path_of(*segments), body, headers))

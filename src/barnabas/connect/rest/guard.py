@@ -1,4 +1,7 @@
-"""One check in front of every route and listener: the login, and requests from web pages."""
+"""The access check that runs before every route, on every listener.
+
+It checks the login, and refuses requests from web pages whose origin is not allowed.
+"""
 
 from __future__ import annotations
 
@@ -13,17 +16,24 @@ from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.host.net import http_server
 
 _SIGNED: Final = re.compile(r"POST /connectors/[^/]+/tasks|PUT /connectors/[^/]+/fence")
-"""Routes between workers. They check a signature instead of the login."""
+"""The internal routes that workers call on each other.
+
+They check a signature instead of a login.
+"""
 
 
 def error_response(status: int, message: str) -> JSONResponse:
-    """Kafka's error body."""
+    """Return an error response with the JSON body that Kafka Connect uses."""
     text = message.encode(errors="replace").decode()
     return JSONResponse({"error_code": status, "message": text}, status)
 
 
 class Guard(http_server.Guard):
-    """Also makes routing see the raw path, so that a name may contain `/`."""
+    """Middleware that checks each request before it is routed.
+
+    It also passes the still percent-encoded path to the router, so that a connector's name may
+    contain `/`.
+    """
 
     challenge = 'Basic realm="Connect"'
     wrong_host = "Without a login, address the worker as localhost"
@@ -38,7 +48,11 @@ class Guard(http_server.Guard):
         await super().__call__({**scope, "path": path.decode("latin-1")}, receive, send)
 
     def refusal(self, scope: Scope, headers: Headers, /) -> Response | None:
-        """Web pages need an allowed origin; `*` counts only with a login."""
+        """Return the response that refuses the request, or None to let it through.
+
+        A request from a web page needs an allowed origin. The origin `*` is honoured only if the
+        worker requires a login.
+        """
         origin, has_login = headers.get("origin"), self._logins is not None
         from_page = origin is not None or headers.get("sec-fetch-site", "none") != "none"
         if from_page and origin not in self._origins and not ("*" in self._origins and has_login):

@@ -1,4 +1,4 @@
-"""The bodies of `/connector-plugins`."""
+"""Builds the response bodies of the routes under `/connector-plugins`."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _KAFKA_TYPES: Final = {"regex": "STRING", "path": "STRING", "command": "STRING"}
 
 
 def listing(plugins: Plugins, connectors_only: bool) -> list[dict[str, str]]:
-    """Every converter can convert headers too, so it is listed twice, as Java's are."""
+    """List the plugins with their class, type and version.
+
+    Every converter can also convert headers, so it is listed under both types, as in Java.
+    """
     found = []
     for plugin in plugins.all:
         kinds = [plugin.kind] if plugin.kind in CONNECTORS or not connectors_only else []
@@ -33,7 +36,7 @@ def listing(plugins: Plugins, connectors_only: bool) -> list[dict[str, str]]:
 
 
 def definitions(settings: Iterable[Setting]) -> list[dict[str, Any]]:
-    """Settings as Kafka describes them."""
+    """Describe `settings` in the format of Kafka's config definitions."""
     order: Counter[str | None] = Counter()
     described = []
     for setting in settings:
@@ -59,7 +62,7 @@ def definitions(settings: Iterable[Setting]) -> list[dict[str, Any]]:
 
 
 def plugin_settings(plugins: Plugins, name: str, version: str | None) -> list[dict[str, Any]]:
-    """A plugin's settings; for a connector also those that all have. May block."""
+    """Describe a plugin's settings, including for a connector the common ones. May block."""
     try:
         plugin = plugins.find(name)
     except UnknownPlugin as error:
@@ -73,7 +76,10 @@ def plugin_settings(plugins: Plugins, name: str, version: str | None) -> list[di
 
 
 async def validation(worker: Worker, name: str, raw: Mapping[str, str]) -> dict[str, Any]:
-    """Every setting with its value and errors. Values are as written, never resolved."""
+    """Validate a config, and return every setting with its value and errors.
+
+    Values are shown as they were written. Placeholders for secrets are never resolved in them.
+    """
     if "connector.class" not in raw:
         raise RestError(400, "The config has no connector.class")
     try:

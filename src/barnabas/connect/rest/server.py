@@ -1,4 +1,4 @@
-"""Serves the REST API with uvicorn, on the worker's own event loop."""
+"""Serves the REST API with uvicorn, on the worker's event loop."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _TLS = "listeners.https.ssl."
 
 
 def bind(config: WorkerConfig) -> list[socket.socket]:
-    """A socket for each listener. Raises `ConnectError`."""
+    """Open a listening socket for each of the worker's `listeners`. Raises `ConnectError`."""
     with ExitStack() as stack:
         sockets = []
         for _, host, port in config.listeners:
@@ -32,7 +32,7 @@ def bind(config: WorkerConfig) -> list[socket.socket]:
 
 
 def advertised_url(config: WorkerConfig, sockets: Sequence[socket.socket]) -> str:
-    """Where other workers reach this one."""
+    """Return the URL at which other workers reach this worker."""
     schemes = [each.scheme for each in config.listeners]
     wanted = config["rest.advertised.listener"]
     index = schemes.index(wanted) if wanted in schemes else 0
@@ -61,7 +61,7 @@ def _server(worker: Worker, secure: bool) -> HttpServer:
 
 @asynccontextmanager
 async def serving(worker: Worker, sockets: Sequence[socket.socket]) -> AsyncIterator[None]:
-    """Serve on the sockets of `bind` while the block runs."""
+    """Serve the API on the sockets that `bind` returned, until the `async with` block ends."""
     async with AsyncExitStack() as stack:
         for each, sock in zip(worker.config.listeners, sockets, strict=True):
             await stack.enter_async_context(_server(worker, each.scheme == "https").serving(sock))

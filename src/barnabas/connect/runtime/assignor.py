@@ -1,7 +1,14 @@
-"""Incremental cooperative assignment of connectors and tasks (KIP-415). Pure.
+"""Incremental cooperative assignment of connectors and tasks to workers (KIP-415). Pure.
 
-Work is only ever given to a worker once no other has it: moving takes two rounds, revoke and then
-assign. The work of a lost worker waits for a while, in case it is only restarting.
+*Work* means a connector or a task, and a *round* is one rebalance of the workers' group. In each
+round the leader learns what work every member holds, and plans what to assign and what to revoke:
+
+- Work is assigned only if no member holds it, so that it never runs in two places. Moving work
+  therefore takes two rounds. The first revokes it, and the second assigns it.
+- Connectors and tasks are balanced separately, until the members' counts differ by at most one.
+- The work of a worker that has left stays unassigned for `scheduled.rebalance.max.delay.ms`, in
+  case the worker is only restarting. The wait ends early if a new member joins without work.
+  Nothing is revoked for the sake of balance during the wait.
 """
 
 from __future__ import annotations
@@ -14,17 +21,20 @@ from barnabas.connect.runtime.config_store import CONNECTOR, Work
 
 @dataclass
 class AssignmentPlan:
-    """The result of one round, by member id."""
+    """The result of one round: the work to newly assign and to revoke, by member id.
+
+    `delay_ms` is the time after which the members should rejoin, so that `waiting` gets assigned.
+    """
 
     assigned: dict[str, set[Work]]
     revoked: dict[str, set[Work]]
     waiting: set[Work]
-    """The work of lost workers that is not reassigned yet."""
+    """The work of workers that have left, which is not reassigned yet."""
     delay_ms: int
 
 
 class Assignor:
-    """The leader's memory between rounds."""
+    """Plans the rounds on the leader, and remembers between rounds which member had which work."""
 
     def __init__(self, max_delay_ms: int) -> None:
         self._max_delay_ms = max_delay_ms
@@ -35,7 +45,11 @@ class Assignor:
     def plan(
         self, configured: Set[Work], held: Mapping[str, Set[Work]], now_ms: int
     ) -> AssignmentPlan:
-        """`held` is what each member says it has."""
+        """Plan one round.
+
+        `configured` is all the work that should run, and `held` is the work that each member
+        reports.
+        """
         members = sorted(held)
         plan = AssignmentPlan({m: set() for m in members}, {m: set() for m in members}, set(), 0)
         kept: dict[str, set[Work]] = {member: set() for member in members}
@@ -64,6 +78,7 @@ class Assignor:
     def _hold_back(
         self, plan: AssignmentPlan, free: set[Work], held: Mapping[str, Set[Work]], now_ms: int
     ) -> None:
+        """Put the work of members that have left into `plan.waiting`, unless the wait is over."""
         lost = {work for work in free if work in self.owners and self.owners[work] not in held}
         newcomer = any(member not in self._members and not held[member] for member in held)
         if lost and self._deadline is None:
@@ -75,7 +90,7 @@ class Assignor:
 
 
 def _spread(plan: AssignmentPlan, loads: dict[str, list[Work]], fresh: list[Work]) -> None:
-    """Give new work to the least loaded members, then revoke what keeps the loads uneven."""
+    """Assign `fresh` work to the least loaded members, then revoke work to even out the loads."""
     counts = {member: len(load) for member, load in loads.items()}
     for work in fresh:
         member = min(counts, key=counts.__getitem__)

@@ -1,4 +1,12 @@
-"""What `errors.*` asks for when a record is bad: retries, a log line, a dead letter, or failure."""
+"""Handles bad records as the `errors.*` settings specify.
+
+A step that failed with a retriable error may be retried. After that, the record is written to the
+dead-letter topic if there is one. With `errors.tolerance=all` it is then skipped, and otherwise the
+task fails.
+
+The copy in the dead-letter topic is called a *dead letter*. Dead letters are sent asynchronously,
+so a task must call `flush` before it commits offsets.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +38,7 @@ _log = logging.getLogger("barnabas.connect")
 
 
 def is_passing(error: BaseException) -> bool:
-    """Whether an error of our Kafka clients may be gone after a restart."""
+    """Whether `error` is a transient error of a Kafka client, which a restart may fix."""
     if type(error) is ConnectError and error.__cause__ is not None:
         return is_passing(error.__cause__)
     if isinstance(error, AdminError):
@@ -46,7 +54,10 @@ def _class_name(value: object) -> str:
 
 
 def _as_bytes(value: Any) -> bytes | None:
-    """A source's bad record was never converted, so its dead letter holds text or JSON."""
+    """Convert a key, value or header to bytes for a dead letter.
+
+    A source's bad record has not passed through a converter, so it is stored as text or JSON.
+    """
     if value is None or isinstance(value, bytes):
         return value
     with suppress(DataError, RecursionError):
@@ -64,7 +75,11 @@ class BadRecords:
         counters: Counters,
         others_pass: Callable[[Record, Failure], bool] = lambda _record, _failure: True,
     ) -> None:
-        """`others_pass` says whether any other record is known not to fail in the same way."""
+        """Create the handler.
+
+        `others_pass` returns whether some other record is known to get through the step that
+        failed. It decides which advice the error message gives.
+        """
         self._others_pass = others_pass
         self._spec, self._config, self._context = spec, spec.config, context
         self._counters = counters
@@ -75,12 +90,15 @@ class BadRecords:
         self.tolerant: bool = spec.config["errors.tolerance"] == "all"
 
     def recover(self, record: Record, failure: Failure, again: Callable[[], Any]) -> Any:
-        """See `pipeline.Recover`."""
+        """Retry a failed step if its error is retriable, and otherwise treat the record as bad.
+
+        This implements `pipeline.Recover`.
+        """
         timeout, delay = self._config["errors.retry.timeout"], FIRST_RETRY_MS
         deadline = monotonic_ms() + timeout
         while isinstance(failure.error, RetriableError):
             if timeout == 0:
-                raise failure.error  # not the record's fault: the task restarts
+                raise failure.error  # not the record's fault, so the task restarts
             if timeout > 0 and monotonic_ms() >= deadline:
                 break
             if self._context.wait(min(delay, self._config["errors.retry.delay.max.ms"]) / 1000):
@@ -96,7 +114,11 @@ class BadRecords:
         return None
 
     def handle(self, record: Record, failure: Failure) -> None:
-        """Write the dead letter, then log the record or, without tolerance, raise `DataError`."""
+        """Handle one bad record. First write its dead letter, if there is a dead-letter topic.
+
+        With `errors.tolerance=all` the record is then skipped, and may be logged. Otherwise this
+        raises `DataError`.
+        """
         self._counters.bad += 1
         count, error = self._counters.bad, failure.error
         reason = (
@@ -127,7 +149,10 @@ class BadRecords:
         return restores and any(name == microseconds.HEADER for name, _ in record.headers)
 
     def _advice(self, record: Record, failure: Failure) -> str:
-        """Tolerance is no way out where it would drop every record."""
+        """Return the advice to append to the error with which the task fails.
+
+        It does not suggest `errors.tolerance=all` if that would probably skip every record.
+        """
         if isinstance(failure.error, MismatchError):
             return ""
         if self._others_pass(record, failure):
@@ -142,7 +167,11 @@ class BadRecords:
         return text
 
     def _write(self, topic: str, record: Record, failure: Failure) -> None:
-        """The record's time moves to a header: retention would soon delete an old dead letter."""
+        """Send the dead letter for `record`, without waiting for its acknowledgement.
+
+        If context headers are enabled, the dead letter gets the current time and the record's
+        timestamp goes into a header. With an old timestamp, retention could delete it too soon.
+        """
         headers = [(name, _as_bytes(value)) for name, value in record.headers]
         written = (
             wall_ms() if record.timestamp is None or record.timestamp < 0 else record.timestamp
@@ -188,7 +217,10 @@ class BadRecords:
         return [(PREFIX + name, str(value).encode(errors="replace")) for name, value in known]
 
     def _open(self, topic: str) -> Producer[bytes, bytes]:
-        """The topic takes large records: a dead letter is larger than the record it holds."""
+        """Create the dead-letter topic if it is missing, and a producer for it.
+
+        Both accept large records, because a dead letter is larger than the record that it holds.
+        """
         factor = self._config["errors.deadletterqueue.topic.replication.factor"]
         configs = {"max.message.bytes": str(MAX_LETTER_BYTES)}
         create_topic(self._spec.client_settings("admin"), topic, 1, factor, configs)
@@ -202,11 +234,17 @@ class BadRecords:
         return self._producer
 
     def flush(self) -> None:
-        """Call before every commit. Raises if any dead letter was not written, now or earlier."""
+        """Wait until all dead letters are written. Call it before every commit of offsets.
+
+        Raises `ConnectError` if any dead letter could not be written, including an earlier one.
+        """
         self._collect(wait=True)
 
     def check(self) -> None:
-        """The same without waiting for the dead letters that are on their way."""
+        """Raise `ConnectError` if a dead letter could not be written.
+
+        Don't wait for those in flight.
+        """
         self._collect(wait=False)
 
     def _collect(self, *, wait: bool) -> None:
@@ -218,6 +256,6 @@ class BadRecords:
             raise ConnectError(message) from self._lost
 
     def close(self) -> None:
-        """Disconnect."""
+        """Close the producer of dead letters, without flushing it."""
         if self._producer is not None:
             self._producer.close(flush=False)

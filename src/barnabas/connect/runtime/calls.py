@@ -1,4 +1,7 @@
-"""Calls a connector's methods from a thread that may block, whether they are plain or async."""
+"""Calls a connector's methods from a thread that may block, whether they are plain or async.
+
+`in_thread` goes the other way: it lets the worker's event loop call a function that may block.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,11 @@ Arguments = TypeVarTuple("Arguments")
 
 
 class Caller:
-    """Async methods run on one event loop, which keeps running between calls."""
+    """Calls plain and async methods alike, and waits for their results.
+
+    All async methods run on one event loop in a separate thread. That loop keeps running between
+    calls, until the `with` block ends.
+    """
 
     def __init__(self) -> None:
         self._thread: LoopThread | None = None
@@ -53,7 +60,11 @@ class Caller:
         *arguments: *Arguments,
         until: threading.Event | None = None,
     ) -> T | None:
-        """The method's result. An async one is cancelled, and gives None, once `until` is set."""
+        """Call `method` and return its result.
+
+        If `until` is set while an async method runs, the method is cancelled and the result is
+        None.
+        """
         result = method(*arguments)
         if not isinstance(result, Awaitable):
             return result
@@ -80,7 +91,11 @@ async def _cancel_others() -> None:
 
 
 async def in_thread(function: Callable[[], T]) -> T:
-    """As `asyncio.to_thread`, but a plugin that hangs holds up neither a pool nor the exit."""
+    """Run `function` in a new daemon thread, and return its result.
+
+    Unlike with `asyncio.to_thread`, a plugin that hangs neither occupies a thread pool nor keeps
+    the process from exiting.
+    """
     future: Future[T] = Future()
 
     def run() -> None:
@@ -88,7 +103,7 @@ async def in_thread(function: Callable[[], T]) -> T:
             try:
                 result = function()
             except Exception as error:
-                with suppress(RuntimeError):  # the loop is closed
+                with suppress(RuntimeError):  # the event loop has been closed
                     future.set_exception(error)
             else:
                 with suppress(RuntimeError):

@@ -1,4 +1,16 @@
-"""The config topic in Kafka's format: its records, and the state that they add up to."""
+"""The records of the config topic, in Kafka's format, and the state that replaying them builds.
+
+key                     meaning
+----------------------  --------------------------------------------------------------------
+connector-NAME          the connector's config; a tombstone deletes the connector
+target-state-NAME       the state that the user wants: STARTED, PAUSED or STOPPED
+task-NAME-N             the config of task N, which takes effect at the next commit record
+commit-NAME             the number of tasks; applies the task configs before it all together
+tasks-fencing-NAME      the producers of the connector's earlier tasks have been fenced
+restart-connector-NAME  a request to restart the connector or its tasks
+logger-cluster-LOGGER   a log level for all workers
+session-key             the key that signs requests between workers
+"""
 
 from __future__ import annotations
 
@@ -17,7 +29,7 @@ CONNECTOR: Final = -1
 
 
 class Work(NamedTuple):
-    """A connector (`task` is -1) or one of its tasks."""
+    """A unit of work to assign to a worker: a connector (`task` is -1) or one of its tasks."""
 
     connector: str
     task: int = CONNECTOR
@@ -25,55 +37,65 @@ class Work(NamedTuple):
 
 @dataclass
 class Stored:
-    """What the topic says about one connector name."""
+    """The state of one connector according to the config topic.
+
+    `config` is None if the connector does not exist. `uncommitted` has the task configs that are
+    waiting for their commit record.
+    """
 
     config: dict[str, str] | None = None
     config_offset: int = -1
     target: str = STARTED
     tasks: list[dict[str, str]] = field(default_factory=list)
     tasks_offset: int = -1
-    """The offset of the commit record: the generation of the task configs."""
+    """The offset just after the last commit record.
+
+    It identifies the generation of the task configs.
+    """
     uncommitted: dict[int, dict[str, str]] = field(default_factory=dict)
     fenced_count: int | None = None
-    """How many tasks may have producers that are not fenced."""
+    """The task count in the last fencing record. That many tasks may have unfenced producers."""
     fenced_offset: int = -1
 
     @property
     def needs_fencing(self) -> bool:
-        """Whether there are task configs newer than the last round of fencing."""
+        """Whether the task configs have changed since the last fencing record."""
         return self.fenced_offset < self.tasks_offset
 
 
 class ConfigState:
-    """A fold over the config topic."""
+    """The state of all connectors, built by applying the records of the config topic in order."""
 
     def __init__(self) -> None:
         self.offset = -1
         self.session_key: tuple[bytes, int] | None = None
-        """The key that signs requests between workers, and when it was made."""
+        """The key that signs requests between workers, and its creation time."""
         self._names: dict[str, Stored] = {}
         self.last_tasks: dict[str, dict[str, str]] = {}
-        """The newest task config of each name, also of stopped and deleted connectors."""
+        """The newest task config of each connector.
+
+        It is kept after a connector is stopped or deleted.
+        """
         self.on_change: Callable[[], None] = lambda: None
         self.on_restart: Callable[[str, bool, bool], None] = lambda *_: None
         self.on_log_level: Callable[[str, str], object] = lambda *_: None
 
     def get(self, name: str) -> Stored | None:
-        """A connector that exists."""
+        """Return the state of the connector `name`, or None if it does not exist."""
         stored = self._names.get(name)
         return stored if stored is not None and stored.config is not None else None
 
     def names(self) -> list[str]:
-        """The connectors that exist."""
+        """Return the names of all existing connectors."""
         return [name for name, stored in self._names.items() if stored.config is not None]
 
     def work(self) -> set[Work]:
-        """Everything that needs a worker."""
+        """Return all connectors and tasks that must be assigned to a worker."""
         counts = ((name, len(self._names[name].tasks)) for name in self.names())
         return {Work(name, task) for name, count in counts for task in range(CONNECTOR, count)}
 
     def apply(self, key: bytes, data: bytes | None, offset: int) -> None:
-        """See `logs.Apply`."""
+        """Apply one record of the config topic."""
         self.offset = offset + 1
         text, value = key.decode(), None if data is None else json.loads(data)
         handlers: dict[str, Callable[[str, Any], None]] = {
@@ -119,7 +141,11 @@ class ConfigState:
         )
 
     def _commit(self, name: str, value: Any) -> None:
-        """If compaction took one of the task records there are no tasks; the connector makes new."""
+        """Apply a commit record, which makes the task configs before it current.
+
+        If compaction has removed one of them, the connector is left without tasks. It then
+        generates new task configs.
+        """
         stored, numbers = self._of(name), range(min(int(value["tasks"]), 100_000))
         complete = all(number in stored.uncommitted for number in numbers)
         stored.tasks = [stored.uncommitted[number] for number in numbers] if complete else []
@@ -144,45 +170,48 @@ def _entry(key: str, value: object) -> Entry:
 
 
 def connector_record(name: str, config: Mapping[str, str]) -> Entry:
-    """Creates or changes a connector."""
+    """Return the record that creates a connector or changes its config."""
     return _entry(f"connector-{name}", {"properties": config})
 
 
 def deletion_records(name: str) -> list[Entry]:
-    """Delete a connector."""
+    """Return the records that delete a connector."""
     return [_entry(f"connector-{name}", None), _entry(f"target-state-{name}", None)]
 
 
 def target_record(name: str, target: str) -> Entry:
-    """STARTED, PAUSED or STOPPED. Older workers know only the first two."""
+    """Return the record that sets a connector's target state: STARTED, PAUSED or STOPPED.
+
+    Older workers don't know STOPPED, so the field that they read says PAUSED instead.
+    """
     old = "PAUSED" if target == "STOPPED" else target
     return _entry(f"target-state-{name}", {"state": old, "state.v2": target})
 
 
 def task_records(name: str, configs: Sequence[Mapping[str, str]]) -> list[Entry]:
-    """Replace a connector's tasks."""
+    """Return the records that replace a connector's task configs."""
     tasks = [_entry(f"task-{name}-{i}", {"properties": each}) for i, each in enumerate(configs)]
     return [*tasks, _entry(f"commit-{name}", {"tasks": len(configs)})]
 
 
 def fencing_record(name: str, count: int) -> Entry:
-    """The producers of earlier tasks are fenced; `count` tasks may start."""
+    """Return the record that marks earlier tasks as fenced, so that `count` tasks may start."""
     return _entry(f"tasks-fencing-{name}", {"task-count": count})
 
 
 def restart_record(name: str, include_tasks: bool, only_failed: bool) -> Entry:
-    """Asks every worker to restart its part of a connector."""
+    """Return the record that makes every worker restart its part of a connector."""
     value = {"include-tasks": include_tasks, "only-failed": only_failed}
     return _entry(f"restart-connector-{name}", value)
 
 
 def log_level_record(logger: str, level: str) -> Entry:
-    """Sets a log level on every worker."""
+    """Return the record that sets a log level on every worker."""
     return _entry(f"logger-cluster-{logger}", {"level": level})
 
 
 def session_key_record(key: bytes, now_ms: int) -> Entry:
-    """A new key for signatures."""
+    """Return the record that distributes a new key for signing requests between workers."""
     text = base64.b64encode(key).decode()
     return _entry(
         "session-key", {"key": text, "algorithm": "HmacSHA256", "creation-timestamp": now_ms}

@@ -1,4 +1,10 @@
-"""A connector's config: the settings that all connectors have, validation, and what it builds."""
+"""Parses and validates a connector's config, and creates its converters and transforms.
+
+The module also defines the settings that all connectors have. The entry point is `load`. It
+collects every problem instead of raising the first, so that the REST API can report them all.
+
+A *form* is a value of the setting `output.form`, which `output_forms` explains.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +51,14 @@ DEAD_LETTER_TOPIC: Final = "errors.deadletterqueue.topic.name"
 ON_LOSS: Final = "on.records.lost"
 TASK_CLASS: Final = "task.class"
 OUR_TASKS: Final = "barnabas:"
-"""Begins `task.class`. Task configs that a Java worker wrote are regenerated before they run."""
+"""The prefix of `task.class` in the task configs that Barnabas writes.
+
+Task configs without it were written by a Java worker, and are regenerated before they run.
+"""
 _TOPIC: Final = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _PRINCIPAL: Final = ("security.protocol", "sasl.jaas.config", "sasl.mechanism")
 _PUBLIC: Final = ("bootstrap.servers", "security.protocol", "sasl.mechanism")
-"""Under any policy, a connector may repeat the worker's own values of these."""
+"""Under any override policy, a connector may repeat the worker's values for these settings."""
 _TUNING: Final = (
     *("acks", "auto.offset.reset", "batch.size", "buffer.memory", "client.id", "client.rack"),
     *("compression.*", "enable.idempotence", "fetch.*", "group.*", "isolation.level", "max.*"),
@@ -58,11 +67,15 @@ _TUNING: Final = (
     *("enable.auto.commit", "enable.metrics.push", "exclude.internal.topics", "metadata.*"),
     *("metrics.num.samples", "metrics.recording.level"),
 )
-"""The default allowlist: nothing that names a server, a file, a class or credentials."""
+"""The client settings that a connector may override by default.
+
+None of them names a server, a file, a class or credentials.
+"""
 
 
 def _check_name(name: str) -> None:
-    joinerless = re.sub("[\u200c\u200d]", "", name)  # Persian words and emoji have joiners
+    # Allow the zero-width joiners that occur in Persian words and in emoji.
+    joinerless = re.sub("[\u200c\u200d]", "", name)
     if not joinerless.isprintable() or len(name) > 200:
         raise ValueError("must have at most 200 characters, and no control or invisible ones")
 
@@ -82,14 +95,21 @@ COMMON: Final = (
         "Common",
         Setting("name", doc="A name that is unique in the cluster.", check=_check_name),
         Setting("connector.class", doc="The name or alias of an installed connector."),
-        Setting("tasks.max", "int", 1, "The most tasks to run.", minimum=1, maximum=10_000),
-        Setting("tasks.max.enforce", "boolean", True, "Fail a connector that wants more tasks."),
+        Setting(
+            "tasks.max", "int", 1, "The maximum number of tasks to run.", minimum=1, maximum=10_000
+        ),
+        Setting(
+            "tasks.max.enforce",
+            "boolean",
+            True,
+            "Fail the connector if it generates more than tasks.max tasks.",
+        ),
         *(Setting(f"{p}.converter", "class", None, f"The converter for {p}s.") for p in PARTS),
         Setting(
             "config.action.reload",
             "string",
             "restart",
-            "No effect: secrets do not expire.",
+            "Has no effect, because secrets do not expire.",
             choices=("none", "restart"),
         ),
     ),
@@ -97,26 +117,64 @@ COMMON: Final = (
     Setting("predicates", "list", (), "Aliases of the predicates.", group="Predicates"),
     *_grouped(
         "Error Handling",
-        Setting("errors.retry.timeout", "long", 0, "How long a step is retried; -1 for ever."),
+        Setting(
+            "errors.retry.timeout",
+            "long",
+            0,
+            "How long to retry a conversion or transform after a retriable error, in "
+            "milliseconds. -1 retries for ever.",
+        ),
         Setting("errors.retry.delay.max.ms", "long", 60_000, "The longest wait between retries."),
         Setting(
-            "errors.tolerance", "string", "none", "all skips bad records.", choices=("none", "all")
+            "errors.tolerance",
+            "string",
+            "none",
+            "What a bad record causes. none fails the task, and all skips the record.",
+            choices=("none", "all"),
         ),
         Setting("errors.log.enable", "boolean", False, "Log every bad record, not only a sample."),
         Setting("errors.log.include.messages", "boolean", False, "Log the content of bad records."),
-        Setting(DEAD_LETTER_TOPIC, "string", "", "Where bad records go.", check=_check_topics),
+        Setting(
+            DEAD_LETTER_TOPIC,
+            "string",
+            "",
+            "The topic to which bad records are written.",
+            check=_check_topics,
+        ),
         Setting(
             "errors.deadletterqueue.topic.replication.factor",
             "short",
             None,
-            "By default the number of brokers, up to 3.",
+            "The replication factor of the dead-letter topic. By default, the number of "
+            "brokers, up to 3.",
         ),
         Setting(
-            "errors.deadletterqueue.context.headers.enable", "boolean", True, "Add the reason."
+            "errors.deadletterqueue.context.headers.enable",
+            "boolean",
+            True,
+            "Add headers that describe the error to each record in the dead-letter topic.",
         ),
-        Setting("errors.restart.max.attempts", "int", -1, "Restarts in a row; -1 for no limit."),
-        Setting("errors.restart.backoff.ms", "long", 1000, "The first wait.", minimum=1),
-        Setting("errors.restart.backoff.max.ms", "long", 60_000, "The longest wait.", minimum=1),
+        Setting(
+            "errors.restart.max.attempts",
+            "int",
+            -1,
+            "How many times in a row a task is restarted after transient errors. -1 means no "
+            "limit.",
+        ),
+        Setting(
+            "errors.restart.backoff.ms",
+            "long",
+            1000,
+            "The wait before the first restart.",
+            minimum=1,
+        ),
+        Setting(
+            "errors.restart.backoff.max.ms",
+            "long",
+            60_000,
+            "The longest wait between restarts.",
+            minimum=1,
+        ),
     ),
 )
 BY_KIND: Final = {
@@ -128,7 +186,8 @@ BY_KIND: Final = {
             microseconds.SETTING,
             "string",
             "restore",
-            "ignore cuts times whose microseconds are in a header to milliseconds.",
+            "What to do with the header in which a source sends the microseconds of times. "
+            "restore puts them back, and ignore leaves the times in milliseconds.",
             choices=("restore", "ignore"),
         ),
     ),
@@ -137,12 +196,18 @@ BY_KIND: Final = {
             ON_LOSS,
             "string",
             "fail",
-            "If an offsets file is ahead of the cluster, as after a restore: resend starts over.",
+            "What happens if the cluster has lost records that the stored offsets cover, as "
+            "after a restore. fail stops the task, resend reads the source from its start, "
+            "and ignore continues without those records.",
             choices=("fail", "resend", "ignore"),
             group="Error Handling",
         ),
         Setting(
-            "topic.creation.groups", "list", (), "Rules for new topics.", group="Topic Creation"
+            "topic.creation.groups",
+            "list",
+            (),
+            "The names of the groups of topic.creation.* settings for new topics.",
+            group="Topic Creation",
         ),
         *_grouped(
             "Exactly Once Support",
@@ -150,21 +215,24 @@ BY_KIND: Final = {
                 "exactly.once.support",
                 "string",
                 "requested",
-                "required refuses to run without it.",
+                "With required, the config is refused unless the worker and the connector "
+                "support exactly-once delivery.",
                 choices=("requested", "required"),
             ),
             Setting(
                 "transaction.boundary",
                 "string",
                 "poll",
-                "When a transaction ends.",
+                "When a transaction is committed: after each poll, at an interval, or when "
+                "the connector says so.",
                 choices=("poll", "interval", "connector"),
             ),
             Setting(
                 "transaction.boundary.interval.ms",
                 "long",
                 None,
-                "For the boundary interval.",
+                "The time between commits with transaction.boundary=interval. It defaults to "
+                "the worker's offset.flush.interval.ms.",
                 minimum=0,
             ),
         ),
@@ -172,7 +240,7 @@ BY_KIND: Final = {
             "offsets.storage.topic",
             "string",
             None,
-            "A topic for this connector's offsets.",
+            "A separate topic for this connector's offsets.",
             check=_check_topics,
             group="offsets.topic",
         ),
@@ -196,11 +264,14 @@ _UNKNOWN_GUARD: Final = (
 
 @dataclass
 class ConnectorSpec:
-    """A config with its secrets resolved and its plugins made. Each task has its own."""
+    """A loaded connector config, with its secrets resolved and its plugins instantiated.
+
+    Each task loads its own, so tasks share no converters or transforms.
+    """
 
     worker: WorkerConfig
     raw: Mapping[str, str]
-    """As the user wrote it."""
+    """The config as the user wrote it, with its placeholders unresolved."""
     problems: list[Problem] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
     """Keys that no plugin knows."""
@@ -209,11 +280,11 @@ class ConnectorSpec:
     form: str = BARNABAS
     """The value of `output.form`."""
     has_forms: bool = False
-    """Whether one of its plugins has that setting."""
+    """Whether the connector or one of its converters has the setting `output.form`."""
     definitions: list[Setting] = field(default_factory=list)
     plugin: Plugin | None = None
     cls: type[Connector] = Connector
-    """The base class if the config names none that can be loaded."""
+    """The connector's class, or the base class if `connector.class` could not be loaded."""
     config: Config = field(default_factory=lambda: Config({}, {}))
     converters: dict[str, Converter] = field(default_factory=dict)
     steps: list[Step] = field(default_factory=list)
@@ -225,37 +296,37 @@ class ConnectorSpec:
 
     @property
     def kind(self) -> str:
-        """source, sink or unknown."""
+        """The connector's type: "source", "sink" or "unknown"."""
         return self.plugin.kind if self.plugin else "unknown"
 
     @property
     def java_name(self) -> bool:
-        """Whether the config names the connector as Java's worker would."""
+        """Whether `connector.class` is a name that Java's worker would accept."""
         return self.plugin is not None and self.plugin.is_java_name(self.config["connector.class"])
 
     @property
     def form_is_open(self) -> bool:
-        """Whether the connector's history decides `form`; see `output_forms`."""
+        """Whether the config leaves `form` undecided, so that `output_forms` must choose it."""
         chosen = self.cls.only_form or self.raw.get(OUTPUT_FORM.name, "").strip()
         return self.has_forms and self.java_name and not chosen
 
     def without_effect(self) -> dict[str, str]:
-        """A sentence for each key that has no effect."""
+        """Return each key that has no effect, with the rest of a sentence that says why."""
         unused = {key: f"is not used. {reason}" for key, reason in self.unused.items()}
         return dict.fromkeys(self.unknown, "is not known and has no effect.") | unused
 
     def client_settings(self, role: str) -> dict[str, str]:
-        """The worker's settings for a client, with the connector's overrides."""
+        """Return the worker's client settings for `role`, with the connector's overrides."""
         overrides = translated(role, self.config.prefixed(f"{role}.override."))
         return merged(self.worker.client(role), overrides.settings)
 
     @property
     def sink_group(self) -> str:
-        """A sink's consumer group."""
+        """The id of a sink's consumer group."""
         return self.client_settings("consumer").get("group.id", f"connect-{self.name}")
 
     def context(self) -> Context:
-        """For the connector's class methods."""
+        """Return a context that belongs to no task, for calls to the connector's class methods."""
         return Context(self.name, access=self.worker.access, client_settings=self.client_settings)
 
     @overload
@@ -265,7 +336,7 @@ class ConnectorSpec:
     def new_task(self, context: SinkContext) -> Sink: ...
 
     def new_task(self, context: SourceContext | SinkContext) -> Source | Sink:
-        """An instance of the connector's class."""
+        """Create an instance of the connector's class, to run one task."""
         cls = self.cls
         if isinstance(context, SourceContext):
             assert issubclass(cls, Source)
@@ -274,13 +345,13 @@ class ConnectorSpec:
         return cls(self.config, context)
 
     def checked(self) -> ConnectorSpec:
-        """Itself. Raises `ConfigError` if it has problems."""
+        """Return `self`, or raise `ConfigError` if the config has problems."""
         raise_problems(self.problems)
         return self
 
 
 def form_of_task(raw: Mapping[str, str]) -> str | None:
-    """The `output.form` of a task config that Barnabas wrote; None for any other config."""
+    """Return the `output.form` of a task config that Barnabas wrote, or None for other configs."""
     ours = raw.get(TASK_CLASS, "").startswith(OUR_TASKS)
     return raw.get(OUTPUT_FORM.name, BARNABAS) if ours else None
 
@@ -293,10 +364,10 @@ def load(
     validate: bool = False,
     form: str | None = None,
 ) -> ConnectorSpec:
-    """Read a config. Problems are collected, not raised. May block.
+    """Load a connector's config. Problems are collected in the result, not raised. May block.
 
-    With `validate` it also looks for misspelled keys and runs the connector's own checks. `form`
-    is the `output.form` that the connector has written so far.
+    With `validate`, misspelled keys are problems too, and the connector's `validate` method runs.
+    `form` is the `output.form` in which the connector has written so far.
     """
     spec = ConnectorSpec(worker, raw)
     _Loader(spec, plugins).load(validate, form)
@@ -306,6 +377,8 @@ def load(
 
 
 class _Loader:
+    """Fills a `ConnectorSpec` from its raw config."""
+
     def __init__(self, spec: ConnectorSpec, plugins: Plugins) -> None:
         self._spec, self._plugins, self._worker = spec, plugins, spec.worker
         self._raw, spec.problems = spec.worker.secrets.resolve(spec.raw)
@@ -356,8 +429,14 @@ class _Loader:
         prefix: str,
         shared: Sequence[str],
     ) -> Config:
+        """Parse the settings of the plugin `cls`, and record its problems and its ignored keys.
+
+        `prefix` is what precedes the plugin's keys in the connector's config. `shared` has glob
+        patterns of keys that are valid although the plugin does not list them.
+        """
         if OUTPUT_FORM in settings:
-            self._spec.has_forms |= not issubclass(cls, Transform)  # it follows its connector
+            # A transform only follows its connector's form, so it does not count here.
+            self._spec.has_forms |= not issubclass(cls, Transform)
             form = self._spec.form if self._spec.has_forms or self._spec.cls.only_form else BARNABAS
             raw = {**raw, OUTPUT_FORM.name: raw.get(OUTPUT_FORM.name, "").strip().lower() or form}
         form = raw.get(OUTPUT_FORM.name, BARNABAS)
@@ -380,7 +459,9 @@ class _Loader:
             problems += misspelled
         else:
             unknown += [each.setting for each in misspelled]
-        built_in = cls.__module__.startswith("barnabas.")  # other plugins may read `config.raw`
+        # A user's plugin may read undeclared keys from `config.raw`, so only built-in ones refuse
+        # them.
+        built_in = cls.__module__.startswith("barnabas.")
         for key in (key for key in unknown if prefix + key in self._raw):
             if built_in and guards_data(key) and raw[key].strip():
                 problems.append(Problem(key, _UNKNOWN_GUARD))
@@ -401,17 +482,18 @@ class _Loader:
     def _make(
         self, base: type[Made], key: str, name: str, raw: Mapping[str, str], *arguments: str
     ) -> Made | None:
-        """An instance of the plugin that the setting `key` names; None after a problem."""
+        """Create the plugin `name`, which the setting `key` names. Return None after a problem."""
         prefix, before = key.removesuffix(".type") + ".", len(self._spec.problems)
         try:
             cls = self._plugins.find(name, _KINDS[base]).load()
             assert issubclass(cls, base)
             accepted = ["type", "predicate", "negate", "plugin.version"]
-            if base is Converter:  # workers commonly set it for any converter
+            # Workers' configs commonly set `schemas.enable` for any converter.
+            if base is Converter:
                 accepted.append("schemas.enable")
             else:
                 self._spec.definitions += [replace(s, name=prefix + s.name) for s in cls.settings]
-            # The worker's login and TLS go only to the worker's registry.
+            # The worker's login and TLS settings are used only with the worker's own registry URL.
             url = self._worker.raw.get(URL) if issubclass(cls, RegistryConverter) else None
             raw = {URL: url, **raw} if url else raw
             config = self._config(cls, cls.settings, raw, prefix, accepted)
@@ -435,7 +517,8 @@ class _Loader:
             if part == "header" and self._spec.cls.default_converter == "ByteArrayConverter":
                 default = None
             name = self._worker[key] or default or self._spec.cls.default_converter
-            # The worker's credentials must not travel to a server of the connector's choice.
+            # If the connector names a URL, it inherits none of the worker's converter settings.
+            # Otherwise the worker's credentials would be sent to a server that the connector chose.
             if not any(each.endswith("url") for each in raw):
                 raw = prefixed(self._worker.raw, f"{key}.") | raw
         if (converter := self._make(Converter, key, name, raw, part)) is not None:
@@ -445,14 +528,18 @@ class _Loader:
                 converter.reads_versions = compares(self._spec.config)
 
     def _is_bytes(self, part: str) -> bool:
-        """Whether the connector copies this part as it is: always, or by its class method."""
+        """Whether the connector takes this part of a record as raw bytes.
+
+        The connector says so in `copies_bytes`, or for each config in its class method
+        `byte_parts`.
+        """
         cls, by_config = self._spec.cls, getattr(self._spec.cls, "byte_parts", None)
         if by_config is not None and not self._spec.problems:
             return part in by_config(self._spec.config)
         return bool(cls.copies_bytes)
 
     def _chain(self, what: str, base: type[Made]) -> dict[str, Made | None]:
-        """The transforms or the predicates, by alias."""
+        """Create the transforms or the predicates that the setting `what` lists, by alias."""
         aliases, kind = self._spec.config[what] or (), _KINDS[base]
         made: dict[str, Made | None] = {}
         if len(set(aliases)) < len(aliases):
@@ -489,6 +576,7 @@ class _Loader:
                 )
 
     def _overrides(self) -> None:
+        """Check the connector's client overrides against the worker's policy and allowed paths."""
         policy = self._worker["connector.client.config.override.policy"]
         listed = self._worker["connector.client.config.override.allowlist"] or _TUNING
         allowed = {"All": ("*",), "None": (), "Principal": _PRINCIPAL, "Allowlist": listed}[policy]
@@ -550,6 +638,7 @@ class _Loader:
                 self._problem(name, error)
 
     def _own_checks(self) -> None:
+        """Run the connector's `validate` method."""
         spec = self._spec
         try:
             with Caller() as call:

@@ -1,4 +1,4 @@
-"""What a task has done, for the metrics and for the table of the command line."""
+"""A task's counts and activity, for the metrics and for the command line's progress table."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from barnabas.metrics.prometheus import Monitored
 
 @dataclass
 class Counters:
-    """Totals over all automatic restarts of a task."""
+    """The counters of one task. The totals continue across automatic restarts."""
 
     records: int = 0
     bad: int = 0
     skipped: int = 0
     dead_letters: int = 0
     waiting: bool = False
-    """It has started, and had nothing to do when it last looked."""
+    """True if the task has started, and its last poll found nothing to do."""
     context: Context | None = None
     client: Monitored | None = None
-    """The producer or consumer of its latest run."""
+    """The producer or consumer that the task created at its latest start."""
     stop_failed: bool = False
-    """An error came while it stopped, so its last records may not be committed."""
+    """True if the task raised an error while stopping, so its last records may not be committed."""
     awaited: frozenset[str] = frozenset()
-    """A sink's topics that did not exist at its start, and of which it has no partition yet."""
+    """The sink's topics that were missing at its start and have no partition assigned to it yet."""
 
     @property
     def is_idle(self) -> bool:
-        """It is waiting, and not for records that are known to come."""
+        """Whether the task has nothing to do, and its connector has not announced more records."""
         return self.waiting and not (self.context and self.context.unfinished)

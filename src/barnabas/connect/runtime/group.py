@@ -1,4 +1,37 @@
-"""Which work this worker has: everything if it is standalone, else its share in a group."""
+"""Decides which connectors and tasks (together: *work*) run on this worker.
+
+A standalone worker runs all the work (`Group`). Distributed workers divide it through Kafka's group
+protocol (`WorkerGroup`). Each rebalance has three steps:
+
+1. JoinGroup (`prepare`). Each worker reports its REST URL, how far it has read the config topic,
+   and the work that it holds. It keeps running that work during the rebalance.
+2. Planning (`assign`). The leader reads the config topic to its end, and `assignor` decides what to
+   assign to each member and what to revoke.
+3. SyncGroup (`assigned`). Each worker reads the config topic at least as far as the leader did. It
+   then stops the revoked work and starts the assigned work.
+
+A worker starts a new rebalance on these events:
+
+event                                     reason
+----------------------------------------  ---------------------------------------------------
+connectors or tasks are added or removed  the leader must assign or revoke them
+it has stopped revoked work               the leader can now give that work to another worker
+the delay in its assignment has passed    the work of a worker that left must be reassigned
+
+The state of a member is in three fields:
+
+- `_held` is the work that it runs. An assignment lists only changes, which are applied to `_held`.
+- `settled` is clear from the start of a rebalance until the worker has applied the result. REST
+  requests that need the leader wait for it.
+- `is_leader` and `leader_url` identify the leader. Only the leader writes connector and task
+  configs, so the other workers forward such requests to it.
+
+Two rules keep work from running twice. The leader assigns only work that no member holds, and a
+worker rejoins only after it has stopped its revoked work. A worker that is evicted from the group
+stops all its work (`lost`), because the leader may have reassigned it.
+
+`protocol` encodes the messages.
+"""
 
 from __future__ import annotations
 
@@ -24,20 +57,23 @@ _log = logging.getLogger("barnabas.connect")
 
 
 class Owner(Protocol):
-    """The worker, as its group sees it."""
+    """The methods of the worker that its group calls."""
 
     async def reconcile(self) -> None:
         """Start and stop work to match `Group.work`."""
 
     def orphaned(self, work: Set[Work]) -> None:
-        """On the leader: no worker runs this work at the moment."""
+        """Called on the leader with the work that no worker runs while it awaits reassignment."""
 
     def fail(self, error: Exception) -> None:
-        """The worker can't go on."""
+        """Called after an error that the worker can't recover from."""
 
 
 class Group:
-    """A standalone worker: its own leader."""
+    """The group of a standalone worker, which is its own leader and runs all the work.
+
+    It is also the base class of the groups that have several members.
+    """
 
     generation = 0
     is_leader = True
@@ -46,27 +82,27 @@ class Group:
     def __init__(self, state: ConfigState) -> None:
         self._state = state
         self.settled = asyncio.Event()
-        """Set while no rebalance is under way."""
+        """Set while no rebalance is in progress."""
         self.settled.set()
 
     async def start(self, stack: AsyncExitStack, owner: Owner) -> None:
-        """Join; `stack` leaves."""
+        """Join the group. The worker leaves it when `stack` is closed."""
 
     def work(self) -> Set[Work]:
-        """What this worker should run."""
+        """Return the connectors and tasks that this worker should run."""
         return self._state.work()
 
     def config_changed(self) -> None:
-        """There may be more or less work."""
+        """Called after a change to the config topic, which may have added or removed work."""
 
     def owner_url(self, work: Work) -> str | None:
-        """On the leader: the REST address of the worker that has `work`."""
+        """Return the REST URL of the worker that runs `work`. Only the leader knows it."""
         del work
         return None
 
 
 async def join(stack: AsyncExitStack, config: WorkerConfig, handler: GroupProtocol) -> GroupMember:
-    """Join the group `group.id`; `stack` leaves it."""
+    """Join the group named by `group.id`. The member leaves when `stack` is closed."""
     addresses, client, _ = admin_settings(config.common_client(), {})
     ports = open_ports(asyncio.get_running_loop())
     stack.callback(ports.close)
@@ -84,7 +120,10 @@ async def join(stack: AsyncExitStack, config: WorkerConfig, handler: GroupProtoc
 
 
 class WorkerGroup(Group):
-    """A member of a group of distributed workers."""
+    """A distributed worker's membership in its group.
+
+    The module docstring explains the protocol.
+    """
 
     def __init__(self, state: ConfigState, log: KeyedLog, config: WorkerConfig, url: str) -> None:
         super().__init__(state)
@@ -109,7 +148,7 @@ class WorkerGroup(Group):
         return self._held.assigned
 
     def config_changed(self) -> None:
-        """See `Group`."""
+        """Start a rebalance if connectors or tasks have been added or removed."""
         if (work := self._state.work()) != self._joined_with:
             self._joined_with = work
             self._rejoin("connectors or tasks were added or removed")
@@ -124,16 +163,17 @@ class WorkerGroup(Group):
             self._member.rejoin(reason)
 
     async def prepare(self) -> Sequence[tuple[str, bytes]]:
-        """See `GroupProtocol`."""
+        """Return this worker's metadata for JoinGroup."""
         self.settled.clear()
         self._joined_with = self._state.work()
         metadata = protocol.encode_member(self._url, self._state.offset, self._held)
         return [(protocol.PROTOCOL, metadata)]
 
     async def assign(self, generation: Compute) -> Mapping[str, bytes]:
-        """See `GroupProtocol`."""
+        """On the leader, plan the rebalance and return each member's assignment."""
         await self._catch_up()
-        if not self.is_leader:  # what it remembers is from an earlier term
+        # A newly elected leader discards what it remembers from any earlier time as leader.
+        if not self.is_leader:
             self._assignor = Assignor(self._config["scheduled.rebalance.max.delay.ms"])
         members = {name: protocol.decode_member(data) for name, data in generation.members.items()}
         self._urls = {name: url for name, (url, _) in members.items()}
@@ -157,7 +197,7 @@ class WorkerGroup(Group):
                 await asyncio.sleep(1)
 
     async def assigned(self, result: Synced) -> None:
-        """See `GroupProtocol`."""
+        """Apply this worker's assignment, and rejoin if work was revoked."""
         got = protocol.decode_assignment(result.assignment)
         if got.error or self._state.offset < got.config_offset:
             await self._catch_up()
@@ -176,12 +216,12 @@ class WorkerGroup(Group):
             self._rejoin("work was revoked")
 
     async def lost(self) -> None:
-        """See `GroupProtocol`."""
+        """Stop all work, because this worker was evicted from the group."""
         _log.warning("This worker fell out of its group; it stops its work and joins again.")
         self._held, self.is_leader, self.leader_url = protocol.Assignment(), False, None
         self.settled.clear()
         await self._owner.reconcile()
 
     def ended(self, error: Exception) -> None:
-        """See `GroupProtocol`."""
+        """Fail the worker, because its membership has ended permanently."""
         self._owner.fail(error)

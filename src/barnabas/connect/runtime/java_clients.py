@@ -1,7 +1,11 @@
-"""Client settings that were written for Java's worker, as our clients take them.
+"""Translates client settings that were written for Java's worker into settings for our clients.
 
-Java ignores a setting of another kind of client, and names classes for what ours do by themselves.
-Those are set aside to be reported. A name that no client knows stays, so that it is refused.
+Two kinds of setting are removed, and reported as unused:
+
+- A setting for another kind of client, such as a consumer's given to a producer. Java ignores it.
+- A setting that names a Java class that our clients don't need, such as `ByteArraySerializer`.
+
+A name that no client knows is kept, so that the client refuses it.
 """
 
 from __future__ import annotations
@@ -28,14 +32,14 @@ _NEEDLESS: Final = re.compile(
 
 
 class Translated(NamedTuple):
-    """The settings to use, and the others with the reason why they have no effect."""
+    """The `settings` to use, and the `unused` ones with the reason why each has no effect."""
 
     settings: dict[str, str]
     unused: dict[str, str]
 
 
 def client_problem(role: str, settings: Mapping[str, str]) -> str | None:
-    """Why a client of this role would refuse the settings."""
+    """Return the reason why a client of this `role` would refuse `settings`, or None."""
     try:
         _PARSERS[role](settings, {})
     except (ValueError, TypeError) as error:
@@ -49,7 +53,7 @@ def _knows(role: str, name: str) -> bool:
 
 
 def translated(role: str, given: Mapping[str, str]) -> Translated:
-    """For a producer, consumer or admin client."""
+    """Translate the `given` settings for a client whose `role` is producer, consumer or admin."""
     result = Translated({}, {})
     for name, text in given.items():
         if _NEEDLESS.fullmatch(text.strip()) or name.startswith("confluent.monitoring."):

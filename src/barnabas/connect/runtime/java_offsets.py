@@ -1,6 +1,6 @@
 """Reads the offsets file of Java's standalone worker: a serialized HashMap<byte[], byte[]>.
 
-Only that exact layout is understood; nothing in the file is executed or looked up.
+Only that exact layout is parsed. Nothing in the file is executed, and no class is looked up.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ _ARRAY_CLASS: Final = b"\x00\x02[B\xac\xf3\x17\xf8\x06\x08\x54\xe0\x02\x00\x00xp
 
 
 def read(data: bytes) -> dict[bytes, bytes]:
-    """The entries that have a value. Raises `ValueError`."""
+    """Return the map's entries, without those that are null. Raises `ValueError`."""
     if not data.startswith(_MAP):
         raise ValueError("not a HashMap")
     stream = io.BytesIO(data)

@@ -1,4 +1,4 @@
-"""Puts a worker and its REST server together."""
+"""Starts a worker together with its REST server."""
 
 from __future__ import annotations
 
@@ -21,9 +21,10 @@ _log = logging.getLogger("barnabas.connect")
 async def running(
     config: WorkerConfig, plugins: Plugins | None = None, *, rest: bool = True
 ) -> AsyncIterator[Worker]:
-    """A worker that has started. Raises `ConnectError`, `CannotConnect`.
+    """Start a worker and its REST server, and stop both when the `async with` block ends.
 
-    A standalone worker without `listeners` does without REST if it can't be served.
+    If the server can't start, a standalone worker that has no `listeners` setting runs without it.
+    Raises `ConnectError` or `CannotConnect`.
     """
     async with AsyncExitStack() as stack:
         url, sockets, server = NO_REST, [], None
@@ -35,7 +36,7 @@ async def running(
         except ConnectError as error:
             if config.distributed or config["listeners"]:
                 raise
-            # Nobody has asked for REST, so its missing extra is not worth an install hint.
+            # The config did not ask for REST, so a missing extra is logged only at DEBUG.
             _log.log(logging.INFO if server else logging.DEBUG, "Running without REST: %s", error)
         worker = await stack.enter_async_context(Worker(config, url, plugins))
         if server is not None and sockets:
@@ -45,7 +46,7 @@ async def running(
 
 
 async def until_failure(worker: Worker, work: Coroutine[Any, Any, Any]) -> None:
-    """Await `work`, unless the worker fails first; then raise what it failed with."""
+    """Await `work`. If the worker fails first, cancel `work` and raise the worker's error."""
     tasks = [asyncio.create_task(work), asyncio.create_task(worker.failed.wait())]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -1,4 +1,4 @@
-"""Log levels under log4j's names, for `/admin/loggers`."""
+"""Reads and sets log levels for `/admin/loggers`, with log4j's names for the levels."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ LEVELS: Final = {
 
 
 class LogLevels:
-    """The loggers of this process."""
+    """The levels of this process's loggers, and when the REST API last changed each of them."""
 
     def __init__(self) -> None:
         self._modified: dict[str, int] = {}
 
     def all(self) -> dict[str, Any]:
-        """The level of each logger and when it was last set."""
+        """Return each logger's level and the time when it was last set."""
         found = {}
         for name in sorted({"root", *logging.root.manager.loggerDict}):
             number = logging.getLogger(name).getEffectiveLevel()
@@ -35,7 +35,7 @@ class LogLevels:
         return found
 
     def set(self, namespace: str, level: str) -> list[str]:
-        """Set a logger and those below it. Returns their names."""
+        """Set the level of the logger `namespace` and its descendants. Return their names."""
         below = [n for n in self.all() if namespace == "root" or n.startswith(f"{namespace}.")]
         names = sorted({namespace, *below})
         for name in names:

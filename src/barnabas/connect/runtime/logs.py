@@ -1,4 +1,7 @@
-"""Where the worker's stores keep their records: a compacted topic, a file, or memory."""
+"""The storage behind the worker's configs, offsets and statuses.
+
+Each of those stores reads and writes a `KeyedLog`, which is a compacted topic, a file or memory.
+"""
 
 from __future__ import annotations
 
@@ -18,29 +21,30 @@ from barnabas.host.files.locks import folder_locked
 
 
 def to_json(value: object) -> bytes:
-    """Compact, as Java writes the records of the three topics."""
+    """Encode `value` as compact JSON, as Java does for the records of Connect's internal topics."""
     text = json.dumps(value, separators=(",", ":"), ensure_ascii=False)
-    return text.encode(errors="backslashreplace")  # JSON's escape for a lone surrogate
+    # A lone surrogate becomes a backslash escape, which is valid JSON.
+    return text.encode(errors="backslashreplace")
 
 
 class KeyedLog(Protocol):
-    """Keyed records, of which the last for each key counts."""
+    """A log of keyed records, in which the last record for each key is the current one."""
 
     async def start(self, apply: Apply) -> None:
-        """Apply what is there; later records follow as they are read."""
+        """Call `apply` for each stored record, and later for each new record that is read."""
 
     async def append(self, entries: Sequence[Entry]) -> None:
-        """Return once the records are stored. They may not have been applied yet."""
+        """Store `entries`. When this returns, `apply` may not have been called for them yet."""
 
     async def read_to_end(self) -> None:
-        """Apply everything that was stored before this call."""
+        """Return once every record that was stored before this call has been applied."""
 
     async def close(self) -> None:
-        """Release everything."""
+        """Stop reading, and release the log's resources."""
 
 
 class MemoryLog:
-    """A standalone worker's configs and states."""
+    """A `KeyedLog` that persists nothing, for a standalone worker's configs and statuses."""
 
     def __init__(self) -> None:
         self._offset = 0
@@ -63,7 +67,11 @@ class MemoryLog:
 
 
 class FileLog:
-    """A standalone worker's offsets, as a JSON object. Several workers may share the file."""
+    """A `KeyedLog` in a JSON file, for a standalone worker's offsets.
+
+    Several workers may share the file. A file that Java's worker wrote can be read too. The first
+    write converts it to JSON, and keeps the original under the suffix `.java`.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path, self._java_copy = path, path.with_name(path.name + ".java")
@@ -91,7 +99,7 @@ class FileLog:
         """See `KeyedLog`."""
 
     def left_by_java(self) -> dict[str, Any]:
-        """The offsets as Java's worker left them, if the file was its own."""
+        """Return the offsets that Java's worker left in this file, or {} if it never used it."""
         for path in (self._path, self._java_copy):
             with suppress(OSError):
                 if path.read_bytes().startswith(java_offsets.MAGIC):
@@ -132,7 +140,7 @@ class FileLog:
 
 
 class KafkaLog(CompactedTopic):
-    """A compacted topic that every worker reads from its beginning."""
+    """A `KeyedLog` in a compacted topic, which every worker reads from the beginning."""
 
     log = logging.getLogger("barnabas.connect")
 

@@ -13,7 +13,10 @@ from barnabas.metrics.names import Sample
 
 
 def worker_samples(supervisor: Supervisor) -> Iterator[Sample]:
-    """For any thread. Work that has left the worker has no samples."""
+    """Yield the samples of the connectors and tasks that currently run on this worker.
+
+    It may be called from any thread.
+    """
     running = sorted(supervisor.running.copy().items())
     connectors = sum(work.task == CONNECTOR for work, _ in running)
     yield from names.CONNECT_WORKER.samples(

@@ -1,4 +1,4 @@
-"""Reading, altering and resetting a connector's offsets (KIP-875)."""
+"""Reads, alters and resets a connector's offsets for the REST API (KIP-875)."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ async def _spec(operations: Operations, name: str) -> ConnectorSpec:
 
 
 async def _current(operations: Operations, spec: ConnectorSpec) -> Pairs:
+    """Return a source's stored offsets, or the committed offsets of a sink's consumer group."""
     if spec.kind == "source":
         store = operations.worker.offsets
         return list(await store.read(spec.name, spec.config["offsets.storage.topic"]))
@@ -34,7 +35,11 @@ async def _current(operations: Operations, spec: ConnectorSpec) -> Pairs:
 
 
 async def _partitions(spec: ConnectorSpec) -> list[TopicPartition]:
-    """Those of a sink's topics. The sink may have offsets for them that its group has lost."""
+    """Return all partitions of a sink's topics.
+
+    A reset must cover them all, because the sink's target may hold offsets for partitions that its
+    consumer group has lost.
+    """
     listed, pattern = spec.config["topics"], spec.config["topics.regex"]
     async with Admin(spec.client_settings("admin")) as admin:
         names = [
@@ -47,7 +52,7 @@ async def _partitions(spec: ConnectorSpec) -> list[TopicPartition]:
 
 
 async def read_offsets(operations: Operations, name: str) -> dict[str, Any]:
-    """The body of `GET /connectors/{name}/offsets`."""
+    """Return the response body of `GET /connectors/{name}/offsets`."""
     spec = await _spec(operations, name)
     pairs = await _current(operations, spec)
     if spec.kind == "sink":
@@ -83,7 +88,10 @@ def _sink_pair(partition: Any, offset: Any) -> tuple[Any, Any]:
 
 
 async def change_offsets(operations: Operations, name: str, given: Pairs | None) -> dict[str, str]:
-    """Alter the given offsets of a stopped connector, or with None reset all."""
+    """Alter the `given` offsets of a stopped connector.
+
+    If `given` is None, reset all its offsets.
+    """
     worker = operations.worker
     await operations.require_leader()
     await worker.configs.read_to_end()
@@ -116,7 +124,7 @@ async def change_offsets(operations: Operations, name: str, given: Pairs | None)
         await worker.offsets.write(name, spec.config["offsets.storage.topic"], pairs)
         if ends := await worker.offsets.read(
             ends_of(name), None
-        ):  # the user has chosen the position
+        ):  # the user chose these offsets, so skip the check for lost records (see `written`)
             await worker.offsets.write(ends_of(name), None, [(key, None) for key, _ in ends])
     done = "reset" if given is None else "altered"
     if complete:
@@ -128,7 +136,10 @@ async def change_offsets(operations: Operations, name: str, given: Pairs | None)
 
 
 async def _tasks_ended(operations: Operations, name: str) -> None:
-    """A task stores its offsets as it stops, which must not come after the change."""
+    """Wait until the connector's tasks have stopped, or the graceful shutdown timeout has passed.
+
+    A task stores its offsets while it stops, and that write must not overwrite the user's change.
+    """
     worker = operations.worker
     await worker.supervisor.reconcile()
     with suppress(TimeoutError):
@@ -138,6 +149,7 @@ async def _tasks_ended(operations: Operations, name: str) -> None:
 
 
 async def _change_group(spec: ConnectorSpec, pairs: Pairs | None) -> None:
+    """Alter or delete offsets of a sink's consumer group. If `pairs` is None, delete the group."""
     group = spec.sink_group
     async with Admin(spec.client_settings("admin")) as admin:
         try:

@@ -1,4 +1,9 @@
-"""Source offsets in Kafka's format: the key is `["connector", {partition}]`, the value the offset."""
+"""Stores source offsets in Kafka's format.
+
+A record's key is `["connector", {source partition}]`, and its value is the source offset. Each
+topic or file of such records is held in memory as an `OffsetTable`. The worker has one shared
+table. A connector that sets `offsets.storage.topic` has a second table, which takes precedence.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +19,15 @@ from barnabas.connect.runtime.logs import KeyedLog, to_json
 
 
 def ends_of(connector: str) -> str:
-    """The name under which the store says where a connector's records were written."""
+    """Return the pseudo connector name under which a connector's Kafka end offsets are stored.
+
+    They are used to detect that the cluster has lost records; see `written`.
+    """
     return f"__barnabas.written.{connector}"
 
 
 class OffsetTable:
-    """The offsets in one topic or file."""
+    """The source offsets in one topic or file, by connector and source partition."""
 
     def __init__(self, log: KeyedLog) -> None:
         self.log = log
@@ -29,7 +37,7 @@ class OffsetTable:
             log.forget = self.offsets.clear
 
     def apply(self, key: bytes, data: bytes | None, _offset: int) -> None:
-        """See `logs.Apply`."""
+        """Apply one record from the topic or file."""
         connector, partition = _payload(json.loads(key))
         offset = None if data is None else _payload(json.loads(data))
         name = position_key(partition)
@@ -37,7 +45,10 @@ class OffsetTable:
         self._keys[connector, name] = key
 
     def entries(self, connector: str, offsets: SourceOffsets) -> list[Entry]:
-        """Records to store. A known partition keeps the bytes of its key, which Java compares."""
+        """Return the records that store `offsets`.
+
+        A known partition reuses the exact bytes of its key, because Java compares keys as bytes.
+        """
         return [
             (
                 self._keys.get((connector, position_key(partition)))
@@ -49,13 +60,16 @@ class OffsetTable:
 
 
 def _payload(value: Any) -> Any:
-    """Workers before Kafka 2.0 wrote an envelope."""
+    """Remove the `schema` and `payload` envelope that workers before Kafka 2.0 wrote."""
     enveloped = isinstance(value, dict) and value.keys() == {"schema", "payload"}
     return value["payload"] if enveloped else value
 
 
 class OffsetStore:
-    """The worker's offsets, and those of connectors that have an `offsets.storage.topic`."""
+    """The source offsets of all connectors.
+
+    In each method, `topic` is the connector's `offsets.storage.topic`, or None if it has none.
+    """
 
     def __init__(
         self, log: KeyedLog, topic: str | None, open_topic: Callable[[str], KeyedLog]
@@ -66,7 +80,7 @@ class OffsetStore:
         self._opening = asyncio.Lock()
 
     async def _tables(self, topic: str | None) -> list[OffsetTable]:
-        """The worker's table, then the connector's, which takes precedence."""
+        """Return the shared table, followed by the connector's table if it has one."""
         if topic is None or topic == self._topic:
             return [self.shared]
         async with self._opening:
@@ -81,7 +95,7 @@ class OffsetStore:
         return [self.shared, self._own[topic]]
 
     async def read(self, connector: str, topic: str | None) -> SourceOffsets:
-        """The newest offsets of a connector."""
+        """Read to the end of the store, and return the connector's current offsets."""
         found: dict[Any, tuple[Position, Position | None]] = {}
         for table in await self._tables(topic):
             await table.log.read_to_end()
@@ -89,23 +103,26 @@ class OffsetStore:
         return [pair for pair in found.values() if pair[1] is not None]
 
     async def write(self, connector: str, topic: str | None, offsets: SourceOffsets) -> None:
-        """Store offsets; None deletes one."""
+        """Store `offsets`. An offset of None deletes the offset of its partition."""
         for table in reversed(await self._tables(topic)):
             await table.log.append(table.entries(connector, offsets))
 
     def records(
         self, connector: str, topic: str | None, offsets: SourceOffsets
     ) -> tuple[str, list[Entry]]:
-        """The topic and records for a task's transaction. Any thread may call it after `read`."""
+        """Return the topic and the records with which a task stores `offsets` in its transaction.
+
+        After `read` has been called for the connector, this may be called from any thread.
+        """
         table = self._own.get(topic or "", self.shared)
         return topic or self._topic or "", table.entries(connector, offsets)
 
     async def copy(self, connector: str, topic: str | None, offsets: SourceOffsets) -> None:
-        """After such a transaction, keep the worker's table up to date too."""
+        """Copy offsets that a transaction wrote to the connector's topic into the shared table."""
         if topic in self._own:
             await self.shared.log.append(self.shared.entries(connector, offsets))
 
     async def close(self) -> None:
-        """Close the connectors' own topics."""
+        """Close the offset topics of individual connectors."""
         for table in self._own.values():
             await table.log.close()

@@ -1,4 +1,8 @@
-"""What the REST API does to connectors. Results are the bodies of Kafka's responses."""
+"""The operations on connectors that the REST API offers.
+
+Their results are the bodies of Kafka Connect's responses. Only the leader changes connectors, so on
+any other worker those operations raise `Elsewhere`, and the REST API forwards the request.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,10 @@ REBALANCE_SECONDS = 15
 
 
 class Elsewhere(Exception):
-    """The worker at `url` has to do this; None while that is not known."""
+    """The request must be forwarded to the worker at `url`.
+
+    It is None while that worker is unknown.
+    """
 
     def __init__(self, url: str | None) -> None:
         super().__init__(url)
@@ -26,34 +33,34 @@ class Elsewhere(Exception):
 
 
 def status_body(status: Status) -> dict[str, Any]:
-    """The state of a connector or task."""
+    """Return the status of a connector or task as the REST API shows it."""
     body = {"state": status.state, "worker_id": status.worker_id, "version": status.version}
     return {**body, "trace": status.trace} if status.trace else body
 
 
 class Operations:
-    """The methods raise `RestError` and `Elsewhere`."""
+    """The operations on one worker. The methods raise `RestError` and `Elsewhere`."""
 
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
         self._patching = asyncio.Lock()
 
     def stored(self, name: str, missing: str = "Connector {} not found") -> Stored:
-        """A connector that exists."""
+        """Return a connector's stored state, or raise a 404 error with the message `missing`."""
         stored = self.worker.state.get(name)
         if stored is None:
             raise RestError(404, missing.format(name))
         return stored
 
     def info(self, name: str) -> dict[str, Any]:
-        """Name, config, tasks and type."""
+        """Return a connector's name, config, task ids and type."""
         stored = self.stored(name)
         tasks = [{"connector": name, "task": task} for task in range(len(stored.tasks))]
         kind = connector_kind(self.worker, stored.config or {})
         return {"name": name, "config": stored.config, "tasks": tasks, "type": kind}
 
     def status(self, name: str) -> dict[str, Any]:
-        """The states of a connector and its tasks."""
+        """Return the statuses of a connector and its tasks."""
         stored = self.stored(name, "No status found for connector {}")
         unassigned = Status("UNASSIGNED", None, self.worker.worker_id, 0, None)
         own = self.worker.statuses.statuses.get(Work(name), unassigned)
@@ -67,14 +74,17 @@ class Operations:
         return {"name": name, "connector": connector, "tasks": tasks, "type": kind}
 
     def _current(self, status: Status) -> Status:
-        """A worker that can't log in neither writes nor reads states, so RUNNING is out of date."""
+        """Return `status`, with UNASSIGNED in place of RUNNING while this worker can't log in.
+
+        Such a worker can neither write nor read statuses, so a stored RUNNING is out of date.
+        """
         refusal = self.worker.login_error
         if refusal is None or status.state != "RUNNING":
             return status
         return status._replace(state="UNASSIGNED", trace=f"The worker can't log in: {refusal}")
 
     def task_status(self, name: str, task: int) -> dict[str, Any]:
-        """The state of one task."""
+        """Return the status of one task."""
         tasks = self.status(name)["tasks"] if self.worker.state.get(name) else ()
         for each in tasks:
             if each["id"] == task:
@@ -82,7 +92,7 @@ class Operations:
         raise RestError(404, f"No status found for task {name}-{task}")
 
     async def settled(self) -> None:
-        """Wait for the end of a rebalance."""
+        """Wait until no rebalance is in progress. Raises `Elsewhere` if that takes too long."""
         try:
             async with asyncio.timeout(REBALANCE_SECONDS):
                 await self.worker.group.settled.wait()
@@ -90,13 +100,14 @@ class Operations:
             raise Elsewhere(None) from None
 
     async def require_leader(self) -> None:
-        """Raises `Elsewhere` on the other workers."""
+        """Wait for any rebalance to end. Raise `Elsewhere` unless this worker is the leader."""
         await self.settled()
         if not self.worker.group.is_leader:
             raise Elsewhere(self.worker.group.leader_url)
 
     @asynccontextmanager
     async def _leading(self) -> AsyncIterator[None]:
+        """Run the block on the leader, with its lock held and the config topic read to the end."""
         await self.require_leader()
         async with self.worker.leading:
             await self.worker.configs.read_to_end()
@@ -105,7 +116,7 @@ class Operations:
     async def put(
         self, name: str, config: Mapping[str, str], *, replace: bool, initial: str | None = None
     ) -> bool:
-        """Create or change a connector, and say whether it is new."""
+        """Create a connector or replace its config. Return True if it was created."""
         await self.require_leader()
         spec = await output_forms.load(self.worker, config, validate=True)
         if spec.problems:
@@ -124,14 +135,15 @@ class Operations:
         return created
 
     async def patch(self, name: str, changes: Mapping[str, str | None]) -> None:
-        """Change some keys; None removes one."""
-        async with self._patching:  # or the later of two patches would undo the earlier
+        """Change some keys of a connector's config. The value None removes a key."""
+        # Run one patch at a time. Otherwise the later of two patches would undo the earlier.
+        async with self._patching:
             async with self._leading():
                 merged = {**(self.stored(name).config or {}), **changes}
             await self.put(name, {k: v for k, v in merged.items() if v is not None}, replace=True)
 
     async def delete(self, name: str) -> None:
-        """Remove a connector. Its offsets stay."""
+        """Delete a connector and its statuses. Its offsets are kept."""
         statuses = self.worker.statuses
         async with self._leading():
             self.stored(name)
@@ -143,14 +155,14 @@ class Operations:
         await statuses.flush()
 
     async def set_target(self, name: str, target: str) -> None:
-        """STARTED, PAUSED or STOPPED."""
+        """Set a connector's target state to STARTED, PAUSED or STOPPED."""
         async with self._leading():
             self.stored(name, "Unknown connector {}")
             tasks = config_store.task_records(name, []) if target == "STOPPED" else []
             await self.worker.write([*tasks, config_store.target_record(name, target)])
 
     async def restart(self, work: Work) -> None:
-        """Restart a connector or a task on the worker that has it."""
+        """Restart a connector or a task. Raises `Elsewhere` if another worker runs it."""
         await self.settled()
         worker = self.worker
         await worker.configs.read_to_end()
@@ -164,7 +176,10 @@ class Operations:
     async def restart_all(
         self, name: str, include_tasks: bool, only_failed: bool
     ) -> dict[str, Any]:
-        """Ask all workers to restart their part. Returns the status with those parts marked."""
+        """Make every worker restart its part of a connector.
+
+        Return the connector's status, in which the affected connector and tasks are RESTARTING.
+        """
         async with self._leading():
             self.stored(name, "Unknown connector: {}")
             status = self.status(name)

@@ -1,8 +1,33 @@
-"""Chooses `output.form` for a connector whose config has a Java class name and does not set it.
+"""Decides which of the two output forms a connector writes.
 
-A connector keeps the form that it has written so far, because its readers depend on that form.
-Releases up to 0.2.0 wrote Barnabas's form under every name and recorded nothing, so their connectors
-are recognised by what they left behind. The choice is recorded before the first task starts.
+Some connectors and converters can write their data in two *forms*. The form `java` is what the Java
+plugin writes, so that a pipeline can move here without changes to its readers. The form `barnabas`
+is Barnabas's native output. The rule is that a connector keeps the form in which it has written so
+far, because its readers depend on that form.
+
+`connector_config` handles the simple cases: a connector class that has only one form, a config that
+sets `output.form`, and a class name that Java would not accept, which means `barnabas`. That leaves
+the configs with a Java class name and no `output.form`. Such a connector may be new, may have run
+on a Java worker, or may have run on Barnabas 0.2.0 or earlier. Those releases wrote `barnabas`
+under every name and did not record it.
+
+`_earlier_form` therefore looks for evidence, and takes the first of these that applies:
+
+evidence                                       form
+---------------------------------------------  -------------------------------------------
+a choice recorded in the offset store          the recorded form
+an earlier task config in the config topic     the form in it, or java if Java wrote it
+a source without offsets or written records    java, because the source is new
+a source's offsets in the worker's file        java if Java wrote them all, else barnabas
+a form in the metadata of a sink's commits     that form
+the connector's `earlier_form` returns a form  that form
+a sink without commits                         java, because the sink is new
+it has run, but the form is unknown            barnabas, with a warning
+
+`record` stores the choice before the first task starts. Otherwise the connector's new offsets could
+later be mistaken for those of an earlier release. The form is also copied into each task config, so
+all tasks use the same one. If the evidence can't be read because of a transient error, the
+connector's start is retried (`Undecided`) rather than the form guessed.
 """
 
 from __future__ import annotations
@@ -29,13 +54,16 @@ if TYPE_CHECKING:
     from barnabas.connect.runtime.worker import Worker
 
 RECORDS: Final = "__barnabas.output.form"
-"""The connector name under which the offset store holds the choices."""
+"""The pseudo connector name under which the offset store holds each connector's chosen form."""
 _ASSUMED: Final = "assumed"
 _log = logging.getLogger("barnabas.connect")
 
 
 class Undecided(RetriableError):
-    """The connector's history can't be read now. `spec` has its restart settings."""
+    """The form can't be chosen yet, because the connector's history is temporarily unreadable.
+
+    `spec` provides the `errors.restart.*` settings for the retry.
+    """
 
     def __init__(self, spec: ConnectorSpec, cause: Exception) -> None:
         super().__init__(str(cause))
@@ -43,19 +71,23 @@ class Undecided(RetriableError):
 
 
 def commit_metadata(spec: ConnectorSpec) -> str:
-    """What a sink commits with its offsets, so that the choice outlives the worker's folder."""
+    """Return the metadata that records a sink's form in its offset commits.
+
+    The choice then survives even if the worker's offsets file is lost.
+    """
     return f"{OUTPUT_FORM.name}={spec.form}" if spec.has_forms else ""
 
 
 async def load(worker: Worker, raw: Mapping[str, str], *, validate: bool = False) -> ConnectorSpec:
-    """Read a connector's config in the form that its history asks for."""
+    """Load a connector's config. If it leaves the form open, take the form from its history."""
     spec = await in_thread(partial(worker.load, raw, form=BARNABAS))
     if not (spec.form_is_open or validate):
         return spec
     try:
         form = await _earlier_form(worker, spec) if spec.form_is_open else None
     except Exception as error:
-        if validate:  # the connector's start asks again, and reports the error
+        # Validation goes ahead. The connector's start repeats the lookup, and reports the error.
+        if validate:
             form = BARNABAS
         elif is_passing(error) or spec.cls.is_transient(error):
             raise Undecided(spec, error) from error
@@ -78,12 +110,18 @@ async def record(worker: Worker, spec: ConnectorSpec) -> None:
         try:
             await worker.offsets.write(RECORDS, None, [(_key(spec), choice)])
         except ConnectError:
-            if spec.kind == "source":  # a sink needs no writable folder: its commits have the form
+            # A sink must run without a writable offsets file, and its commits record the form too.
+            if spec.kind == "source":
                 raise
 
 
 async def kept_defaults(worker: Worker, spec: ConnectorSpec) -> dict[str, str]:
-    """The earlier defaults that a source's tasks keep, because it wrote before they changed."""
+    """Return the defaults of earlier releases that a source's tasks must keep.
+
+    A connector class lists the defaults that have changed in `earlier_defaults`. They are kept if
+    the source had already written data when this was first checked, and the result of that check is
+    stored. Settings that the config sets are left out.
+    """
     listed = getattr(spec.cls, "earlier_defaults", None)
     if not (defaults := listed and listed(spec.config)):
         return {}
@@ -101,27 +139,29 @@ def _key(spec: ConnectorSpec) -> dict[str, str]:
 
 
 async def _choice(worker: Worker, spec: ConnectorSpec) -> Mapping[str, Any] | None:
+    """Return the choice that `record` has stored for this connector, or None."""
     stored = await worker.offsets.read(RECORDS, None)
     return next((at for key, at in stored if at and key == _key(spec)), None)
 
 
 async def is_assumed(worker: Worker, spec: ConnectorSpec) -> bool:
-    """Whether a source runs for the first time, in a form that only its class name has chosen.
+    """Whether a source was given the form java only because it seems to be new.
 
-    Its history may have been deleted, or be under another name. Its task notices if its topics have
-    records already.
+    That guess is wrong if its offsets were deleted, or are stored under another name. The task
+    therefore logs a warning if its topics already have records.
     """
     return spec.has_forms and _ASSUMED in (await _choice(worker, spec) or ())
 
 
 async def _earlier_form(worker: Worker, spec: ConnectorSpec) -> str | None:
-    """The form that the connector has written so far; None for a new one."""
+    """Return the form in which the connector has written so far, or None if it is new."""
     if choice := await _choice(worker, spec):
         return str(choice["form"])
     task = worker.state.last_tasks.get(spec.name)
     if task and spec.plugin and task.get("connector.class", spec.plugin.name) in spec.plugin.names:
         return form_of_task(task) or JAVA
-    if spec.problems:  # a released worker would not have run it
+    # An earlier release would not have run an invalid config.
+    if spec.problems:
         return None
     offsets: SourceOffsets = ()
     if spec.kind == "source":
@@ -147,7 +187,7 @@ async def _earlier_form(worker: Worker, spec: ConnectorSpec) -> str | None:
 
 
 async def _has_written(spec: ConnectorSpec) -> bool:
-    """Whether a source that stores no offsets has records in its topics."""
+    """Whether the topics of a source that stores no offsets already contain records."""
     listed, topics = getattr(spec.cls, "topics_without_offsets", None), set()
     for name in await in_thread(partial(listed, spec.config, spec.context())) if listed else ():
         topics.add(renamed_topic(spec.steps, Record(name, None)))

@@ -1,7 +1,9 @@
-"""Between a connector and Kafka: transforms and converters.
+"""Runs the transforms and converters between a connector and Kafka.
 
-A batch without transforms is converted column by column. If that raises, it is done again record
-by record, so that `errors.*` applies to exactly the bad ones.
+A source's records are transformed and then encoded. A sink's records are decoded and then
+transformed. Converters process a whole column of a batch (all keys, or all values) in one call. If
+that raises, the batch is converted again record by record, so that the `errors.*` settings apply to
+exactly the bad records.
 """
 
 from __future__ import annotations
@@ -29,11 +31,15 @@ T = TypeVar("T")
 _log = logging.getLogger("barnabas.connect")
 RawHeaders: TypeAlias = Sequence[tuple[str, bytes | None]]
 Recover: TypeAlias = Callable[[Record, "Failure", Callable[[], Any]], Any]
-"""Gets the original record, its failure and a way to try again. Returns the result or None."""
+"""The callback that handles a record that failed.
+
+Its arguments are the original record, the failure, and a function that tries the step again. It
+returns the result of a successful retry, or None to skip the record.
+"""
 
 
 class Step(NamedTuple):
-    """A transform and when it applies."""
+    """A transform, with the predicate that decides which records it applies to."""
 
     transform: Transform
     predicate: Predicate | None
@@ -41,7 +47,7 @@ class Step(NamedTuple):
 
 
 class Failure(Exception):
-    """A stage raised `error` for one record."""
+    """Wraps the `error` that a transform or converter raised, with the stage and the plugin."""
 
     def __init__(self, stage: str, plugin: object, error: Exception) -> None:
         super().__init__(stage)
@@ -49,7 +55,10 @@ class Failure(Exception):
 
 
 class _Part(NamedTuple):
-    """Encoded records of one topic and partition. A column that is None is empty."""
+    """Encoded records for one topic and partition.
+
+    A column is None if no record has a value in it.
+    """
 
     destination: tuple[str, int | None]
     values: Sequence[bytes | None]
@@ -59,7 +68,7 @@ class _Part(NamedTuple):
 
 
 class _Decoded(NamedTuple):
-    """The columns of a batch as its converters read them."""
+    """The columns of a batch after the converters have decoded them."""
 
     key_schemas: Sequence[Schema | None]
     keys: Sequence[Any] | None
@@ -76,7 +85,10 @@ def _fill(column: list[T], length: int, empty: T, more: Sequence[T] | None) -> N
 
 @dataclass(slots=True)
 class Encoded:
-    """Records for one topic as the producer takes them. Columns other than values may be short."""
+    """Encoded records for one topic and partition, as the columns that the producer takes.
+
+    Until `pad` is called, the other columns may be shorter than `values`.
+    """
 
     values: list[bytes | None] = field(default_factory=list)
     keys: list[bytes | None] = field(default_factory=list)
@@ -90,7 +102,7 @@ class Encoded:
         headers: Sequence[RawHeaders] | None,
         timestamps: Sequence[int | None] | None,
     ) -> None:
-        """Add records; a column that is None is empty."""
+        """Append records. A column may be None if none of the records has a value in it."""
         before = len(self.values)
         self.values += values
         _fill(self.keys, before, None, keys)
@@ -98,7 +110,7 @@ class Encoded:
         _fill(self.timestamps, before, None, timestamps)
 
     def pad(self) -> None:
-        """Make the columns that are in use as long as the values."""
+        """Pad each non-empty column to the length of `values`."""
         length = len(self.values)
         self.keys += repeat(None, length - len(self.keys) if self.keys else 0)
         self.headers += repeat((), length - len(self.headers) if self.headers else 0)
@@ -106,7 +118,10 @@ class Encoded:
 
 
 def apply_steps(steps: Sequence[Step], record: Record) -> Record | None:
-    """Run the transforms on a record, which they may change. Raises `Failure`."""
+    """Run the transforms on `record`, which they may modify in place. Raises `Failure`.
+
+    Return the resulting record, or None if a transform dropped it.
+    """
     plugin: object = None
     try:
         for plugin, predicate, negate in steps:
@@ -125,7 +140,11 @@ def apply_steps(steps: Sequence[Step], record: Record) -> Record | None:
 
 
 def renamed_topic(steps: Sequence[Step], record: Record) -> str:
-    """The topic that the routers among `steps` give a record, which may lack what other steps need."""
+    """Return the topic to which the transforms would route `record`.
+
+    A step that fails or drops the record is skipped. The record may be only a probe, which lacks
+    the fields that such a step needs.
+    """
     record = record.replace(value=deepcopy(record.value))
     for step in steps:
         with suppress(Failure):
@@ -153,7 +172,10 @@ class Pipeline:
         self._warned: set[str] = set()
 
     def encode(self, batches: Iterable[Batch]) -> dict[tuple[str, int | None], Encoded]:
-        """A source's batches as bytes, by topic and partition, each in its order."""
+        """Transform and encode a source's batches.
+
+        The result is grouped by topic and partition, and keeps the order within each group.
+        """
         out: dict[tuple[str, int | None], Encoded] = {}
         for batch in batches:
             for part in self._encoded(batch) if batch.values else ():
@@ -208,7 +230,7 @@ class Pipeline:
     def _encode_headers(
         self, topic: str, column: Sequence[Headers]
     ) -> list[list[tuple[str, bytes | None]]]:
-        """Consecutive records that share their headers share the result."""
+        """Encode each record's headers. Consecutive records with the same list share one result."""
         encode, last = self._header.encode, None
         made: list[list[tuple[str, bytes | None]]] = []
         for each in column:
@@ -219,14 +241,14 @@ class Pipeline:
         return made
 
     def _micros_header(self, topic: str, text: str) -> tuple[str, bytes | None]:
-        """In the form of the topic's other headers, if their converter takes text."""
+        """Encode the microseconds header with the header converter, or else as plain UTF-8."""
         try:
             return microseconds.HEADER, frozen(self._header.encode(topic, None, text))
         except DataError:
             return microseconds.HEADER, text.encode()
 
     def _each(self, batch: Batch, work: Callable[[Record], T | None]) -> list[T]:
-        """`work` for each record, without those that are dropped or tolerated."""
+        """Return the result of `work` for each record, except dropped and skipped records."""
         results = []
         for index, record in enumerate(batch):
             try:
@@ -239,7 +261,7 @@ class Pipeline:
         return results
 
     def decode(self, raw: Batch) -> list[Batch]:
-        """A batch of bytes from Kafka as batches for a sink."""
+        """Decode and transform a batch of bytes from Kafka, and return the batches for the sink."""
         try:
             columns = self._decode_columns(raw)
         except Failure:
@@ -300,7 +322,10 @@ class Pipeline:
         return _Decoded(key_schemas, keys, value_schemas, values, headers)
 
     def _with_micros(self, raw: Batch, columns: _Decoded) -> _Decoded:
-        """Keys and values with all digits. A header that can't be applied stays with its record."""
+        """Restore the microseconds of times in keys and values from each record's header.
+
+        If the header can't be applied, the record keeps it.
+        """
         keys, values = list(columns.keys or ()), list(columns.values)
         headers = list(columns.headers or ())
         for at, each in enumerate(raw.headers or ()):
@@ -333,7 +358,7 @@ def _uniform(schemas: Sequence[Schema | None]) -> bool:
 
 
 def as_batches(polled: Polled) -> list[Batch]:
-    """What a source's `poll` returned, as batches. Raises `TypeError`."""
+    """Convert the result of a source's `poll` to a list of batches. Raises `TypeError`."""
     if polled is None or isinstance(polled, Batch | Record):
         polled = [] if polled is None else [polled]
     batches: list[Batch] = []
@@ -352,9 +377,10 @@ def as_batches(polled: Polled) -> list[Batch]:
 def _encode_column(
     converter: Converter, topic: str, schema: Schema | None, values: Sequence[Any]
 ) -> list[bytes | None]:
-    """`encode_many`, in a list and bytes that the converter cannot change.
+    """Call `encode_many`, and return a new list of bytes that the converter can't change later.
 
-    Buffers may have been overwritten within the call, so their values are encoded again one by one.
+    A converter that returns mutable buffers may have reused one buffer for several values. In that
+    case the values are encoded again one by one, and each result is copied.
     """
     column = list(converter.encode_many(topic, schema, values))
     if any(issubclass(kind, bytearray | memoryview) for kind in set(map(type, column))):

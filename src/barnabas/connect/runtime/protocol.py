@@ -1,4 +1,14 @@
-"""The metadata and assignments of the group protocol `connect`, in Kafka's encoding."""
+"""Encodes the messages of the group protocol `connect`, in Kafka's format.
+
+A worker sends its metadata in JoinGroup, and the leader returns an `Assignment` to each worker
+through SyncGroup. `group` explains how the workers use them. The layouts, of version 2, are:
+
+    metadata:    version, REST URL, config offset, the worker's current assignment
+    assignment:  version, error, leader id, leader URL, config offset, assigned, revoked, delay
+
+`assigned` and `revoked` list connector names, each with task numbers. The number -1 stands for the
+connector itself.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +24,13 @@ VERSION: Final = 2
 
 
 class Assignment(NamedTuple):
-    """What the leader tells a member; in a member's metadata, `assigned` is what it has."""
+    """The leader's instructions to one member.
+
+    `assigned` and `revoked` are the connectors and tasks to start and to stop. `config_offset` is
+    how far the leader had read the config topic. If `delay_ms` is not 0, the member rejoins after
+    that time. When a member sends an assignment in its metadata, `assigned` is all the work that it
+    holds.
+    """
 
     leader: str = ""
     leader_url: str = ""
@@ -39,14 +55,14 @@ def _work(work: Set[Work]) -> bytes:
 
 
 def encode_assignment(it: Assignment) -> bytes:
-    """For SyncGroup."""
+    """Encode an assignment for SyncGroup."""
     head = struct.pack(">hh", VERSION, it.error) + _string(it.leader) + _string(it.leader_url)
     work = _work(it.assigned) + _work(it.revoked)
     return head + struct.pack(">q", it.config_offset) + work + struct.pack(">i", it.delay_ms)
 
 
 def encode_member(url: str, config_offset: int, held: Assignment) -> bytes:
-    """For JoinGroup."""
+    """Encode a worker's metadata for JoinGroup."""
     data = encode_assignment(held)
     sizes = struct.pack(">qi", config_offset, len(data))
     return struct.pack(">h", VERSION) + _string(url) + sizes + data
@@ -83,7 +99,7 @@ def decode_assignment(data: bytes) -> Assignment:
 
 
 def decode_member(data: bytes) -> tuple[str, Set[Work]]:
-    """A member's URL and what it has. Raises `struct.error`."""
+    """Decode a member's metadata into its URL and the work that it holds. Raises `struct.error`."""
     reader = _Reader(data)
     _, url, _ = reader.take("h"), reader.string(), reader.take("q")
     return url, decode_assignment(reader.take(f"{max(reader.take('i'), 0)}s")).assigned

@@ -1,4 +1,8 @@
-"""Config providers, which resolve `${provider:path:key}`, and the redaction of what they return."""
+"""Resolves the `${provider:path:key}` placeholders in configs, and keeps secrets out of messages.
+
+Every value that a config provider returns is remembered, and so is every literal password in a
+config. `Secrets.redact` removes them from text before it is logged or shown.
+"""
 
 from __future__ import annotations
 
@@ -33,17 +37,26 @@ _URL_PASSWORD: Final = re.compile(
 _BEFORE_HOST: Final = re.compile(
     r"://[^/:?\s]{0,200}:(?!\d*(?:[/,][^@?;&(]*)?[?;&(][^@]*=)(.{1,500})@", re.DOTALL
 )
-"""`://user:password@`, but not `://host:5432/shop?user=ada@server`, whose @ is in a parameter."""
+"""Finds the password in `://user:password@`.
+
+It does not match `://host:5432/shop?user=ada@server`, where the @ is part of a parameter.
+"""
 _IN_PARAMETER: Final = re.compile(r"(?:password|pwd)\s*=([^&]+(?:&[^&=]*(?=&|$))*)", re.IGNORECASE)
-"""What follows an & and is no NAME=VALUE is the rest of the password."""
+"""Finds the value of a `password=` or `pwd=` parameter.
+
+Text after an & counts as part of the password, unless it has the form NAME=VALUE.
+"""
 _WITHOUT_SCHEME: Final = re.compile(r"(?:[\w.:-]+,\s*)*?([\w.%-]+:.+@[\w.:\[\]-]+(?:[/,]\S*)?)")
-"""`user:password@host:9200`, which the search sinks take for an http URL, maybe after other hosts."""
+"""Matches a URL without a scheme, such as `user:password@host:9200`, possibly after other hosts.
+
+The search sinks accept this as an http URL.
+"""
 _PROVIDERS: Final = ("FileConfigProvider", "DirectoryConfigProvider", "EnvVarConfigProvider")
 Provider = Callable[[str, str], str]
 
 
 def read_small_file(path: Path) -> str:
-    """A text file of at most 1 MiB. Raises `ConnectError`."""
+    """Read a text file of at most 1 MiB. Raises `ConnectError`."""
     try:
         return read_text(path.absolute(), MAX_FILE_BYTES, "latin-1")
     except OSError as error:
@@ -53,7 +66,7 @@ def read_small_file(path: Path) -> str:
 
 
 def read_properties(path: Path) -> dict[str, str]:
-    """A properties file. Raises `ConnectError`."""
+    """Read a Java properties file. Raises `ConnectError`."""
     try:
         return properties.load(read_small_file(path))
     except PropertiesError:
@@ -61,17 +74,24 @@ def read_properties(path: Path) -> dict[str, str]:
 
 
 class Secrets:
-    """The worker's providers. Remembers every secret so that messages can be cleaned of it."""
+    """The worker's config providers, and every secret seen so far, which `redact` then hides."""
 
     def __init__(self, worker: Mapping[str, str], *, exposed: bool = False) -> None:
-        """`exposed`: REST listens beyond loopback, so each provider must be limited."""
+        """Create the providers that the `worker` config lists.
+
+        `exposed` says that the REST API listens on more than loopback. Each provider must then have
+        an allowlist of paths or variables.
+        """
         self._known: dict[str, str] = {}
         self._providers: dict[str, Provider] = {}
         for name in filter(None, map(str.strip, worker.get("config.providers", "").split(","))):
             self._providers[name] = _provider(f"config.providers.{name}.", worker, exposed)
 
     def resolve(self, raw: Mapping[str, str]) -> tuple[dict[str, str], list[Problem]]:
-        """A config with its placeholders filled in. Those of unknown providers stay as they are."""
+        """Return `raw` with its placeholders replaced by their values, and the problems found.
+
+        A placeholder that names an unknown provider is left unchanged.
+        """
         resolved, problems = dict(raw), []
         for key, text in raw.items():
             try:
@@ -94,26 +114,32 @@ class Secrets:
         return value
 
     def hide(self, value: str | None) -> None:
-        """Redact this literal password too."""
+        """Add a literal password to the secrets to redact.
+
+        Values under 4 characters are ignored.
+        """
         if value and len(value.strip()) >= 4:
             self._known.setdefault(value.strip(), HIDDEN)
 
     def restore(self, text: str, raw: Mapping[str, str]) -> str:
-        """Put back the placeholders of `raw` where their values appear in `text`."""
+        """Replace each secret in `text` by its placeholder, if the config `raw` uses that one."""
         for value, placeholder in self._longest_first():
             if placeholder != HIDDEN and any(placeholder in each for each in raw.values()):
                 text = _replace(text, value, placeholder)
         return text
 
     def redact(self, text: str) -> str:
-        """`text` without secrets, and without the passwords of URLs."""
+        """Return `text` with all known secrets and all passwords in URLs hidden."""
         for value, _ in self._longest_first():
             for form in {value, repr(value)[1:-1]}:
                 text = _replace(text, form, HIDDEN)
         return _URL_PASSWORD.sub(lambda m: f"{m[1]}{HIDDEN}@" if m[1] else m[2] + HIDDEN, text)
 
     def describe(self, error: BaseException) -> str:
-        """An error for a status or a log: its message, and for unexpected ones the traceback."""
+        """Return the redacted text of an error for a status or a log.
+
+        It includes the traceback only if the error is of an unexpected type.
+        """
         if isinstance(error, ConnectError):
             return self.redact(str(error))
         if isinstance(error, KafkaError | ClientError | AdminError):
@@ -126,10 +152,11 @@ class Secrets:
 
 
 def _passwords_in(value: str) -> set[str]:
-    """The passwords of a setting that is a URL, as they are written and as a driver decodes them.
+    """Return the passwords in a setting whose value is a URL, both as written and URL-decoded.
 
-    A library that reads the URL in another way would quote only a part. It may take what follows an
-    @ for the host, so those parts count too.
+    A driver may split the URL differently, for example by taking the text after an @ in the
+    password as the host. Its error would then quote only a part of the password, so the parts are
+    returned too.
     """
     if "://" not in value and not value.startswith("jdbc:"):
         if len(value) > 1000 or not (bare := _WITHOUT_SCHEME.fullmatch(value)):
@@ -143,7 +170,7 @@ def _passwords_in(value: str) -> set[str]:
 
 
 def without_url_passwords(value: str) -> str:
-    """A setting's value with the passwords hidden that it has as a URL."""
+    """Return a setting's value with any passwords hidden, if the value is a URL."""
     for password in sorted(filter(None, _passwords_in(value)), key=len, reverse=True):
         if not _PLACEHOLDER.fullmatch(password):
             value = re.sub(rf"(?<=[:=]){re.escape(password)}(?=[@&]|$)", HIDDEN, value)
@@ -151,7 +178,7 @@ def without_url_passwords(value: str) -> str:
 
 
 def _replace(text: str, value: str, by: str) -> str:
-    """Very short values are replaced only where they stand alone."""
+    """Replace `value` in `text`. A value under 4 characters is replaced only as a whole word."""
     if len(value) >= 4:
         return text.replace(value, by)
     return re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", lambda _: by, text)

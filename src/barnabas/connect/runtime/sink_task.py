@@ -1,6 +1,20 @@
-"""One run of a sink task: consume, convert, put, and commit what the sink says is safe.
+"""One run of a sink task: consume records, convert them, call `put`, and commit offsets.
 
-The consumer fetches only `prefetch.bytes` ahead of `put`, which bounds memory when a sink is slow.
+A *run* lasts until the task stops or fails; `task` starts a new one after an error. All calls to
+the sink happen in the task's thread. The consumer fetches only `prefetch.bytes` ahead of `put`,
+which bounds memory when a sink is slow.
+
+For each partition, `_positions` is the offset after the last record passed to `put`, and
+`_committed` is the offset that the consumer group has. A commit takes these steps:
+
+1. The sink's `flush` makes its buffered records durable.
+2. The sink's `pre_commit` returns the offsets that are safe to commit.
+3. The task waits until all bad records are in the dead-letter topic.
+4. The consumer commits the offsets, but never one beyond `_positions`.
+
+The task commits every `offset.flush.interval.ms`, and when the sink requests it. It also commits
+before it pauses, stops or gives up revoked partitions. Each commit's metadata has the time and the
+topic id, with which a sink can later detect a recreated or rolled-back topic.
 """
 
 from __future__ import annotations
@@ -56,13 +70,13 @@ _log = logging.getLogger("barnabas.connect")
 
 
 def sink_pipeline(spec: ConnectorSpec, recover: Recover) -> Pipeline:
-    """The converters and transforms of a sink's config."""
+    """Create the pipeline of converters and transforms for a sink's config."""
     restores = spec.config[microseconds.SETTING] == "restore"
     return Pipeline(spec.converters, spec.steps, recover, restores_micros=restores)
 
 
 class _Rebalances(RebalanceListener):
-    """Hands the consumer's events to the task's thread, and holds the rebalance until it is done."""
+    """Queues rebalance events for the task's thread, and blocks until each one is handled."""
 
     def __init__(self) -> None:
         self.events: deque[tuple[str, list[TopicPartition], threading.Event]] = deque()
@@ -85,7 +99,10 @@ class _Rebalances(RebalanceListener):
 
 
 class SinkTask:
-    """At least once; exactly once if the sink stores offsets with its data."""
+    """Runs a sink with at-least-once delivery.
+
+    Delivery is exactly once if the sink stores the offsets together with its data.
+    """
 
     _sink: Sink
     _consumer: Consumer[bytes, bytes]
@@ -108,7 +125,7 @@ class SinkTask:
         self._last_read: dict[TopicPartition, tuple[Sequence[int], Sequence[int]]] = {}
         """The offsets and timestamps of each partition's last batch."""
         self._tracked: set[TopicPartition] = set()
-        """The partitions whose last commit the sink has asked for; see `_store_ends`."""
+        """The partitions for which the sink has called `context.last_commit`; see `_store_ends`."""
         self._context.flush_reports = self._bad.flush
         self._pipeline = sink_pipeline(spec, self._bad.recover)
         self._call = Caller()
@@ -116,16 +133,19 @@ class SinkTask:
         self._connected = False
         self._raw: Batch | None = None
         self._read_back: Fetched | None = None
-        """The batch that `_fetch` read last. A sink often reports many records of one batch."""
+        """The batch that `_fetch` read last.
+
+        It is cached because a sink often reports many records of one batch.
+        """
         self._positions: dict[TopicPartition, int] = {}
-        """Behind what `put` has taken."""
+        """For each partition, the offset after the last record that was passed to `put`."""
         self._committed: dict[TopicPartition, int] = {}
         self._first: dict[TopicPartition, int] = {}
-        """Where this run began to read each partition."""
+        """The first offset that this run fetched from each partition."""
         self._committed_ms = self._ticked_ms = monotonic_ms()
         self._joined = self._abandoned = False
         self._missing: frozenset[str] = frozenset()
-        """The topics of the config that do not exist."""
+        """The topics that are listed in `topics` but do not exist."""
         self._existing: list[str] = []
 
     def run(self) -> None:
@@ -163,7 +183,10 @@ class SinkTask:
         self._consumer.subscribe(config["topics"] or config["topics.regex"])
 
     def _find_missing_topics(self) -> None:
-        """A sink waits for topics that do not exist, and its status and the log name them."""
+        """Find the topics that don't exist yet, and name them in the status and the log.
+
+        The sink does not fail because of them. It waits for them to be created.
+        """
         config, runner = self._spec.config, self._runner
         self._existing = runner.services.list_topics(self._spec)
         self._missing = runner.counters.awaited = frozenset(config["topics"]) - set(self._existing)
@@ -177,7 +200,10 @@ class SinkTask:
             _log.warning("%s: no topic matches topics.regex yet.", self._spec.name)
 
     def _check_missing_topics(self) -> None:
-        """Raises `KafkaError` for a topic that only seems missing, because the user may not see it."""
+        """Check whether the missing topics exist by now, and update the status.
+
+        Raises `KafkaError` if a topic only seems to be missing because the user may not access it.
+        """
         for topic in self._missing:
             try:
                 self._consumer.partitions_for(topic)
@@ -260,7 +286,10 @@ class SinkTask:
                 (self._consumer.pause if paused else self._consumer.resume)(name)
 
     def _rebalance(self, paused: bool) -> set[TopicPartition]:
-        """Tell the sink of what has moved, and return that."""
+        """Open and close partitions in the sink for the queued rebalance events.
+
+        Return the partitions that those events named.
+        """
         moved: set[TopicPartition] = set()
         while self._rebalances.events:
             what, partitions, done = self._rebalances.events.popleft()
@@ -277,7 +306,9 @@ class SinkTask:
     def _open(self, partitions: list[TopicPartition], paused: bool) -> None:
         self._joined, counters = True, self._runner.counters
         counters.waiting = False
-        if not self._spec.config["topics"]:  # a restore adds this topic, and a pattern may match it
+        # A restore creates the internal topic `LINEAGE_TOPIC`, which `topics.regex` may match.
+        # Don't deliver it to the sink.
+        if not self._spec.config["topics"]:
             self._pause(True, [name for name in partitions if name[0] == LINEAGE_TOPIC])
             partitions = [name for name in partitions if name[0] != LINEAGE_TOPIC]
         counters.awaited -= {topic for topic, _ in partitions}
@@ -295,7 +326,11 @@ class SinkTask:
             self._seek()
 
     def _check_topic(self, topic: str) -> None:
-        """The sink's offsets and buffers are of the topic that it was opened with."""
+        """Restart the task if `topic` has been deleted and created again.
+
+        The sink's offsets and buffers belong to the old topic, so they must not be used for the new
+        one.
+        """
         known, today = self._context.topic_id(topic), self._consumer.topic_id(topic)
         if None not in (known, today) and known != today:
             raise Unavailable(f"the topic {topic} was deleted and created again")
@@ -318,6 +353,7 @@ class SinkTask:
         return timestamps[at] if at < len(offsets) and offsets[at] == offset - 1 else None
 
     def _last_commit(self, name: TopicPartition) -> Position | None:
+        """Return a partition's newest commit, from the consumer group or from `_store_ends`."""
         self._tracked.add(name)
         known = [
             Position(at["topic_id"], name[1], at["end"], at["timestamp_ms"], at["valid_ms"])
@@ -330,7 +366,11 @@ class SinkTask:
         return max(known, key=lambda each: each.valid_ms or 0, default=None)
 
     def _store_ends(self, committed: Mapping[TopicPartition, int]) -> None:
-        """The worker's offset store outlives a reset of the group and, as a file, a rollback."""
+        """Also save the commits of the `_tracked` partitions in the worker's offset store.
+
+        That copy survives a reset of the consumer group. If the store is a file, it also survives a
+        rollback of the cluster.
+        """
         ends = []
         for name in self._tracked & committed.keys() & self._last_read.keys():
             end = min(committed[name], self._last_read[name][0][-1] + 1)
@@ -338,7 +378,8 @@ class SinkTask:
             times = {"timestamp_ms": at.timestamp_ms, "valid_ms": wall_ms()}
             ends.append((_end_key(name), {"end": end, "topic_id": at.history, **times}))
         if ends:
-            with suppress(ConnectError):  # a sink needs no writable folder
+            # A sink must be able to run without a writable offsets file.
+            with suppress(ConnectError):
                 self._runner.services.write_ends(ends)
 
     def _with_metadata(self, name: TopicPartition, offset: int) -> OffsetAndMetadata:
@@ -347,7 +388,11 @@ class SinkTask:
         return OffsetAndMetadata(offset, text.lstrip())
 
     def _others_pass(self, record: Record, failure: Failure) -> bool:
-        """Whether an earlier record got through, or another one of the batch can be converted."""
+        """Whether other records are known to get through the step at which `record` failed.
+
+        That is so if an earlier record was processed, or if another record of the batch can be
+        decoded.
+        """
         raw, name = self._raw, record.origin
         if name is None or raw is None or self._committed:
             return True
@@ -376,7 +421,11 @@ class SinkTask:
         self._call(self._sink.close, sorted(partitions))
 
     def _read_again(self, name: TopicPartition, first: int, moved: set[TopicPartition]) -> None:
-        """Give back a batch. After a rebalance it may be from before it, so go back to the start."""
+        """Seek back, so that a batch that was fetched but not delivered is fetched again.
+
+        If the partition has just been reassigned, the batch may date from before the rebalance.
+        Seek to the position at which the new assignment starts instead.
+        """
         if name not in self._context.assignment:
             return
         if name in moved:
@@ -412,7 +461,8 @@ class SinkTask:
         try:
             batches = self._pipeline.decode(self._raw)
         except DataError:
-            with suppress(Exception):  # the sink is sound: keep what it has
+            # The sink itself has not failed, so commit the records that it already has.
+            with suppress(Exception):
                 self._commit(self._context.assignment)
             raise
         for batch in batches:
@@ -424,7 +474,11 @@ class SinkTask:
         self._positions[name] = fetched.next_offset
 
     def _report(self, record: Record, error: Exception) -> None:
-        """The dead letter has the original bytes, read again if their batch is gone."""
+        """Handle a bad record that the sink reports.
+
+        The dead-letter topic gets the original bytes. If they are not in the current batch, they
+        are fetched from Kafka again.
+        """
         raw, original = self._raw, None
         if raw is not None and raw.origin == record.origin and record.offset in raw.offsets:
             original = raw.record(raw.offsets.index(record.offset))
@@ -433,6 +487,7 @@ class SinkTask:
         self._bad.handle(original or record, Failure("TASK_PUT", self._sink, error))
 
     def _fetch(self, record: Record) -> Record | None:
+        """Fetch the original bytes of `record` from Kafka. Return None if they are gone."""
         if record.origin is None or record.offset is None:
             return None
         last = self._read_back
@@ -448,7 +503,7 @@ class SinkTask:
                 last = self._read_back = consumer.get_batch(timeout_ms=30_000)
         if last is None or (at := last.index(record.offset)) == len(last):
             return None
-        if last.offsets[at] != record.offset:  # compacted since
+        if last.offsets[at] != record.offset:  # compaction has removed the record
             return None
         return record.replace(key=last.keys[at], value=last.values[at], headers=last.headers[at])
 

@@ -1,4 +1,39 @@
-"""One run of a source task: poll, convert, produce, and store offsets once all before them is in."""
+"""One run of a source task: poll the source, convert and produce its records, and commit offsets.
+
+A *run* lasts until the task stops or fails; `task` starts a new one after an error. The new run
+resumes at the stored source offsets. The invariant is therefore that an offset is stored only once
+every record polled up to it is in Kafka, or has been dropped or skipped as a bad record.
+
+**At least once** (`SourceTask`). The offsets of each poll pass through three stages:
+
+stage         field             entered when
+------------  ----------------  ------------------------------------------------------------
+sent          `_sent`           the poll's records are handed to the producer (`_send`)
+acknowledged  `_acknowledged`   this poll and all earlier ones are acknowledged (`_collect`)
+stored        `context.stored`  the offsets are written to the offset store (`_commit`)
+
+Polls leave `_sent` strictly in order, because Kafka may acknowledge a later record before an
+earlier one in another partition. A commit happens every `offset.flush.interval.ms`, when the source
+requests it, and before the task pauses or ends. It takes these steps:
+
+1. Wait until all bad records are in the dead-letter topic, since they will not be polled again.
+2. Store the Kafka offsets at which the records were written. With them, `written` can detect later
+   that the cluster has lost those records.
+3. Write the source offsets to the offset store.
+4. Call the source's `commit`, which may now acknowledge or delete the data in the other system.
+
+After a crash, the records since the last commit are sent again.
+
+**Exactly once** (`TransactionalSourceTask`, KIP-618). The records and their source offsets are
+written in one transaction, so either both are stored or neither is. `_open` is true while a
+transaction is open. `transaction.boundary` decides when it is committed: after each poll, at an
+interval, or when the connector says so. An error aborts it.
+
+Two instances of a task must never both commit. So before the source starts, the task has the leader
+fence the producers of earlier task configs. It then initialises its producer, which fences the
+previous holder of its transactional id. Finally it checks that it has not been replaced itself in
+the meantime.
+"""
 
 from __future__ import annotations
 
@@ -61,41 +96,53 @@ _Deliveries: TypeAlias = list[tuple[_Delivery, Record | None]]
 
 @runtime_checkable
 class CountsRefusals(Protocol):
-    """A source that removes what it has read, and so must know of records that did not arrive."""
+    """A source that must know how many of its records were skipped as bad.
+
+    A source that deletes its input after reading needs this, because those records are not in
+    Kafka.
+    """
 
     def settled(self, partition: Position, offset: Position, refused: int) -> Position:
-        """The offset to store for a poll, of whose records `refused` were set aside as bad."""
+        """Return the offset to store for a poll in which `refused` records were skipped as bad."""
 
 
 @dataclass(slots=True)
 class _Sent:
-    """The records of one poll. A delivery of a single record comes with that record."""
+    """One poll whose records have been sent, but may not all be acknowledged yet.
+
+    A delivery that covers a single record is paired with that record, so that it can be reported if
+    it fails. `positions` has the poll's last offset for each source partition, and `refused` counts
+    its bad records.
+    """
 
     deliveries: deque[tuple[_Delivery, Record | None]]
     positions: Positions
     filled: Positions
-    """Those of `positions` that had records."""
+    """The entries of `positions` whose source partition had records in this poll."""
     refused: int = 0
 
 
 def transactional_id(group: str, connector: str, task_id: int) -> str:
-    """As Java names it, so that each can fence the other's tasks."""
+    """Return a task's transactional id.
+
+    It is the same as in Java, so either can fence the other.
+    """
     return f"{group}-{connector}-{task_id}"
 
 
 def routed_topic(steps: Sequence[Step], record: Record) -> str | None:
-    """See `SourceContext.topic_of`."""
+    """Return the topic that the transforms route `record` to. None if they drop or refuse it."""
     if not steps:
         return record.topic
     try:
         routed = apply_steps(steps, record.replace(value=deepcopy(record.value)))
-    except Failure:  # it is reported when the record is sent
+    except Failure:  # the failure is reported when the record is sent
         return None
     return None if routed is None else routed.topic
 
 
 def positions_of(batches: list[Batch]) -> Positions:
-    """The last offset of each source partition, copied. Raises `ConnectError`."""
+    """Return a copy of the last offset of each source partition. Raises `ConnectError`."""
     last = {}
     for batch in batches:
         if batch.source_offset is not None:
@@ -108,7 +155,10 @@ def positions_of(batches: list[Batch]) -> Positions:
 
 
 class SourceTask:
-    """At least once. An offset is stored only when all records before it are acknowledged."""
+    """Runs a source with at-least-once delivery.
+
+    An offset is stored only after Kafka has acknowledged all records before it.
+    """
 
     _source: Source
     _written: Written
@@ -181,7 +231,10 @@ class SourceTask:
         return {**_PRODUCER, "client.id": client_id, **self._spec.client_settings("producer")}
 
     def _connect(self) -> None:
-        """The producer logs in here, before the source starts and the task says RUNNING."""
+        """Create the producer.
+
+        It logs in here, before the source starts and the task is RUNNING.
+        """
         self._producer = Producer(self._producer_settings())
         self._connected = True
         self._runner.counters.client = self._producer
@@ -195,14 +248,16 @@ class SourceTask:
                 runner.set_state(PAUSED)
             elif (error := self._producer.login_error) is not None:
                 text = f"the task's producer can't log in: {error}"
-                if not self._sent:  # nothing is lost by a restart, which reads the secrets again
+                # No records are in flight, so a restart loses nothing, and it reloads the secrets.
+                if not self._sent:
                     raise Unavailable(text)
                 runner.set_state(RESTARTING, self._spec.worker.secrets.redact(text))
             else:
                 runner.set_state(RUNNING)
                 batches = runner.retrying(self._spec, self._poll)
             self._polled(batches)
-            # A poll that only moves an offset has done work too, and more may follow it.
+            # A poll that only advances an offset counts as progress too, so poll again without
+            # waiting.
             busy = self._has_moved(batches) or (self._context.backlog and not runner.paused)
             runner.counters.waiting = not (busy or self._sent)
             idle = 0.001 if busy else min(idle * 2, IDLE_SECONDS)
@@ -210,6 +265,7 @@ class SourceTask:
                 runner.stopping.wait(idle)
 
     def _has_moved(self, batches: list[Batch]) -> bool:
+        """Whether a poll made progress, by returning records or a changed offset."""
         if any(batches):
             self._polled_to = {}
             return True
@@ -222,6 +278,7 @@ class SourceTask:
         return as_batches(self._call(self._source.poll, until=self._runner.stopping))
 
     def _polled(self, batches: list[Batch]) -> None:
+        """Send the result of one poll, collect acknowledgements, and commit if a commit is due."""
         if batches:
             self._send(batches)
         self._collect(0)
@@ -240,12 +297,14 @@ class SourceTask:
         bad = self._runner.counters.bad
         for (topic, partition), encoded in self._pipeline.encode(batches).items():
             if topic not in self._topics:
-                if not _TOPIC.fullmatch(topic):  # a router may take it from a row
+                # A transform may have built an invalid topic name from the record's data.
+                if not _TOPIC.fullmatch(topic):
                     self._refuse_all(topic, encoded)
                     continue
                 self._prepare(topic)
             self._services.topic_used(topic)
-            if self._bad.tolerant:  # only a single delivery tells which record was refused
+            # Send the records one by one, because only then does an error identify the bad record.
+            if self._bad.tolerant:
                 sent.deliveries.extend(self._send_each(topic, partition, encoded))
             else:
                 sent.deliveries.append((self._send_all(topic, partition, encoded), None))
@@ -254,7 +313,7 @@ class SourceTask:
         self._sent.append(sent)
 
     def _settled(self, sent: _Sent) -> Positions:
-        """The offsets of a poll whose records are all written or set aside."""
+        """Return a poll's offsets to store, which a `CountsRefusals` source may adjust."""
         if (source := self._counting) is None:
             return sent.positions
         return {
@@ -266,13 +325,16 @@ class SourceTask:
         }
 
     def _refuse_all(self, topic: str, encoded: Encoded) -> None:
+        """Treat all records for an invalid topic name as bad records."""
         error = DataError("a topic's name has 1 to 249 letters, digits, '.', '_' and '-'")
-        if not self._bad.tolerant:  # the config may be the cause, so tolerance is bad advice
+        # The config may be at fault, so fail without suggesting `errors.tolerance=all`.
+        if not self._bad.tolerant:
             raise _refused(repr(topic), error)
         for record in _records(topic, encoded):
             self._bad.handle(record, Failure("KAFKA_PRODUCE", self._producer, error))
 
     def _prepare(self, topic: str) -> None:
+        """Create `topic` before its first use, if the `topic.creation.*` settings ask for that."""
         rule = creation_rule(self._spec.config, topic)
         if rule is not None and self._spec.worker["topic.creation.enable"]:
             create_topic(self._spec.client_settings("admin"), topic, *rule)
@@ -282,7 +344,7 @@ class SourceTask:
         """See `SourceContext.needs_key`."""
         try:
             routed = apply_steps(self._spec.steps, record.replace(value=deepcopy(record.value)))
-        except Failure:  # it is reported when the record is sent
+        except Failure:  # the failure is reported when the record is sent
             return False
         if routed is None or routed.key is not None or not _TOPIC.fullmatch(routed.topic):
             return False
@@ -310,7 +372,7 @@ class SourceTask:
         for record in _records(topic, encoded):
             try:
                 deliveries.append((self._send_one(record, partition), record))
-            except (ValueError, TypeError) as error:  # its timestamp, partition or headers
+            except (ValueError, TypeError) as error:  # an invalid timestamp, partition or header
                 self._bad.handle(record, Failure("KAFKA_PRODUCE", self._producer, error))
         return deliveries
 
@@ -330,7 +392,10 @@ class SourceTask:
                     raise
 
     def _collect(self, timeout_ms: int) -> None:
-        """Take the offsets of the polls whose records, and all before them, are acknowledged."""
+        """Move the offsets of fully acknowledged polls from `_sent` to `_acknowledged`, in order.
+
+        Stop at the first record that is not acknowledged within `timeout_ms`.
+        """
         deadline = monotonic_ms() + timeout_ms
         while self._sent:
             deliveries = self._sent[0].deliveries
@@ -373,12 +438,13 @@ class SourceTask:
         self._services.write_offsets(self._spec, offsets)
 
     def _stored(self, offsets: SourceOffsets) -> None:
+        """Mark the acknowledged offsets as stored, and call the source's `commit`."""
         self._context.stored |= self._acknowledged
         self._acknowledged = {}
         self._call(self._source.commit, offsets)
 
     def _finish(self, *, failed: bool) -> None:
-        """Store what can be stored, before a pause or the end."""
+        """Before a pause or a stop, wait for records in flight and commit the acknowledged ones."""
         del failed
         try:
             self._collect(self._spec.worker["offset.flush.timeout.ms"])
@@ -388,7 +454,10 @@ class SourceTask:
 
 
 class TransactionalSourceTask(SourceTask):
-    """Exactly once (KIP-618): records and their offsets share a transaction."""
+    """Runs a source with exactly-once delivery (KIP-618).
+
+    Records and their source offsets are written in the same transaction.
+    """
 
     def __init__(self, runner: TaskRunner, spec: ConnectorSpec) -> None:
         self._open = False
@@ -432,7 +501,11 @@ class TransactionalSourceTask(SourceTask):
             self._written.store()
 
     def _send_each(self, topic: str, partition: int | None, encoded: Encoded) -> _Deliveries:
-        """A refused record spoils the transaction, so only those too large to send are set aside."""
+        """Skip the records that are too large to send, and send the others together.
+
+        A record that the broker refuses fails the whole transaction, so no other error can be
+        tolerated.
+        """
         limit = int(self._producer_settings().get("max.request.size", 1 << 20)) - 1024
         kept = Encoded()
         for index, value in enumerate(encoded.values):
@@ -461,7 +534,10 @@ class TransactionalSourceTask(SourceTask):
         self._stored(offsets)
 
     def _write_now(self, offsets: SourceOffsets) -> None:
-        """In a transaction, so that a task that has been replaced can't. An open one ends too."""
+        """Store `offsets` in a transaction, so that a task that has been fenced can't store them.
+
+        If a transaction is already open, it is used and committed, with its records and offsets.
+        """
         if not self._open:
             self._producer.begin_transaction()
             self._open = True
@@ -483,7 +559,7 @@ class TransactionalSourceTask(SourceTask):
         except KafkaError as error:
             if _is_records_fault(error):
                 raise _refused("its topic", error) from error
-            # A restart asks the worker whether this task is still the current one.
+            # Restart the task. On its start it checks whether it has been replaced.
             raise RetriableError(f"the transaction was not committed: {error}") from error
         self._open = False
         self._services.offsets_committed(self._spec, offsets)
@@ -505,7 +581,10 @@ class TransactionalSourceTask(SourceTask):
 
 
 async def _is_compacted(settings: Mapping[str, str], name: str) -> bool:
-    """False too if the topic does not exist, or the user may not read its configs."""
+    """Whether the topic `name` is compacted.
+
+    The result is also False if the topic does not exist, or if the user may not read its configs.
+    """
     resource = ConfigResource(ResourceType.TOPIC, name)
     async with Admin(settings) as admin:
         try:

@@ -1,9 +1,12 @@
-"""Lets standalone workers with the same connectors agree on which of them runs each one.
+"""Lets standalone workers that have the same connectors agree on which worker runs each one.
 
-MirrorMaker's file is commonly started on several machines, and each would copy every record. So the
-workers join a group and list their connectors. A connector stays with the worker that runs it, and
-moves to another one that has listed it when that worker leaves. The group has the name of Java's but
-another protocol, so the broker never admits both kinds of process.
+The same MirrorMaker config file is commonly started on several machines. Without coordination, each
+process would copy every record. So the workers join a group, and each lists its connectors. A
+connector stays with the worker that runs it. When that worker leaves, the connector moves to
+another worker that has listed it.
+
+The group has the same id as that of Java's MirrorMaker, but a different protocol. The broker
+therefore never admits Java's processes and ours at the same time.
 """
 
 from __future__ import annotations
@@ -27,21 +30,21 @@ _log = logging.getLogger("barnabas.connect")
 
 
 class Claims(msgspec.Struct):
-    """A member's metadata: the connectors that it can run, and those that it runs."""
+    """A member's metadata: the connectors that it can run (`listed`) and that it runs (`held`)."""
 
     listed: list[str]
     held: list[str]
 
 
 def divide(members: Mapping[str, Claims]) -> dict[str, list[str]]:
-    """The connectors of each member. Every listed connector gets exactly one member."""
+    """Return the connectors to assign to each member. Each connector goes to exactly one member."""
     owners = {name: member for member, own in members.items() for name in own.listed}
     owners |= {name: member for member, own in members.items() for name in own.held}
     return {member: [name for name in owners if owners[name] == member] for member in members}
 
 
 class StandbyGroup(Group):
-    """A standalone worker that runs only the connectors that its group has given it."""
+    """The group of a standalone worker that runs only the connectors that are assigned to it."""
 
     def __init__(self, state: ConfigState, config: WorkerConfig) -> None:
         super().__init__(state)

@@ -1,4 +1,7 @@
-"""The status topic in Kafka's format: states of connectors and tasks, and the topics they use."""
+"""Reads and writes the status topic, in Kafka's format.
+
+The topic holds the state of each connector and task, and the topics that each connector has used.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ _log = logging.getLogger("barnabas.connect")
 
 
 class Status(NamedTuple):
-    """The fields are those of the record."""
+    """The status of a connector or task, with the same fields as its record in the status topic."""
 
     state: str
     trace: str | None
@@ -25,7 +28,11 @@ class Status(NamedTuple):
 
 
 class StatusStore:
-    """Writes go out in order without being awaited; reads see what has come back."""
+    """The statuses of all connectors and tasks in the cluster.
+
+    Writes are sent in order, in the background. A write shows in `statuses` and `topics` only after
+    it has been read back from the log.
+    """
 
     def __init__(self, log: KeyedLog) -> None:
         self.log = log
@@ -34,7 +41,7 @@ class StatusStore:
         self._writes: set[asyncio.Task[None]] = set()
 
     def apply(self, key: bytes, data: bytes | None, _offset: int) -> None:
-        """See `logs.Apply`."""
+        """Apply one record of the status topic."""
         text, value = key.decode(), None if data is None else json.loads(data)
         if text.startswith("status-topic-"):
             topic, _, connector = text.removeprefix("status-topic-").partition(":connector-")
@@ -53,22 +60,23 @@ class StatusStore:
         new = Status._make(value.get(name) for name in Status._fields)
         old = self.statuses.get(work)
         if old and new.state == "UNASSIGNED" and new.worker_id != old.worker_id:
-            return  # the last word of a former owner, overtaken by the new one
+            # The previous owner's UNASSIGNED arrived after the new owner's status, so ignore it.
+            return
         self.statuses[work] = new
 
     def of(self, connector: str) -> dict[int, Status]:
-        """The statuses of a connector's tasks."""
+        """Return the statuses of a connector's tasks, by task id."""
         mine = (item for item in self.statuses.items() if item[0].connector == connector)
         return {work.task: status for work, status in sorted(mine) if work.task != CONNECTOR}
 
     def put(self, work: Work, status: Status | None) -> None:
-        """Set or delete a status."""
+        """Write the status of a connector or task. None deletes the status."""
         name, task = work
         key = f"status-connector-{name}" if task == CONNECTOR else f"status-task-{name}-{task}"
         self._write(key, status and status._asdict())
 
     def put_topic(self, work: Work, topic: str) -> None:
-        """A task uses a topic."""
+        """Record that the task `work` uses `topic`."""
         value = {"name": topic, "connector": work.connector, "task": work.task}
         key = f"status-topic-{topic}:connector-{work.connector}"
         self._write(key, {"topic": {**value, "discoverTimestamp": wall_ms()}})
@@ -91,6 +99,6 @@ class StatusStore:
             _log.warning("A status could not be written: %s", task.exception())
 
     async def flush(self, seconds: float = 5) -> None:
-        """Wait for the writes so far, but not for ever."""
+        """Wait for the pending writes, for at most `seconds`."""
         if self._writes:
             await asyncio.wait(self._writes, timeout=seconds)

@@ -1,4 +1,16 @@
-"""Starts and stops this worker's connectors and tasks so that they match the config topic."""
+"""Starts and stops this worker's connectors and tasks so that they match the config topic.
+
+*Work* means a connector or a task. `Supervisor.reconcile` compares the running work with the work
+that the group has assigned to this worker. It first stops whatever is unassigned, out of date or
+marked for a restart, and only then starts whatever is missing.
+
+Running work is out of date when its *revision* has changed. A connector's revision is the offset of
+its config together with its target state. A task's revision is the offset at which its config was
+committed, so a pause or a resume does not restart a task.
+
+A connector runs as an asyncio task that generates the task configs. A task runs in a thread, and
+the module `task` describes its states.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +60,11 @@ _log = logging.getLogger("barnabas.connect")
 
 @dataclass
 class _Running:
-    """A connector has a `job`, a task a `runner`. `revision` says which config it runs."""
+    """A connector or task that this worker has started.
+
+    A connector has a `job`, and a task has a `runner`. `revision` identifies the config that it was
+    started with.
+    """
 
     revision: object
     job: asyncio.Task[None] | None = None
@@ -58,7 +74,7 @@ class _Running:
 
 
 class Supervisor:
-    """Owns everything that runs on one worker."""
+    """Owns all the connectors and tasks that run on one worker."""
 
     def __init__(self, worker: Worker) -> None:
         self._worker = worker
@@ -68,7 +84,10 @@ class Supervisor:
         self._closed = False
 
     def restart_requested(self, name: str, include_tasks: bool, only_failed: bool) -> None:
-        """Mark this worker's part of a connector for the next `reconcile`."""
+        """Mark a connector, and optionally its tasks, for a restart at the next `reconcile`.
+
+        Only the work that runs on this worker is affected.
+        """
         for work, running in self.running.items():
             wanted = work.connector == name and (include_tasks or work.task == CONNECTOR)
             if wanted and (running.state == FAILED or not only_failed):
@@ -80,11 +99,12 @@ class Supervisor:
         await self.reconcile()
 
     async def close(self) -> None:
-        """Stop everything."""
+        """Stop all connectors and tasks, and start no more."""
         self._closed = True
         await self.reconcile()
 
     def _wanted(self) -> dict[Work, object]:
+        """Return the work that should run on this worker, with the revision of each."""
         wanted: dict[Work, object] = {}
         for work in () if self._closed else self._worker.group.work():
             stored = self._worker.state.get(work.connector)
@@ -101,7 +121,7 @@ class Supervisor:
         return wanted
 
     async def reconcile(self) -> None:
-        """Stop what is stale or not ours, start what is missing, and pause or resume the rest."""
+        """Stop outdated or unassigned work, start missing work, and pause or resume tasks."""
         async with self._lock:
             while stale := self._stale():
                 await asyncio.gather(*map(self._stop, stale))
@@ -123,7 +143,7 @@ class Supervisor:
         ]
 
     def publish(self, work: Work, running: _Running, state: str, trace: str | None) -> None:
-        """Write a status, unless that run of the work is over."""
+        """Write the status of `work`, unless this instance of it has already been stopped."""
         if self.running.get(work) is running:
             running.state, worker = state, self._worker
             status = Status(
@@ -143,6 +163,7 @@ class Supervisor:
         running.runner.thread.start()
 
     async def _stop(self, work: Work) -> None:
+        """Stop `work` and update its status. A task that does not stop in time is abandoned."""
         running = self.running[work]
         if running.job is not None:
             running.job.cancel()
@@ -169,7 +190,7 @@ class Supervisor:
         del self.running[work]
 
     async def _run_connector(self, work: Work, running: _Running, stored: Stored) -> None:
-        """A connector's only job is to keep its task configs up to date."""
+        """Run a connector, which only has to keep its task configs up to date."""
         worker, backoff, raw = self._worker, Backoff(), dict(stored.config or {})
         state = RUNNING if stored.target == STARTED else stored.target
         while True:
@@ -211,12 +232,15 @@ class Supervisor:
     async def _put_task_configs(self, name: str, configs: list[dict[str, str]]) -> None:
         try:
             await asyncio.shield(self._worker.put_task_configs(name, configs))
-        except RestError as error:  # stopped or deleted meanwhile
+        except RestError as error:  # the connector was stopped or deleted in the meantime
             raise RetriableError(str(error)) from None
 
 
 def task_configs(spec: ConnectorSpec) -> list[dict[str, str]]:
-    """Ask the connector for its tasks. The result has placeholders where it had secrets."""
+    """Call the connector's `task_configs`, and return the complete config of each task.
+
+    Secrets in the result are replaced by their placeholders again.
+    """
     with Caller() as call:
         extras = call(spec.cls.task_configs, spec.config, spec.context())
     if len(extras) > spec.config["tasks.max"] and spec.config["tasks.max.enforce"]:
@@ -232,7 +256,7 @@ def task_configs(spec: ConnectorSpec) -> list[dict[str, str]]:
 
 
 def connector_kind(worker: Worker, config: Mapping[str, str]) -> str:
-    """source, sink or unknown."""
+    """Return the type of the connector that `config` names: "source", "sink" or "unknown"."""
     try:
         return worker.plugins.find(config.get("connector.class", ""), *CONNECTORS).kind
     except ConnectError:
@@ -246,7 +270,7 @@ def _make_task(runner: TaskRunner, spec: ConnectorSpec) -> Task:
 
 
 class _Services:
-    """`task.Services`: carries a task thread's calls to the worker's loop."""
+    """Implements `task.Services` by passing a task thread's calls to the worker's event loop."""
 
     def __init__(self, worker: Worker, work: Work, running: _Running) -> None:
         self._worker, self._work, self._running = worker, work, running
@@ -254,7 +278,11 @@ class _Services:
         self._announced: dict[str, int] = {}
 
     def _call(self, work: Coroutine[Any, Any, T], *, patient: bool = False) -> T:
-        """Wait for a coroutine; give up when the task stops or, if `patient`, is abandoned."""
+        """Run a coroutine on the worker's event loop, and wait for its result.
+
+        The wait ends with `RetriableError` as soon as the task is asked to stop. With `patient` it
+        continues until the supervisor has abandoned the task, so that final offsets can be stored.
+        """
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         runner = self._running.runner
         while not wait([future], 0.1).done:
@@ -268,7 +296,7 @@ class _Services:
         return future.result()
 
     def _soon(self, callback: Callable[[*Ts], object], *arguments: *Ts) -> None:
-        with suppress(RuntimeError):  # the worker has ended
+        with suppress(RuntimeError):  # the worker's event loop has been closed
             self._loop.call_soon_threadsafe(callback, *arguments)
 
     def load(self, raw: Mapping[str, str]) -> ConnectorSpec:

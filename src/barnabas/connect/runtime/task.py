@@ -1,4 +1,36 @@
-"""A task's thread: starts it, reports its state, and restarts it after errors that may pass."""
+"""Runs a task in its own thread, publishes its state, and restarts it after transient errors.
+
+A `TaskRunner` lasts for as long as the supervisor wants the task on this worker with this config.
+It performs one or more *runs*. Each run is a new `Task` (see `source_task` and `sink_task`), with a
+freshly loaded config, a new instance of the connector's class and new Kafka clients. A run resumes
+at the committed offsets, so nothing from a failed run needs to be repaired.
+
+These are the states that the REST API shows:
+
+from        event                                           to
+----------  ----------------------------------------------  ------------------------------------
+(new)       the connector's `start` has returned            RUNNING
+(new)       the connector is paused                         PAUSED, without starting a run
+RUNNING     `poll`, `put` or `flush` raises RetriableError  RUNNING, with the error as its trace
+RUNNING     `paused` is set                                 PAUSED, after a commit
+PAUSED      `paused` is cleared                             RUNNING
+any         the run ends with a transient error             RESTARTING
+RESTARTING  the back-off is over and a new run has started  RUNNING
+any         the run ends with another error                 FAILED
+any         `errors.restart.max.attempts` is used up        FAILED
+any         the supervisor restarts the task                RESTARTING, then a new runner
+any         the task leaves this worker                     UNASSIGNED
+
+A source task also shows RESTARTING while its producer can't log in and has records in flight.
+FAILED ends the thread, so only a restart request, a new task config or a reassignment starts the
+task again. STOPPED applies only to connectors, because a stopped connector has no tasks.
+
+The supervisor controls the thread through two fields, `paused` and `stopping`, which the thread
+checks between calls to the connector. After `stopping` is set, the runner publishes no more states,
+and the supervisor publishes the last one. A thread can't be killed. If it does not end within
+`task.shutdown.graceful.timeout.ms`, the supervisor calls `abandon`, which closes the task's Kafka
+clients and keeps it from committing offsets.
+"""
 
 from __future__ import annotations
 
@@ -23,27 +55,27 @@ T = TypeVar("T")
 RUNNING, PAUSED, FAILED = "RUNNING", "PAUSED", "FAILED"
 RESTARTING, STOPPED, UNASSIGNED = "RESTARTING", "STOPPED", "UNASSIGNED"
 HEALTHY_MS: Final = 60_000
-"""After running this long, a task's back-off starts over."""
+"""If a run lasts this long before it fails, the back-off starts again from its first delay."""
 _log = logging.getLogger("barnabas.connect")
 
 
 class Services(Protocol):
-    """What a task needs from its worker. The methods block."""
+    """The services that a task needs from its worker. The methods may block."""
 
     def load(self, raw: Mapping[str, str]) -> ConnectorSpec:
-        """A valid config. Raises `ConfigError`."""
+        """Load a task's config. Raises `ConfigError` if it is not valid."""
 
     def set_state(self, state: str, trace: str | None) -> None:
         """Publish the task's state."""
 
     def topic_used(self, topic: str) -> None:
-        """The task reads or writes this topic."""
+        """Record that the task reads or writes `topic`."""
 
     def list_topics(self, spec: ConnectorSpec) -> list[str]:
-        """The topics that a sink's consumer may see."""
+        """Return the topics that a sink's consumer is authorized to see."""
 
     def read_offsets(self, spec: ConnectorSpec) -> SourceOffsets:
-        """The connector's newest source offsets."""
+        """Return the connector's current source offsets."""
 
     def form_is_assumed(self, spec: ConnectorSpec) -> bool:
         """See `output_forms.is_assumed`."""
@@ -52,21 +84,21 @@ class Services(Protocol):
         """Store source offsets durably."""
 
     def read_ends(self) -> SourceOffsets:
-        """Where the connector's records were written; see `written`."""
+        """Return the Kafka end offsets that the connector's tasks have stored; see `written`."""
 
     def write_ends(self, ends: SourceOffsets) -> None:
-        """Store those durably."""
+        """Store Kafka end offsets durably, for `read_ends`."""
 
     def offset_records(
         self, spec: ConnectorSpec, offsets: SourceOffsets
     ) -> tuple[str, list[tuple[bytes, bytes | None]]]:
-        """The topic and the records with which a transaction stores source offsets."""
+        """Return the topic and the records with which a transaction stores source `offsets`."""
 
     def offsets_committed(self, spec: ConnectorSpec, offsets: SourceOffsets) -> None:
-        """Such a transaction is committed."""
+        """Report that a transaction with the records from `offset_records` has been committed."""
 
     def fence_previous(self) -> None:
-        """Make sure that the tasks of earlier configs can't write any more."""
+        """Fence the producers of the tasks that ran with earlier configs of this connector."""
 
     def check_current(self) -> None:
         """Raise `RetriableError` if the task has been replaced since it was started."""
@@ -76,28 +108,29 @@ class Task(Protocol):
     """One run of a source or sink task."""
 
     def run(self) -> None:
-        """Work until the runner is told to stop."""
+        """Process records until the runner's `stopping` is set."""
 
     def abandon(self) -> None:
-        """From another thread: the task did not stop in time; cut it off from Kafka."""
+        """Disconnect a task that did not stop in time from Kafka. Called from another thread."""
 
 
 class Backoff:
-    """When to restart after an error, by `errors.restart.*`."""
+    """Decides whether and when to restart after an error, according to `errors.restart.*`."""
 
     def __init__(self) -> None:
         self._attempts = 0
 
     def reset(self) -> None:
-        """The next error counts as the first."""
+        """Forget earlier errors, so that the next one gets the first delay."""
         self._attempts = 0
 
     def after(
         self, error: Exception, spec: ConnectorSpec | None, *, has_run: bool = False
     ) -> tuple[float, str] | None:
-        """Seconds to wait and a sentence that says so; None if the error is final.
+        """Return the seconds to wait before a restart, and a sentence that announces the restart.
 
-        A login that is refused from the start is wrong. One that has worked may be under renewal.
+        Return None if `error` is final. A refused login is final unless the task `has_run`.
+        Credentials that never worked are wrong, but those that did work may just be under rotation.
         """
         if spec is None or (not has_run and _is_refused_login(error)):
             return None
@@ -124,12 +157,12 @@ def _is_refused_login(error: BaseException | None) -> bool:
 
 
 def due(delay_ms: int) -> str:
-    """The time after a delay, for a status."""
+    """Format the time `delay_ms` from now, for a status message."""
     return from_epoch_ms(wall_ms() + delay_ms).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 class TaskRunner:
-    """Runs one task in a thread of its own until `stopping` is set."""
+    """Runs one task in its own thread, until `stopping` is set or the task fails for good."""
 
     def __init__(
         self,
@@ -150,7 +183,7 @@ class TaskRunner:
         self.thread = threading.Thread(target=self._run, name=f"task-{name}-{task_id}", daemon=True)
 
     def set_state(self, state: str, trace: str | None = None) -> None:
-        """Publish a state if it is new."""
+        """Publish the task's state, unless it is unchanged or the task is stopping."""
         if (state, trace) != self._state and not self.stopping.is_set():
             self._state = state, trace
             self._has_run |= state == RUNNING
@@ -162,7 +195,10 @@ class TaskRunner:
             self._task.abandon()
 
     def retrying(self, spec: ConnectorSpec, call: Callable[[], T]) -> T:
-        """Repeat a call while it raises `RetriableError`; the status says so meanwhile."""
+        """Repeat `call` with back-off for as long as it raises `RetriableError`.
+
+        In the meantime the task stays RUNNING, and its status shows the error.
+        """
         delay_ms, before = FIRST_RETRY_MS, self._state
         while True:
             try:
@@ -202,7 +238,10 @@ class TaskRunner:
                     return
 
     def _failed(self, error: BaseException, restart: tuple[float, str] | None) -> bool:
-        """Report an error and wait for the restart; False if there is none."""
+        """Report the error that ended a run, and wait for the back-off.
+
+        Return whether to restart.
+        """
         who, text = f"Task {self.task_id} of {self.name}", self._describe(error)
         reason, _, details = text.partition("\n")
         if self.stopping.is_set():

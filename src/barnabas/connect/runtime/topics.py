@@ -14,13 +14,16 @@ from barnabas.connect.runtime.calls import Caller
 
 
 async def visible_topics(settings: Mapping[str, str]) -> list[str]:
-    """The topics that a client with these settings, of any role, may describe."""
+    """Return the topics that a client with these `settings` is authorized to describe.
+
+    The settings may be those of a producer, a consumer or an admin client.
+    """
     async with Admin(connection_settings(settings)) as admin:
         return list(await admin.list_topics(list_internal=True))
 
 
 def missing_text(missing: Iterable[str], existing: Sequence[str]) -> str:
-    """Says that these topics do not exist, with the nearest names."""
+    """Return a message that names the `missing` topics, and suggests similar existing ones."""
     return " ".join(
         f"The topic {name!r} does not exist.{suggestion(name, existing)}"
         for name in sorted(missing)
@@ -34,7 +37,7 @@ def create_topic(
     factor: int | None,
     configs: Mapping[str, str],
 ) -> None:
-    """`ensure_topic` for a task's thread."""
+    """Create a topic unless it exists. This is a blocking `ensure_topic`, for a task's thread."""
 
     async def work() -> None:
         async with Admin(settings) as admin:
@@ -48,7 +51,11 @@ def create_topic(
 
 
 def creation_rule(config: Config, topic: str) -> tuple[int, int, dict[str, str]] | None:
-    """Partitions, replication factor and configs by `topic.creation.*`; None without any."""
+    """Return the partition count, replication factor and configs for creating `topic`.
+
+    They are taken from the `topic.creation.*` settings. The result is None if no such setting
+    applies.
+    """
     rule = config.prefixed("topic.creation.default.")
     for group in config["topic.creation.groups"]:
         own = config.prefixed(f"topic.creation.{group}.")

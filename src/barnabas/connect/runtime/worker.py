@@ -1,4 +1,14 @@
-"""A worker: its clients, its three stores, and its place in the group."""
+"""The worker, which ties together the Kafka clients, the stores, the group and the supervisor.
+
+There are three stores: configs, source offsets and statuses. A distributed worker keeps each in a
+compacted topic. A standalone worker keeps configs and statuses in memory, and offsets in a file or
+a topic.
+
+A change to a connector takes effect only through the config store. The leader appends records to
+it, and every worker applies them and then starts or stops its connectors and tasks. A worker that
+is not the leader sends its task configs and fencing requests to the leader's REST API. It signs
+those requests with the *session key*, which the leader publishes in the config topic.
+"""
 
 from __future__ import annotations
 
@@ -37,15 +47,19 @@ from barnabas.wire.errors import KafkaError
 
 HOUSEKEEPING_SECONDS: Final = 30
 _PATIENT: Final = {"delivery.timeout.ms": str(2**31 - 1)}
-"""A status or offset must not be lost to a long outage of the broker."""
+"""Makes the worker's producer keep retrying, so that a long outage loses no status or offset."""
 _log = logging.getLogger("barnabas.connect")
 
 
 class Worker:
-    """Use it with `async with`, then `await start()`. All methods run on its event loop."""
+    """A standalone or distributed Connect worker.
+
+    Enter it with `async with`, then `await start()`. Its methods run on its event loop, unless
+    their docstring says otherwise.
+    """
 
     def __init__(self, config: WorkerConfig, url: str, plugins: Plugins | None = None) -> None:
-        """`url` is where other workers reach this one's REST API."""
+        """Create a worker. Other workers reach its REST API at `url`."""
         self.config, self.url = config, url
         self.worker_id = urlsplit(url).netloc
         self.plugins = plugins or Plugins(config.plugin_paths)
@@ -78,12 +92,15 @@ class Worker:
 
     @property
     def login_error(self) -> AuthenticationFailed | None:
-        """Set while the cluster refuses the worker's own login, so that nothing can be stored."""
+        """The error while the cluster refuses the worker's login, or None.
+
+        Nothing can be stored then.
+        """
         reading = self.configs.login_error if isinstance(self.configs, KafkaLog) else None
         return self._producer.login_error or reading
 
     def metrics(self) -> Metrics:
-        """Of the connectors and tasks that run here. For any thread."""
+        """Return the metrics of this worker's connectors and tasks. Any thread may call it."""
         return Metrics(worker_samples(self.supervisor))
 
     def _topic(self, store: str, name: str | None = None) -> KafkaLog:
@@ -109,7 +126,7 @@ class Worker:
         await self._stack.aclose()
 
     async def start(self) -> None:
-        """Read the stores, join the group and begin to work. Raises `ConnectError`."""
+        """Read the stores, join the group, and start the assigned work. Raises `ConnectError`."""
         stack, shared = self._stack, self.offsets.shared
         stores = [
             (self.configs, self.state),
@@ -137,7 +154,7 @@ class Worker:
         self.ready.set()
 
     async def _follow(self) -> None:
-        """React to changes of the config."""
+        """Rebalance and reconcile whenever the config topic changes, and renew the session key."""
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOUSEKEEPING_SECONDS):
@@ -174,15 +191,16 @@ class Worker:
     def load(
         self, raw: Mapping[str, str], *, validate: bool = False, form: str | None = None
     ) -> ConnectorSpec:
-        """Read a connector's config. It may block, so call it in a thread."""
+        """Load a connector's config. It may block, so call it in a thread."""
         return connector_config.load(raw, self.config, self.plugins, validate=validate, form=form)
 
     # -- the leader's writes --
 
     async def write(self, entries: Sequence[Entry]) -> None:
-        """Append to the config topic as the leader, and read it back. Hold `leading`.
+        """Append `entries` to the config topic and read them back. The caller must hold `leading`.
 
-        With exactly-once sources that is a transaction, so that a former leader is fenced.
+        Only the leader calls this. If exactly-once source support is not disabled, the write is a
+        transaction, so that a former leader is fenced.
         """
         if self.config["exactly.once.source.support"] == "disabled" or not self.config.distributed:
             await self.configs.append(entries)
@@ -206,6 +224,7 @@ class Worker:
             raise
 
     async def _resign(self) -> None:
+        """Close the transactional producer that this worker uses as the leader."""
         producer, self._leader_producer = self._leader_producer, None
         if producer is not None:
             with suppress(ClientError, KafkaError):
@@ -244,13 +263,16 @@ class Worker:
                 raise RestError(404, f"Connector {name} not found")
             if stored.needs_fencing:
                 before, now = stored.fenced_count or 0, len(stored.tasks)
-                if before and not before == now == 1:  # a single task fences its predecessor
+                # If there is one task before and after, the new task fences the old one itself,
+                # because both have the same transactional id.
+                if before and not before == now == 1:
                     group = self.config.group_id
                     ids = [transactional_id(group, name, task) for task in range(before)]
                     await self.admin.fence_producers(ids)
                 await self.write([config_store.fencing_record(name, now)])
 
     async def _ask_leader(self, method: str, name: str, what: str, body: object) -> None:
+        """Send a signed request to the leader's `/connectors/{name}/{what}`, with retries."""
         for attempt in range(8):
             await self.configs.read_to_end()
             url, key = self.group.leader_url, self.state.session_key

@@ -1,4 +1,7 @@
-"""The worker's own config: Kafka's names, and the limits on what connectors may do."""
+"""Parses and checks the worker's config.
+
+It has Kafka Connect's worker settings, and additional ones that limit what connectors may do.
+"""
 
 from __future__ import annotations
 
@@ -89,7 +92,7 @@ _ACCEPTED: Final = (
 
 
 class Listener(NamedTuple):
-    """Where REST listens."""
+    """An address at which the REST API listens."""
 
     scheme: str
     host: str
@@ -107,10 +110,17 @@ class WorkerConfig:
         files: Iterable[Path] = (),
         exclusive: Mapping[str, str] | None = None,
     ) -> None:
-        """`files` are the worker's own; no connector may touch them. Raises `ConfigError`."""
+        """Parse and check `raw`. Raises `ConfigError`.
+
+        `files` are files that belong to the worker, such as its config file. No connector may use
+        them.
+        """
         self.distributed = distributed
         self.exclusive = exclusive or {}
-        """By connector, the name under which only one worker of the group runs it; see `standby`."""
+        """The connectors that only one standalone worker of a group may run; see `standby`.
+
+        It maps each connector's name to the name by which the group knows the connector.
+        """
         self.secrets = Secrets(raw)
         self.raw, problems = self.secrets.resolve(raw)
         self._values, wrong = parse(SETTINGS, self.raw)
@@ -141,15 +151,15 @@ class WorkerConfig:
 
     @property
     def group_id(self) -> str:
-        """The prefix of transactional ids."""
+        """The id of the workers' group, which also prefixes the tasks' transactional ids."""
         return str(self["group.id"] or "connect")
 
     def common_client(self) -> dict[str, str]:
-        """What every client of the worker gets: the address, security and time-outs."""
+        """Return the settings for all the worker's clients: the address, security and timeouts."""
         return {**connection_settings(self.raw), "bootstrap.servers": self["bootstrap.servers"]}
 
     def client(self, role: str) -> dict[str, str]:
-        """The settings of a connector's producer, consumer or admin client."""
+        """Return the base settings for a connector's producer, consumer or admin client."""
         own = prefixed(self.raw, f"{role}.")
         if role == "admin":
             own.pop("listeners", None)
@@ -159,6 +169,7 @@ class WorkerConfig:
         raise_problems([Problem(name, self.secrets.redact(text)) for name, text in problems])
 
     def _conflicts(self) -> list[Problem]:
+        """Return the problems that parsing each setting on its own does not find."""
         problems = []
         needed = ["group.id", *(f"{store}.storage.topic" for store in STORES)]
         for name in needed if self.distributed else ():

@@ -1,9 +1,19 @@
-"""Ties a source's offsets to the records that they stand for.
+"""Detects that the cluster has lost records that a source's stored offsets cover.
 
-A restore or rollback of the cluster takes an offsets topic back with the records. It leaves an
-offsets file as it is, and the restore of one topic leaves both. The source would go on after rows
-that the topic has lost. So the store also says where the last record of each partition was written,
-and the task stops if the cluster does not have that record any more.
+A restore from a backup, or a rollback of the brokers' disks, removes the newest records. If the
+source offsets are in a topic of the same cluster, they go back together with the records. But an
+offsets file does not go back, and neither does an offsets topic when only a data topic is restored.
+The source would then resume after rows that the topic no longer has.
+
+To detect this, the task also stores an *end* for each partition that it writes: the Kafka offset
+after its last record, with the topic id and a timestamp. If the cluster does not have that record
+any more, `on.records.lost` applies, and by default the task fails. `wire.lineage` does the
+comparison.
+
+All stored ends are checked when the task starts. While it runs, an end becomes *doubted* if a
+client reconnects, because a rollback breaks all connections. It also becomes doubted if a new
+record is written below it. Doubted ends, and the ends of a topic whose id has changed, are checked
+at the next `store`.
 """
 
 from __future__ import annotations
@@ -33,26 +43,39 @@ from barnabas.wire.uuids import to_text
 
 _DESCRIBE_MS: Final = 2000
 _CHECKING: Final = threading.Lock()
-"""The tasks of a connector start together, and only the first may reset the offsets."""
+"""Serialises `Written.check`.
+
+The tasks of a connector start together, and only the first of them may reset the offsets.
+"""
 _log = logging.getLogger("barnabas.connect")
 
 
 class _End(NamedTuple):
-    """The offset after a partition's last written record, its timestamp, and when it was written."""
+    """Where the task's writes to one partition end.
+
+    `end` is the offset after the last record, and `timestamp_ms` is that record's timestamp.
+    `valid_ms` is the wall time at which the task saw its acknowledgement.
+    """
 
     end: int
     timestamp_ms: int | None
     valid_ms: int | None
     lookup: tuple[int, int] | None = None
-    """Only for a topic that the task may not read; see `lineage.Position`."""
+    """The offset and timestamp that ListOffsets returned for `timestamp_ms`.
+
+    It is set only if the task is not authorized to read the topic; see `lineage.Position`.
+    """
     leader_epoch: int | None = None
 
 
 class Written:
-    """Tracks the last offset that a source task wrote to each partition.
+    """Tracks the end of a source task's writes to each partition.
 
-    These ends are stored before the source's offsets; with transactions, soon after them.
-    Invariant: an end from before a reconnection is checked before a later one replaces it in the store.
+    The ends are stored before the source's offsets. With transactions they are stored soon after
+    them.
+
+    Invariant: an end from before a reconnection is checked against the cluster before a later end
+    replaces it in the store. Otherwise new writes could hide a rollback.
     """
 
     def __init__(
@@ -62,7 +85,10 @@ class Written:
         admin: Admin,
         producer: Producer[bytes, bytes],
     ) -> None:
-        """`admin` is connected as the task's `producer` is."""
+        """Start tracking.
+
+        `admin` must have the same connection settings as the task's `producer`.
+        """
         self._runner, self._spec, self._admin = runner, spec, admin
         self._cluster = admin.describe_cluster().cluster_id
         self._ends: dict[TopicPartition, _End] = {}
@@ -70,10 +96,13 @@ class Written:
         self._connections = partial(connections_opened, admin, producer)
         self._opened = self._connections()
         self._doubted: dict[TopicPartition, set[_End]] = {}
-        """The ends that a rollback may have taken."""
+        """The ends that a rollback may have removed, until they are found in the cluster."""
         self._ids: dict[str, str] = {}
         self.expects_empty_topics = False
-        """Set for a connector whose form of output was chosen because it seems to be new."""
+        """True if the source got `output.form=java` only because it seems to be new.
+
+        A warning is then logged if one of its topics already has records.
+        """
 
     def note(self, delivery: BlockingDelivery | BlockingDeliveries) -> None:
         """Remember where acknowledged records were written."""
@@ -108,12 +137,17 @@ class Written:
         self._unstored.add(name)
 
     def store(self) -> None:
-        """Store the ends so far. Raises `ConnectError` after a restore or rollback under the task."""
+        """Store the ends that have changed, after checking the doubted ones.
+
+        Raises `ConnectError` if a restore or rollback has removed records while the task was
+        running.
+        """
         if not self._unstored:
             return
         ids: dict[str, str] = {}
         lost: dict[TopicPartition, _End] = {}
-        with suppress(AdminError, ClientError, KafkaError):  # in an outage, use the last known ids
+        # During an outage, continue with the last known topic ids.
+        with suppress(AdminError, ClientError, KafkaError):
             found = self._admin.describe_topics(
                 {topic for topic, _ in self._unstored},
                 include_authorized_operations=True,
@@ -132,7 +166,8 @@ class Written:
                 ids = {name: each for name, each in self._topic_ids().items() if name in own}
                 lost = self._find_lost(ids)
         if lost:
-            self._write(lost)  # an offsets topic may have gone back too
+            # Store the lost ends again, because an offsets topic may have been rolled back too.
+            self._write(lost)
         if lost or any(self._ids.get(name, today) != today for name, today in ids.items()):
             self._cluster = self._admin.describe_cluster().cluster_id
             self.check(running=True)
@@ -150,9 +185,12 @@ class Written:
         return {name: to_text(each.id) for name, each in existing.items()}
 
     def _find_lost(self, ids: dict[str, str]) -> dict[TopicPartition, _End]:
-        """Settle the doubts: for each partition, the latest end that its log does not have."""
+        """Check the doubted ends against the cluster. Return the latest lost end of each partition.
+
+        `ids` has the current id of each topic.
+        """
         kept = [name for name in self._doubted if ids.get(name[0], "") == self._ids.get(name[0])]
-        # Without a leader this fails at once, and `locate` only after a minute.
+        # If a partition has no leader, this fails quickly. `locate_blocking` would take a minute.
         self._admin.list_offsets(dict.fromkeys(kept, OffsetSpec.LATEST), timeout_ms=_DESCRIBE_MS)
         lost: dict[TopicPartition, _End] = {}
         for name, last in self._ends.items():
@@ -162,7 +200,9 @@ class Written:
                 lost |= {name: last} if doubted and last.end else {}
                 continue
             if self._ids.get(topic, ids[topic]) != ids[topic]:
-                doubted = {last._replace(leader_epoch=None, lookup=None)}  # of either topic
+                # The topic's id has changed, and the epoch and lookup could be from the old or the
+                # new topic.
+                doubted = {last._replace(leader_epoch=None, lookup=None)}
             for end in sorted(doubted, key=lambda each: each.valid_ms or 0):
                 position = lineage.Position(ids[topic], partition, *end)
                 verdict = locate_blocking(self._admin, topic, position)
@@ -172,7 +212,10 @@ class Written:
         return lost
 
     def _committed(self, unreadable: set[str]) -> dict[TopicPartition, _End]:
-        """The unstored ends that the logs have reached, with what the logs say of them."""
+        """Return the unstored ends that the high watermark has reached, with their leader epochs.
+
+        The ends of the `unreadable` topics also get their `lookup`.
+        """
         look_up = partial(self._admin.list_offsets, timeout_ms=_DESCRIBE_MS)
         ends, times = {}, {}
         for name, latest in look_up(dict.fromkeys(self._unstored, OffsetSpec.LATEST)).items():
@@ -200,7 +243,8 @@ class Written:
         """Apply `on.records.lost` if the cluster lacks a record that the stored offsets cover."""
         services, spec = self._runner.services, self._spec
         with _CHECKING:
-            ends = [each for each in services.read_ends() if "task" in each[0]]  # not a sink's
+            # Only a source's ends have a "task" key. A sink stores its ends under the same name.
+            ends = [each for each in services.read_ends() if "task" in each[0]]
             ids = self._topic_ids() if ends else {}
             if not running:
                 self._ids = ids
@@ -226,12 +270,16 @@ class Written:
             services.write_ends([(key, None) for key, _ in ends])
 
     def _loss(self, key: Position, at: Position, ids: dict[str, str]) -> str | None:
-        """A topic that was deleted from the same cluster is no loss, unless a rollback took it."""
+        """Return a description of the loss if the cluster lacks the stored end `at`, or else None.
+
+        A topic that was deleted from the same cluster does not count as a loss, unless a rollback
+        removed it.
+        """
         spec, topic = self._spec, key["topic"]
         in_cluster = spec.worker["offset.storage.topic"] or spec.config["offsets.storage.topic"]
         same_cluster = (
             in_cluster or at["cluster_id"] == self._cluster
-        )  # a topic moves with its data
+        )  # offsets in a topic move to a new cluster together with the data
         if at["topic_id"] not in (None, ids.get(topic)):
             rollbacks = read_rollbacks_blocking(self._admin)
             if any(each.may_have_lost(at.get("valid_ms")) for each in rollbacks):
@@ -249,6 +297,7 @@ class Written:
 
 
 def _end(stored: Position) -> _End:
+    """The reverse of `_flat`."""
     lookup = (stored["found_offset"], stored["found_ms"]) if "found_ms" in stored else None
     return _End(
         stored["end"],
@@ -260,7 +309,7 @@ def _end(stored: Position) -> _End:
 
 
 def _flat(end: _End) -> Position:
-    """Java's workers accept only plain values in an offset."""
+    """Convert an end to a flat dict, because Java's workers accept only primitives in an offset."""
     fields = end._asdict()
     if lookup := fields.pop("lookup"):
         fields["found_offset"], fields["found_ms"] = lookup

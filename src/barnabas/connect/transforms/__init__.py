@@ -1,4 +1,8 @@
-"""The built-in transforms and predicates. Their modules are imported when they are first used."""
+"""The built-in transforms and predicates. Their modules are imported when they are first used.
+
+`base` has the classes that they extend. `fields`, `casts` and `routing` have Kafka's transforms and
+predicates. `debezium`, `logical_tables` and `outbox` have Debezium's transforms.
+"""
 
 from barnabas.connect.plugin import Plugin
 

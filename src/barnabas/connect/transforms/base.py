@@ -1,4 +1,4 @@
-"""The classes that transforms and predicates extend, and plain functions as either."""
+"""The base classes of transforms and predicates, and decorators that make them from functions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from barnabas.connect.schema import Schema
 
 F = TypeVar("F", bound=Callable[..., Any])
 USE_DEFAULTS: Final = Setting(
-    "replace.null.with.default", "boolean", True, "Use a field's default where it is null."
+    "replace.null.with.default",
+    "boolean",
+    True,
+    "Replace null with the field's default, if it has one.",
 )
 _TYPES: Final[dict[str, SettingType]] = {
     "int": "long",
@@ -33,7 +36,10 @@ class _Configured:
         self.configure()
 
     def configure(self) -> None:
-        """Prepare from `self.config`. Called on construction; raise `ConfigError` to refuse it."""
+        """Set up the instance from `self.config`. Raise `ConfigError` to refuse the config.
+
+        The constructor calls it.
+        """
 
 
 class Transform(_Configured):
@@ -49,10 +55,10 @@ class Transform(_Configured):
     """
 
     connector: type | None = None
-    """The class of the connector that it works for. It is set after `configure`."""
+    """The class of the connector that uses this transform. It is set after `configure` has run."""
 
     def __call__(self, record: Record) -> Record | None:
-        """The changed record, or None to drop it. Raises `DataError`."""
+        """Return the changed record, or None to drop it. Raises `DataError` for a bad record."""
         raise NotImplementedError
 
 
@@ -66,7 +72,7 @@ class Predicate(_Configured):
     """
 
     def __call__(self, record: Record) -> bool:
-        """Whether it does."""
+        """Return whether the transform should be applied to the record."""
         raise NotImplementedError
 
 
@@ -74,7 +80,8 @@ def transform(function: F) -> F:
     """Mark a function in `plugin.path` as a `Transform`.
 
     Args:
-        function: Takes a record. Its other parameters are settings: `max_length` is `max.length`.
+        function: Takes a record. Its other parameters become settings, with dots in place of
+            underscores: `max_length` becomes `max.length`.
 
     Example:
         @transform
@@ -101,7 +108,11 @@ def predicate(function: F) -> F:
 
 
 def from_function(function: Callable[..., Any]) -> type:
-    """A class that calls `function`. The parameter `max_length` is the setting `max.length`."""
+    """Create a `Transform` or `Predicate` class that calls `function`.
+
+    Each parameter after the record becomes a setting. For example, `max_length` becomes
+    `max.length`.
+    """
     parameters = list(inspect.signature(function).parameters.values())[1:]
     settings = [_setting(parameter) for parameter in parameters]
 
@@ -124,7 +135,7 @@ def _setting(parameter: inspect.Parameter) -> Setting:
 
 
 class PartTransform(Transform):
-    """A transform that comes as `$Key` and `$Value`."""
+    """A transform of either the key or the value, which a config selects by `$Key` or `$Value`."""
 
     on_key: ClassVar[bool] = False
 
@@ -144,15 +155,15 @@ class PartTransform(Transform):
         return record
 
     def apply(self, schema: Schema | None, value: Any, record: Record) -> tuple[Schema | None, Any]:
-        """The new schema and value. Must not change `value` itself."""
+        """Return the new schema and the new key or value. It must not modify `value` in place."""
         raise NotImplementedError
 
     def make_schema(self, schema: Schema) -> Schema:
-        """The schema of the result."""
+        """Return the schema of the result, for an input with this `schema`."""
         raise NotImplementedError
 
     def updated(self, schema: Schema) -> Schema:
-        """`make_schema`, cached."""
+        """Return the result of `make_schema`, from a cache if possible."""
         made = self._schemas.get(schema)
         if made is None:
             if len(self._schemas) >= 256:
@@ -164,7 +175,11 @@ class PartTransform(Transform):
         return made
 
     def fields(self, schema: Schema | None, value: Any) -> dict[str, Any]:
-        """A copy of a struct, or of a map without a schema. Raises `DataError` for anything else."""
+        """Return a copy of the fields of a struct, or of a dict that has no schema.
+
+        Null fields get their defaults, unless `replace.null.with.default` is false. Raises
+        `DataError` for any other kind of value.
+        """
         if not isinstance(value, dict) or (schema is not None and schema.type != "struct"):
             found = "null" if value is None else schema.type if schema else type(value).__name__
             raise DataError(
@@ -183,5 +198,5 @@ class PartTransform(Transform):
 
 
 def for_keys(kind: type[PartTransform]) -> type[PartTransform]:
-    """The `$Key` variant."""
+    """Create the `$Key` variant of a transform class."""
     return type(f"{kind.__name__}Key", (kind,), {"on_key": True, "__module__": kind.__module__})

@@ -1,6 +1,7 @@
-"""Kafka's transforms that change a value's type.
+"""Kafka's transforms that change a value's type: Cast and TimestampConverter.
 
-Where Java's Cast wraps a number around or reads any text as false, this one raises `DataError`.
+Java's Cast lets a number overflow, and reads any unknown text as false. This Cast raises
+`DataError` in both cases.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _FLOAT: Final = re.compile(
 
 
 def _casts(spec: list[str]) -> dict[str | None, str]:
-    """Target types by field; the key None stands for the whole value."""
+    """Parse the setting `spec` into target types by field. The key None means the whole value."""
     casts: dict[str | None, str] = {}
     for entry in spec:
         name, colon, target = entry.rpartition(":")
@@ -43,7 +44,7 @@ def _casts(spec: list[str]) -> dict[str | None, str]:
 
 
 def cast(value: Any, target: str) -> Any:
-    """`value` as a primitive type. Raises `DataError`."""
+    """Cast `value` to the primitive type `target`. Raises `DataError`."""
     if value is None:
         return None
     if not isinstance(value, str | bytes | int | float | Decimal | date | time):
@@ -78,15 +79,20 @@ def _parse(text: str, target: str) -> int | float:
 
 
 class Cast(PartTransform):
-    """Casts fields, or the whole key or value."""
+    """Casts fields, or the whole key or value, to other primitive types."""
 
     settings = (
-        Setting("spec", "list", doc="Pairs of field:type, or one type.", check=_casts),
+        Setting(
+            "spec",
+            "list",
+            doc="The casts, as field:type pairs. A single type casts the whole key or value.",
+            check=_casts,
+        ),
         USE_DEFAULTS,
     )
 
     def configure(self) -> None:
-        """Read the spec."""
+        """Parse the setting `spec`."""
         self._casts = _casts(self.config["spec"])
 
     def make_schema(self, schema: Schema) -> Schema:
@@ -125,7 +131,10 @@ def _is_nested_path(name: str, fields: Mapping[str, Any]) -> bool:
 
 
 def _cast_field(schema: Schema | None, value: Any, target: str) -> Any:
-    """Change capture's placeholder stays one, so that a sink keeps the large value that it has."""
+    """Cast one field, but keep change capture's placeholder for an unchanged large value.
+
+    It becomes the placeholder of the target type, so that a sink still keeps its stored value.
+    """
     if target in ("string", "float64") and is_unavailable(schema, value):
         return placeholder(Schema(target))
     return cast(value, target)
@@ -151,23 +160,34 @@ _NANOSECONDS: Final = {
 
 
 def _divide(number: int, by: int) -> int:
-    """Towards zero, as Java divides."""
+    """Divide and round towards zero, as Java does."""
     return number // by if number >= 0 else -(-number // by)
 
 
 class TimestampConverter(PartTransform):
     """Converts between text, Unix time, Date, Time and Timestamp, in UTC.
 
-    A number whose schema is one of Debezium's dates or times is read in that type's unit.
+    A number whose schema is one of Debezium's date or time types is read in that type's unit.
 
-    Times keep microseconds, and one with nanoseconds is a bad record unless `cut.to` is set. Three
-    or more `S` in `format` are a fraction of a second.
+    Microseconds are preserved. A time with nanoseconds is a bad record if the target type can't
+    hold them, unless `cut.to` is set. In `format`, three or more `S` mean a fraction of a second.
     """
 
     settings = (
-        Setting("field", "string", "", "The field to convert; the whole value if empty."),
+        Setting(
+            "field",
+            "string",
+            "",
+            "The field to convert. If empty, the whole key or value is converted.",
+        ),
         Setting("target.type", doc="The type to convert to.", choices=tuple(_TIME_SCHEMAS)),
-        Setting("format", "string", "", "A Java date pattern for text.", check=DatePattern),
+        Setting(
+            "format",
+            "string",
+            "",
+            "The Java date pattern with which text is read and written.",
+            check=DatePattern,
+        ),
         Setting(
             "unix.precision",
             "string",
@@ -179,14 +199,14 @@ class TimestampConverter(PartTransform):
             "cut.to",
             "string",
             None,
-            "Drop the digits beyond this unit. Java always cuts to milliseconds.",
+            "Truncate times to this unit. Java's transform always truncates to milliseconds.",
             choices=("seconds", "milliseconds", "microseconds"),
         ),
         USE_DEFAULTS,
     )
 
     def configure(self) -> None:
-        """Compile the pattern."""
+        """Compile the date pattern, and check that a conversion to text has one."""
         self._target = self.config["target.type"]
         self._pattern = DatePattern(self.config["format"])
         self._unit = _NANOSECONDS[self.config["unix.precision"]]
@@ -237,7 +257,11 @@ class TimestampConverter(PartTransform):
         return at.time() if self._target == "Time" else at
 
     def _nanoseconds(self, schema: Schema | None, value: Any) -> int:
-        """Since the epoch. A number with decimals is how a sink reads microseconds without a schema."""
+        """Return `value` as nanoseconds since the epoch.
+
+        Fractional numbers are accepted, because a sink that reads without a schema gets times with
+        microseconds as fractional milliseconds.
+        """
         nanos = 0
         if isinstance(value, str):
             if not self.config["format"]:

@@ -1,4 +1,4 @@
-"""Debezium's ExtractNewRecordState: a change event becomes the row that it leaves."""
+"""Debezium's ExtractNewRecordState, which replaces a change event by the row's new state."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _log = logging.getLogger("barnabas.connect")
 
 
 class _Reference(NamedTuple):
-    """A field of the envelope, and its new name."""
+    """An entry of `add.fields` or `add.headers`: a field of the event, and its new name.
+
+    `struct` is the member of the envelope that holds the field, or None for a top-level field.
+    """
 
     struct: str | None
     field: str
@@ -49,11 +52,12 @@ def _references(specs: list[str], prefix: str) -> list[_Reference]:
 
 
 class ExtractNewRecordState(PartTransform):
-    """Turns a change event into the row that it leaves. Other records pass unchanged.
+    """Replaces a change event by the new state of its row. Other records pass unchanged.
 
-    A TRUNCATE becomes a record with a null key and value, which sinks with tables can follow. Other
-    sinks, and the mode `drop`, skip it with a warning. In a source with the mode `rewrite` it is a
-    bad record: use `rewrite-with-tombstone`, or `skipped.operations=t`.
+    A TRUNCATE becomes a record with a null key and value, which sinks that write tables can apply.
+    For other sinks, and in the mode `drop`, it is skipped with a warning. In a source with the mode
+    `rewrite` it is a bad record. To avoid that, use `rewrite-with-tombstone` or set
+    `skipped.operations=t`. A source with `output.form=java` always skips it with a warning.
     """
 
     settings = (
@@ -61,14 +65,29 @@ class ExtractNewRecordState(PartTransform):
             "delete.tombstone.handling.mode",
             "string",
             "tombstone",
-            "What becomes of a delete and of the tombstone after it.",
+            "What happens to a delete event and to the tombstone that follows it.",
             choices=_MODES,
         ),
         Setting(
-            "delete.handling.mode", "string", None, "Older.", choices=("drop", "rewrite", "none")
+            "delete.handling.mode",
+            "string",
+            None,
+            "The older setting for deletes. delete.tombstone.handling.mode replaces it.",
+            choices=("drop", "rewrite", "none"),
         ),
-        Setting("drop.tombstones", "boolean", None, "Older."),
-        Setting("add.fields", "list", (), "Fields of the event to add: op,table,source.ts_ms:at."),
+        Setting(
+            "drop.tombstones",
+            "boolean",
+            None,
+            "The older setting for tombstones. delete.tombstone.handling.mode replaces it.",
+        ),
+        Setting(
+            "add.fields",
+            "list",
+            (),
+            "Fields of the event to add to the row, as field or field:new_name. For example: "
+            "op,table,source.ts_ms:at.",
+        ),
         Setting("add.fields.prefix", "string", "__", "The prefix of added fields."),
         Setting("add.headers", "list", (), "Fields of the event to add as headers."),
         Setting("add.headers.prefix", "string", "__", "The prefix of added headers."),
@@ -87,7 +106,7 @@ class ExtractNewRecordState(PartTransform):
     )
 
     def configure(self) -> None:
-        """Reduce the old and new settings to what happens to deletes and to tombstones."""
+        """Derive what happens to deletes and tombstones from the current or the older settings."""
         config, mode = self.config, self.config["delete.tombstone.handling.mode"]
         self._fields = _references(config["add.fields"], config["add.fields.prefix"])
         self._headers = _references(config["add.headers"], config["add.headers.prefix"])
@@ -104,11 +123,11 @@ class ExtractNewRecordState(PartTransform):
 
     @property
     def _as_debezium(self) -> bool:
-        """Whether the result goes to a topic that must have Debezium's records."""
+        """Whether the output must match Debezium's: true in a source with `output.form=java`."""
         return self.config.java_form and self._in_source
 
     def make_schema(self, schema: Schema) -> Schema:
-        """The row's schema, from the envelope's."""
+        """Return the schema of the output row, given the schema of the envelope."""
         row = schema.by_name["after"]
         added = [(each.name, each.schema(schema)) for each in self._fields]
         if self._deletes == "rewrite":
@@ -120,7 +139,8 @@ class ExtractNewRecordState(PartTransform):
         event, schema = record.value, record.value_schema
         if event is None:
             marks = ((each.name, "d") for each in self._headers if each.field == "op")
-            shared = self._last_added if self._as_debezium else ()  # with the delete before it
+            # As in Debezium, a tombstone gets the headers that were added to the delete before it.
+            shared = self._last_added if self._as_debezium else ()
             record.headers = [*record.headers, *shared, *marks]
             return record if self._keep_tombstones else None
         if not is_change_event(record):
@@ -150,10 +170,12 @@ class ExtractNewRecordState(PartTransform):
         return record
 
     def _truncate(self, record: Record) -> Record | None:
-        """A row can't say that its table was emptied, so a truncate is a null with a header.
+        """Turn a TRUNCATE event into a null record with the truncate header, or drop it.
 
-        It reaches sinks that ask for it, and topics whose consumers expect nulls. Other topics may
-        feed a mirror that would never learn of it, so there it is a bad record.
+        A row can't express that its table was emptied. The null record is passed on to sinks that
+        set `follows_truncates`, and to topics whose consumers already expect nulls. In a topic
+        whose deletes are rewritten as rows, a TRUNCATE is a bad record instead. Dropping it would
+        leave copies of the table out of date without any notice.
         """
         passes_deletes = self._deletes != "drop" or self._keep_tombstones
         passes_deletes, is_source = passes_deletes and not self._as_debezium, self._in_source

@@ -28,7 +28,7 @@ def _member(schema: Schema, name: str) -> Schema:
 
 
 class ExtractField(PartTransform):
-    """Replaces a struct or map by one of its fields."""
+    """Replaces a struct or map with the value of one of its fields."""
 
     settings = (
         Setting("field", doc="The field to extract."),
@@ -37,13 +37,13 @@ class ExtractField(PartTransform):
             "field.syntax.version",
             "string",
             "V1",
-            "With V2, dots lead into nested fields and backticks quote a name.",
+            "With V2, dots separate the names of nested fields, and backticks quote a name.",
             choices=("V1", "V2"),
         ),
     )
 
     def configure(self) -> None:
-        """Split the path."""
+        """Split the setting `field` into the names of the nested fields."""
         path = self.config["field"]
         self._steps = [path]
         if self.config["field.syntax.version"] == "V2":
@@ -77,9 +77,14 @@ class HoistField(PartTransform):
 
 
 class Flatten(PartTransform):
-    """Joins the names of nested fields. Arrays stay as they are."""
+    """Flattens nested structs into top-level fields, by joining their names.
 
-    settings = (Setting("delimiter", "string", ".", "What joins the names."),)
+    Arrays are unchanged.
+    """
+
+    settings = (
+        Setting("delimiter", "string", ".", "The text to put between the names of nested fields."),
+    )
 
     def make_schema(self, schema: Schema) -> Schema:
         """See `PartTransform`."""
@@ -125,7 +130,7 @@ class Flatten(PartTransform):
 
 
 class InsertField(PartTransform):
-    """Adds the record's topic, partition, offset or timestamp, or a constant."""
+    """Adds fields with the record's topic, partition, offset or timestamp, or with a constant."""
 
     _SCHEMAS: Final = {
         "topic": Schema.STRING,
@@ -136,7 +141,12 @@ class InsertField(PartTransform):
     }
     settings = (
         *(
-            Setting(f"{what}.field", "string", None, "A field name; end it with ! to require it.")
+            Setting(
+                f"{what}.field",
+                "string",
+                None,
+                f"The field to add for the {what} value. A name that ends in ! makes it required.",
+            )
             for what in _SCHEMAS
         ),
         Setting("static.value", "string", None, "The value of static.field."),
@@ -144,7 +154,7 @@ class InsertField(PartTransform):
     )
 
     def configure(self) -> None:
-        """Read the names and their suffixes."""
+        """Parse the field names. The suffix `!` makes a field required, and `?` optional."""
         self._wanted = [
             (what, spec[:-1] if spec[-1] in "?!" else spec, spec[-1] != "!")
             for what in self._SCHEMAS
@@ -179,16 +189,21 @@ class InsertField(PartTransform):
 
 
 class MaskField(PartTransform):
-    """Replaces fields by their type's zero, or by a constant. Null stays null."""
+    """Replaces fields with a constant, or with their type's zero or empty value.
+
+    Nulls stay null.
+    """
 
     settings = (
         Setting("fields", "list", doc="The fields to mask."),
-        Setting("replacement", "string", None, "For strings and numbers: the value to put in."),
+        Setting(
+            "replacement", "string", None, "The value that replaces masked strings and numbers."
+        ),
         USE_DEFAULTS,
     )
 
     def configure(self) -> None:
-        """No topic has been warned of yet."""
+        """Create the set of topics and missing fields that a warning has been logged for."""
         self._warned: set[tuple[str, str]] = set()
 
     def apply(self, schema: Schema | None, value: Any, record: Record) -> Part:
@@ -231,12 +246,12 @@ class ReplaceField(PartTransform):
     settings = (
         Setting("exclude", "list", (), "Fields to drop.", aliases=("blacklist",)),
         Setting("include", "list", (), "If set, the only fields to keep.", aliases=("whitelist",)),
-        Setting("renames", "list", (), "Pairs of old:new.", check=_renames),
+        Setting("renames", "list", (), "Fields to rename, as old:new pairs.", check=_renames),
         USE_DEFAULTS,
     )
 
     def configure(self) -> None:
-        """Read the lists."""
+        """Parse the fields to rename, include and exclude."""
         self._renames = _renames(self.config["renames"])
         self._include, self._exclude = set(self.config["include"]), set(self.config["exclude"])
 
@@ -274,7 +289,7 @@ class SetSchemaMetadata(PartTransform):
     )
 
     def configure(self) -> None:
-        """One of the two is needed."""
+        """Check that `schema.name` or `schema.version` is set."""
         given = {"name": self.config["schema.name"], "version": self.config["schema.version"]}
         self._changes = {key: value for key, value in given.items() if value is not None}
         if not self._changes:
@@ -295,12 +310,12 @@ class SetSchemaMetadata(PartTransform):
 
 
 class ValueToKey(PartTransform):
-    """Makes the key from fields of the value."""
+    """Replaces the key with a struct or map of fields from the value."""
 
     settings = (Setting("fields", "list", doc="The fields of the new key."), USE_DEFAULTS)
 
     def make_schema(self, schema: Schema) -> Schema:
-        """The key's schema."""
+        """Return the schema of the new key, given the schema of the value."""
         return Schema.struct((name, _member(schema, name)) for name in self.config["fields"])
 
     def apply(self, schema: Schema | None, value: Any, record: Record) -> Part:
@@ -315,19 +330,23 @@ class HeaderFrom(PartTransform):
     """Copies or moves fields into headers."""
 
     settings = (
-        Setting("fields", "list", doc="The fields to take."),
-        Setting("headers", "list", doc="The header for each field."),
-        Setting("operation", doc="Whether the fields are removed.", choices=("move", "copy")),
+        Setting("fields", "list", doc="The fields to copy or move."),
+        Setting("headers", "list", doc="The header name for each field, in the same order."),
+        Setting(
+            "operation",
+            doc="move removes the fields from the key or value, and copy keeps them.",
+            choices=("move", "copy"),
+        ),
         USE_DEFAULTS,
     )
 
     def configure(self) -> None:
-        """The lists must pair up."""
+        """Check that `fields` and `headers` have the same length."""
         if len(self.config["fields"]) != len(self.config["headers"]):
             raise ConfigError("headers", "must have as many entries as fields")
 
     def make_schema(self, schema: Schema) -> Schema:
-        """The schema after a move."""
+        """Return the schema without the fields that are moved to headers."""
         return schema.with_fields(f for f in schema.fields if f.name not in self.config["fields"])
 
     def apply(self, schema: Schema | None, value: Any, record: Record) -> Part:

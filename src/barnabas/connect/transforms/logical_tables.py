@@ -1,4 +1,4 @@
-"""Debezium's ByLogicalTableRouter: the shards of one logical table share a topic."""
+"""Debezium's ByLogicalTableRouter, which routes the shards of one logical table to one topic."""
 
 from __future__ import annotations
 
@@ -30,19 +30,46 @@ def _envelope_schema(schema: Schema, name: str) -> Schema:
 
 
 class ByLogicalTableRouter(Transform):
-    """Renames topics and their schemas, and adds the old topic to the key to keep keys unique.
+    """Routes the records of several tables, such as the shards of one table, to one topic.
 
-    A TRUNCATE of one shard is a bad record.
+    It renames the schemas to match the new topic. It also adds the original topic to the key, so
+    that keys stay unique. A TRUNCATE of one shard is a bad record.
     """
 
     settings = (
-        Setting("topic.regex", "regex", doc="What the whole topic name must match."),
-        Setting("topic.replacement", doc="The new name; $1 and ${name} stand for groups."),
-        Setting("key.enforce.uniqueness", "boolean", True, "Add a field that names the table."),
-        Setting("key.field.name", "string", "__dbz__physicalTableIdentifier", "That field."),
-        Setting("key.field.regex", "regex", None, "Takes the field's value from the old topic."),
         Setting(
-            "key.field.replacement", "string", None, "The value, with the groups of the regex."
+            "topic.regex",
+            "regex",
+            doc="The regular expression that the whole topic name must match.",
+        ),
+        Setting(
+            "topic.replacement",
+            doc="The new topic name. $1 and ${name} stand for the expression's groups.",
+        ),
+        Setting(
+            "key.enforce.uniqueness",
+            "boolean",
+            True,
+            "Add a field to the key that identifies the original table.",
+        ),
+        Setting(
+            "key.field.name",
+            "string",
+            "__dbz__physicalTableIdentifier",
+            "The name of the field that is added to the key.",
+        ),
+        Setting(
+            "key.field.regex",
+            "regex",
+            None,
+            "A regular expression that is matched against the original topic name, to derive "
+            "the added field's value.",
+        ),
+        Setting(
+            "key.field.replacement",
+            "string",
+            None,
+            "The added field's value. It may refer to the groups of key.field.regex.",
         ),
         Setting(
             "schema.name.adjustment.mode",
@@ -55,7 +82,7 @@ class ByLogicalTableRouter(Transform):
     unused = (Unused("logical.*.cache.size"),)
 
     def configure(self) -> None:
-        """Check the groups that the replacements use."""
+        """Check that the replacements refer only to groups that their regular expressions have."""
         config = self.config
         self._topic = Rewrite(config, "topic.regex", "topic.replacement")
         self._field = config["key.field.name"] if config["key.enforce.uniqueness"] else None

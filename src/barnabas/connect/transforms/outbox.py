@@ -1,4 +1,4 @@
-"""Debezium's outbox EventRouter: a row that is inserted into an outbox table becomes a message."""
+"""Debezium's EventRouter, which turns each row inserted into an outbox table into a message."""
 
 from __future__ import annotations
 
@@ -23,7 +23,11 @@ _log = logging.getLogger("barnabas.connect")
 
 
 class _Placement(NamedTuple):
-    """Where a further column goes, and under which name."""
+    """One entry of `table.fields.additional.placement`.
+
+    The value of `column` is added under `name` to the message's `place`: its headers or its
+    envelope. With the place "partition", the value chooses the message's partition.
+    """
 
     column: str
     place: str
@@ -47,18 +51,24 @@ def _choice(name: str, choices: str, doc: str) -> Setting:
 
 
 class EventRouter(Transform):
-    """Routes by one column, with others as key, id header and value.
+    """Turns each row that is inserted into an outbox table into a message.
 
-    Deletes, tombstones and TRUNCATE only clean the outbox, and are dropped. Records that are not
-    change events pass unchanged.
+    One column chooses the topic, and others provide the key, the `id` header and the value.
+    Deletes, tombstones and TRUNCATE only clean up the outbox, so they are dropped. Records that are
+    not change events pass unchanged. Rows that change capture sends again after a schema change are
+    skipped.
 
-    Rows that capture sends again after a schema change are skipped. With
-    `table.expand.json.payload`, a payload that is not JSON is a bad record, and one that no schema
-    holds exactly is sent without a schema.
+    With `table.expand.json.payload`, a payload that is not JSON is a bad record. A payload that no
+    Connect schema can describe exactly is sent without a schema.
     """
 
     settings = (
-        Setting("table.field.event.id", "string", "id", "The column for the header id."),
+        Setting(
+            "table.field.event.id",
+            "string",
+            "id",
+            "The column whose value is sent in the header named id.",
+        ),
         Setting(
             "table.field.event.key",
             "string",
@@ -78,37 +88,66 @@ class EventRouter(Transform):
             "table.fields.additional.placement",
             "list",
             (),
-            "Further columns, as column:header, column:envelope:alias or column:partition.",
+            "Additional columns to send, as column:header, column:envelope:alias or "
+            "column:partition.",
             check=_placements,
         ),
-        _choice("table.field.additional.missing", "error ignore", "If such a column is missing."),
-        Setting("table.fields.additional.error.on.missing", "boolean", True, "Older."),
-        Setting("table.expand.json.payload", "boolean", False, "Send JSON text as a structure."),
+        _choice(
+            "table.field.additional.missing",
+            "error ignore",
+            "What happens if an additional column is missing.",
+        ),
+        Setting(
+            "table.fields.additional.error.on.missing",
+            "boolean",
+            True,
+            "The older setting for missing columns. false means "
+            "table.field.additional.missing=ignore.",
+        ),
+        Setting(
+            "table.expand.json.payload",
+            "boolean",
+            False,
+            "Parse the payload as JSON, and send it as structured data.",
+        ),
         _choice(
             "table.json.payload.null.behavior",
             "ignore optional_bytes",
-            "Whether expanded JSON leaves out fields that are null.",
+            "What happens to null fields in an expanded payload. ignore leaves them out.",
         ),
         Setting(
             "table.op.invalid.behavior",
             "string",
             "warn",
-            "An update is logged and dropped, or with fatal fails the task.",
+            "What happens to an update of an outbox row. warn and error log it and drop it, "
+            "and fatal fails the task.",
             choices=("warn", "error", "fatal"),
             aliases=("debezium.op.invalid.behavior",),
         ),
         Setting("route.by.field", "string", "aggregatetype", "The column that chooses the topic."),
         Setting(
-            "route.topic.regex", "regex", "(?P<routedByValue>.*)", "What its value must match."
+            "route.topic.regex",
+            "regex",
+            "(?P<routedByValue>.*)",
+            "The regular expression to match against the value of route.by.field.",
         ),
-        Setting("route.topic.replacement", "string", "outbox.event.${routedByValue}", "The topic."),
         Setting(
-            "route.tombstone.on.empty.payload", "boolean", False, "An empty payload is a tombstone."
+            "route.topic.replacement",
+            "string",
+            "outbox.event.${routedByValue}",
+            "The topic name. It may refer to the groups of route.topic.regex.",
+        ),
+        Setting(
+            "route.tombstone.on.empty.payload",
+            "boolean",
+            False,
+            "Send a tombstone if the payload is null or empty.",
         ),
         _choice(
             "table.json.payload.empty.array.behavior",
             "ignore optional_string",
-            "Whether it leaves out empty arrays with output.form=java.",
+            "What happens to empty arrays in an expanded payload. ignore leaves them out, but "
+            "only with output.form=java.",
         ),
         OUTPUT_FORM,
     )
@@ -118,7 +157,7 @@ class EventRouter(Transform):
     )
 
     def configure(self) -> None:
-        """Read the route and the placements."""
+        """Parse the settings for routing, additional columns and the expansion of JSON."""
         config = self.config
         self._route = Rewrite(config, "route.topic.regex", "route.topic.replacement")
         self._placements = _placements(config["table.fields.additional.placement"])
@@ -189,6 +228,7 @@ class EventRouter(Transform):
     def _wrap(
         self, route: str, row: _Row, fields: dict[str, tuple[Schema | None, Any]]
     ) -> tuple[Schema | None, Any]:
+        """Build the envelope struct of the payload and the additional columns, and its schema."""
         values = {name: value for name, (_, value) in fields.items()}
         kinds = {name: kind for name, (kind, _) in fields.items() if kind is not None}
         if len(kinds) < len(fields):
@@ -205,7 +245,11 @@ class _Row(NamedTuple):
     schema: Schema | None
 
     def field(self, name: str) -> tuple[Schema | None, Any]:
-        """A missing column would fail every row, so it is not a bad record."""
+        """Return the schema and the value of a column.
+
+        A missing column would make every row fail, so it fails the task instead of counting as a
+        bad record.
+        """
         if name not in self.values:
             raise ConnectError(
                 f"the outbox has no column {name!r}.{suggestion(name, self.values)} If other tables "
@@ -227,13 +271,17 @@ def _milliseconds(schema: Schema | None, value: Any) -> int:
 
 
 def _number(text: str) -> float | Decimal:
-    """A float where that prints the same number."""
+    """Parse a JSON number as a float, or as a `Decimal` if a float would lose digits."""
     exact = Decimal(text)
     return float(text) if Decimal(repr(float(text))) == exact else exact
 
 
 def _expanded(text: str, left_out: list[Any], *, java: bool) -> tuple[Schema | None, Any]:
-    """JSON with a schema, or without one if it has none that fits, as for `[1, "a"]`."""
+    """Parse a JSON payload, and return an inferred schema and the value.
+
+    The schema is None if no schema fits, as for `[1, "a"]`. Fields whose value is in `left_out` are
+    dropped.
+    """
 
     def members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         return {name: value for name, value in pairs if value not in left_out}
@@ -246,9 +294,9 @@ def _expanded(text: str, left_out: list[Any], *, java: bool) -> tuple[Schema | N
 
 
 def _schema_of(values: list[Any], path: str, no_items: str) -> Schema | None:
-    """The one optional schema that holds all these values exactly.
+    """Infer one optional schema that holds all `values` exactly, or return None if there is none.
 
-    `no_items` is the type of an empty array's items.
+    `path` is the name to give a struct. `no_items` is the element type to use for an empty array.
     """
     present = [value for value in values if value is not None]
     kinds = set(map(type, present))

@@ -1,4 +1,4 @@
-"""Kafka's transforms of topics and headers, and its predicates."""
+"""Kafka's predicates, and its transforms that route or drop records or change their headers."""
 
 from __future__ import annotations
 
@@ -17,10 +17,13 @@ _REFERENCE: Final = re.compile(r"\\(.)|\$(\d)|\$\{(\w+)\}")
 
 
 class Rewrite:
-    """A regular expression and a replacement in Java's syntax, from two settings of a config."""
+    """Rewrites text by a regular expression and a replacement in Java's syntax, such as `$1`."""
 
     def __init__(self, config: Config, regex: str, replacement: str) -> None:
-        """Raises `ConfigError` for a group that the expression lacks."""
+        """Read the settings named `regex` and `replacement` from `config`.
+
+        Raises `ConfigError` if the replacement refers to a group that the expression lacks.
+        """
         self._pattern, self._replacement = config[regex], config[replacement]
         self._results: dict[str, str | None] = {}
         for found in _REFERENCE.finditer(self._replacement):
@@ -30,7 +33,7 @@ class Rewrite:
                 raise ConfigError(replacement, f"{regex} has no group {found[0]}")
 
     def __call__(self, text: str) -> str | None:
-        """The replacement; None unless the whole text matches."""
+        """Return the rewritten text, or None if the expression does not match the whole text."""
         if text not in self._results:
             if len(self._results) > 10_000:
                 self._results.clear()
@@ -43,15 +46,20 @@ class Rewrite:
 
 
 class RegexRouter(Transform):
-    """Renames topics whose whole name matches."""
+    """Renames a record's topic if the whole name matches a regular expression."""
 
     settings = (
-        Setting("regex", "regex", doc="What the whole topic name must match."),
-        Setting("replacement", doc="The new name; $1 and ${name} stand for groups."),
+        Setting(
+            "regex", "regex", doc="The regular expression that the whole topic name must match."
+        ),
+        Setting(
+            "replacement",
+            doc="The new topic name. $1 and ${name} stand for the expression's groups.",
+        ),
     )
 
     def configure(self) -> None:
-        """Check the groups that the replacement uses."""
+        """Check that the replacement refers only to groups that the expression has."""
         self._rewrite = Rewrite(self.config, "regex", "replacement")
 
     def __call__(self, record: Record) -> Record:
@@ -62,17 +70,26 @@ class RegexRouter(Transform):
 
 
 class TimestampRouter(Transform):
-    """Puts the record's date in the topic's name."""
+    """Adds the record's timestamp, formatted as a date, to the name of its topic."""
 
     settings = (
-        Setting("topic.format", "string", "${topic}-${timestamp}", "The new name."),
         Setting(
-            "timestamp.format", "string", "yyyyMMdd", "A Java date pattern.", check=DatePattern
+            "topic.format",
+            "string",
+            "${topic}-${timestamp}",
+            "The new topic name, in which ${topic} and ${timestamp} are replaced.",
+        ),
+        Setting(
+            "timestamp.format",
+            "string",
+            "yyyyMMdd",
+            "The Java date pattern for ${timestamp}.",
+            check=DatePattern,
         ),
     )
 
     def configure(self) -> None:
-        """Compile the pattern."""
+        """Compile the date pattern."""
         self._pattern = DatePattern(self.config["timestamp.format"])
 
     def __call__(self, record: Record) -> Record:
@@ -94,7 +111,7 @@ class InsertHeader(Transform):
     )
 
     def configure(self) -> None:
-        """Parse the literal."""
+        """Infer the header's type from `value.literal`: a boolean, a number or a string."""
         self._header = (self.config["header"], guess(self.config["value.literal"])[1])
 
     def __call__(self, record: Record) -> Record:
@@ -104,7 +121,7 @@ class InsertHeader(Transform):
 
 
 class DropHeaders(Transform):
-    """Removes headers."""
+    """Removes the headers with the given names."""
 
     settings = (Setting("headers", "list", doc="The names of the headers to remove."),)
 
@@ -122,9 +139,13 @@ class Filter(Transform):
 
 
 class TopicNameMatches(Predicate):
-    """True if the whole topic name matches."""
+    """True if the record's whole topic name matches a regular expression."""
 
-    settings = (Setting("pattern", "regex", doc="What the whole topic name must match."),)
+    settings = (
+        Setting(
+            "pattern", "regex", doc="The regular expression that the whole topic name must match."
+        ),
+    )
 
     def __call__(self, record: Record) -> bool:
         """See `Predicate`."""
@@ -132,7 +153,7 @@ class TopicNameMatches(Predicate):
 
 
 class HasHeaderKey(Predicate):
-    """True if the record has the header."""
+    """True if the record has a header with the given name."""
 
     settings = (Setting("name", doc="The header's name."),)
 
@@ -142,7 +163,7 @@ class HasHeaderKey(Predicate):
 
 
 class RecordIsTombstone(Predicate):
-    """True if the value is null."""
+    """True if the record's value is null."""
 
     def __call__(self, record: Record) -> bool:
         """See `Predicate`."""
