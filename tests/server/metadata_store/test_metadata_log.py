@@ -248,6 +248,26 @@ def test_old_snapshots_and_segments_are_deleted_and_the_rest_loads() -> None:
     run(test)
 
 
+def test_snapshots_from_before_a_restart_expire_by_age() -> None:
+    async def test(world: SimWorld) -> None:
+        ports = world.host("a").ports
+        settings = SMALL._replace(retention_ms=60_000)
+
+        async def snapshots_after_a_run() -> set[str]:
+            running = await started(ports, snapshots=settings)
+            for n in range(40):
+                await running.put("k", str(n))
+            await running.log.stop()
+            return {name for name in ports.disk.list_dir(DIRECTORY) if name.endswith(".checkpoint")}
+
+        first, second = await snapshots_after_a_run(), await snapshots_after_a_run()
+        assert first < second
+        await ports.clock.sleep(61_000)
+        assert second.isdisjoint(await snapshots_after_a_run())
+
+    run(test)
+
+
 def test_a_snapshot_ahead_of_the_log_replaces_it() -> None:
     async def test(world: SimWorld) -> None:
         ports = world.host("a").ports

@@ -34,6 +34,7 @@ MAX_SNAPSHOT_BYTES = 1 << 30
 
 _COPY_BYTES = 1 << 20
 _OFFSET_TWICE = struct.Struct(">qq")
+_MAX_TIMESTAMP = struct.Struct(">35xq")  # that field of a batch header
 _SNAPSHOT = re.compile(r"(\d{20})-(\d{10})\.checkpoint\Z")
 BOOTSTRAP_SNAPSHOT = OffsetAndEpoch(0, 0)
 """The id of the snapshot that `barnabas format` writes for a dynamic quorum. It holds the first
@@ -46,6 +47,8 @@ class SnapshotFile(NamedTuple):
 
     id: OffsetAndEpoch
     size: int
+    written_ms: int
+    """The timestamp of its first batch, by which retention judges its age."""
 
 
 def snapshot_name(snapshot: OffsetAndEpoch) -> str:
@@ -147,7 +150,7 @@ def tidy_snapshots(disk: Disk, directory: str) -> list[SnapshotFile]:
         match = _SNAPSHOT.match(name)
         if match is not None:
             snapshot = OffsetAndEpoch(int(match[1]), int(match[2]))
-            found.append(SnapshotFile(snapshot, _size(disk, f"{directory}/{name}")))
+            found.append(_describe(disk, f"{directory}/{name}", snapshot))
     if changed:
         disk.sync_dir(directory)
     return sorted(found)
@@ -193,7 +196,7 @@ def write_snapshot_file(
         file.close()
     disk.rename(part, final)
     disk.sync_dir(directory)
-    return SnapshotFile(snapshot, size)
+    return _describe(disk, final, snapshot)
 
 
 def remove_snapshots(disk: Disk, directory: str, snapshots: Iterable[OffsetAndEpoch]) -> None:
@@ -216,6 +219,14 @@ def drop_segments_behind(disk: Disk, directory: str) -> None:
         if names.parse_file(name) is not None or name == names.LEADER_EPOCHS:
             disk.unlink(f"{directory}/{name}")
     disk.sync_dir(directory)
+
+
+def _describe(disk: Disk, path: str, snapshot: OffsetAndEpoch) -> SnapshotFile:
+    """A file that is too short for a batch header is useless, and counts as very old."""
+    with closing(disk.open(path)) as file:
+        start = file.pread(_MAX_TIMESTAMP.size, 0)
+        (written_ms,) = _MAX_TIMESTAMP.unpack(start.ljust(_MAX_TIMESTAMP.size, b"\0"))
+        return SnapshotFile(snapshot, file.size(), written_ms)
 
 
 def _size(disk: Disk, path: str) -> int:

@@ -256,7 +256,7 @@ class QuorumFetcher:
         try:
             return task.result()
         except NO_ANSWER as error:
-            self._problems[address] = f"cannot be reached ({error or 'no answer'})"
+            self._problems[address] = f"cannot be reached ({str(error) or 'no response'})"
             if leads_epoch >= 0 and await self._is_gone(address, error):
                 self._driver.feed(LeaderRefused(leads_epoch))
             return None

@@ -59,7 +59,6 @@ class SnapshotWriter:
         self._disk = ports.disk
         self._writer = writer
         self._on_error = on_error
-        self._timestamps: dict[OffsetAndEpoch, int] = {}
         self._schedule = SnapshotSchedule(settings, 0, self._clock.monotonic_ms())
         self._writing = False
         self._paused = False
@@ -86,7 +85,6 @@ class SnapshotWriter:
             now_ms=self._clock.wall_ms(),
             control=self._history.below(snapshot.offset).control_records(),
         )
-        self._timestamps[snapshot] = image.provenance.timestamp_ms
         unique = str(int.from_bytes(self._random.bytes(8), "big"))
         directory = self._log.path
         self._executor.submit(
@@ -110,11 +108,7 @@ class SnapshotWriter:
         self.snapshots.append(snapshot)
         try:
             gone = expendable(
-                self.snapshots,
-                self._timestamps,
-                self._log.size(),
-                self._settings,
-                self._clock.wall_ms(),
+                self.snapshots, self._log.size(), self._settings, self._clock.wall_ms()
             )
         except OSError as failure:
             self._end(failure)
@@ -154,8 +148,6 @@ class SnapshotWriter:
         the log after it.
         """
         self.snapshots[:] = [s for s in self.snapshots if s.id not in gone]
-        for snapshot in gone:
-            self._timestamps.pop(snapshot, None)
         log = self._log
         oldest = next(s.id for s in self.snapshots if s.id.offset > 0)
         # Stay strictly below the recovery point, because a segment that was rolled exactly there

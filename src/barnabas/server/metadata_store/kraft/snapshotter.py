@@ -52,28 +52,15 @@ class SnapshotSchedule:
 
 
 def expendable(
-    snapshots: list[SnapshotFile],
-    timestamps: dict[OffsetAndEpoch, int],
-    log_bytes: int,
-    settings: SnapshotSettings,
-    now_ms: int,
+    snapshots: list[SnapshotFile], log_bytes: int, settings: SnapshotSettings, now_ms: int
 ) -> list[OffsetAndEpoch]:
-    """The oldest snapshots that retention allows to be deleted. At least one snapshot is kept.
-
-    `timestamps` has the time of each snapshot's last record, if it is known. A snapshot without one
-    is deleted only for size.
-    """
+    """The oldest snapshots that retention allows to be deleted. At least one snapshot is kept."""
     real = [s for s in snapshots if s.id != BOOTSTRAP_SNAPSHOT]
     total = log_bytes + sum(s.size for s in real)
     gone: list[OffsetAndEpoch] = []
     while len(real) - len(gone) >= 2:
         oldest = real[len(gone)]
-        stamp = timestamps.get(oldest.id)
-        expired = (
-            stamp is not None
-            and settings.retention_ms >= 0
-            and (now_ms - stamp > settings.retention_ms)
-        )
+        expired = 0 <= settings.retention_ms < now_ms - oldest.written_ms
         oversized = settings.retention_bytes >= 0 and total > settings.retention_bytes
         if not expired and not oversized:
             break
