@@ -72,10 +72,18 @@ def test_creating_twice_and_deleting_twice(sh: Shell, topic: str) -> None:
     code, told = sh.fail("topics", "create", topic)
     assert code == Exit.FAILED
     assert "TOPIC_ALREADY_EXISTS" in told
-    sh("topics", "create", topic, "--if-not-exists")
+    again = run(sh.address, "topics", "create", topic, "--if-not-exists")
+    assert (again.returncode, again.stderr.decode().strip()) == (0, f"{topic}: exists already")
     sh("topics", "delete", topic)
     assert sh.fail("topics", "delete", topic)[0] == Exit.NOT_FOUND
-    sh("topics", "delete", topic, "--if-exists")
+    again = run(sh.address, "topics", "delete", topic, "--if-exists")
+    assert (again.returncode, again.stderr.decode().strip()) == (0, f"{topic}: does not exist")
+
+
+def test_streams_reset_to_the_last_records(sh: Shell, topic: str) -> None:
+    sh("produce", topic, "--partition", "0", stdin=b"a\nb\nc\n")
+    plan = sh.json("streams", "reset", "some-app", "--input-topic", topic, "--to", "-1")
+    assert [each["new_offset"] for each in plan["offsets"]] == [2, 0, 0]
 
 
 def test_the_life_of_a_quota(sh: Shell) -> None:

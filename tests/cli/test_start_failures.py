@@ -11,7 +11,7 @@ from barnabas.server.config.broker import BrokerConfig, default_properties
 from barnabas.server.network.errors import CannotListen
 
 
-def told(code: int, where: str, port: int, **more: str) -> Failure:
+def start_failure(code: int, where: str, port: int, **more: str) -> Failure:
     properties = default_properties("/data", port=port, controller_port=port + 1)
     given = {name.replace("_", "."): value for name, value in more.items()}
     error = CannotListen(code, os.strerror(code), where)
@@ -21,7 +21,7 @@ def told(code: int, where: str, port: int, **more: str) -> Failure:
 
 
 def test_a_port_that_is_kept_for_root_is_no_trouble_of_the_directory() -> None:
-    failure = told(errno.EACCES, "PLAINTEXT://localhost:80", 80)
+    failure = start_failure(errno.EACCES, "PLAINTEXT://localhost:80", 80)
     assert failure.message == "Cannot listen on PLAINTEXT://localhost:80: Permission denied."
     assert failure.hint is not None
     assert "kept for root. Choose another port with --port" in failure.hint
@@ -29,6 +29,15 @@ def test_a_port_that_is_kept_for_root_is_no_trouble_of_the_directory() -> None:
 
 def test_a_port_that_the_node_itself_has_taken() -> None:
     where = "CONTROLLER://localhost:9093"
-    failure = told(errno.EADDRINUSE, where, 9092, barnabas_metrics_listener="localhost:9093")
+    failure = start_failure(
+        errno.EADDRINUSE, where, 9092, barnabas_metrics_listener="localhost:9093"
+    )
     assert failure.hint is not None
     assert "Port 9093 is named twice" in failure.hint
+
+
+def test_a_taken_port_of_a_node_that_is_only_a_controller() -> None:
+    where = "CONTROLLER://localhost:9093"
+    settings = {"process_roles": "controller", "listeners": where, "advertised_listeners": where}
+    failure = start_failure(errno.EADDRINUSE, where, 9092, **settings)
+    assert failure.hint.startswith("Choose another port for CONTROLLER in listeners")

@@ -511,7 +511,7 @@ class Connection:
         self._peer_closed |= self._error is None
         refused = isinstance(error, TlsFailed) and not self._responses
         kind = AuthenticationFailed if refused else ConnectionLost
-        self._fail(kind(f"{self.host}:{self.port}: {error or 'connection closed'}"))
+        self._fail(kind(f"{self.host}:{self.port}: {str(error or '') or 'connection closed'}"))
 
     def pause_writing(self) -> None:
         """The write buffer is full. Delay the callbacks of requests that expect no response."""

@@ -82,3 +82,16 @@ def test_a_program_is_checked_changed_grown_and_reset(node, tmp_path):
         assert code == 1
         follow(text)
         run(version(pinned, size=2), 4)
+
+
+@pytest.mark.parametrize("suffix", ["", ":builder"])
+def test_a_program_whose_path_has_a_colon_loads(tmp_path, suffix):
+    """As every absolute path on Windows has."""
+    path = tmp_path / "C:" / f"colon{len(suffix)}.py"
+    path.parent.mkdir()
+    path.write_text(
+        "from barnabas.streams import StreamsBuilder\n"
+        "builder = StreamsBuilder()\n"
+        "builder.stream('in').to('out')\n"
+    )
+    assert "out" in str(load(f"{path}{suffix}").describe())

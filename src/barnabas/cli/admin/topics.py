@@ -93,9 +93,8 @@ def create(
         return failures
 
     failures = with_cluster(bootstrap, work)
-    if if_not_exists:
-        failures = _without(failures, ErrorCode.TOPIC_ALREADY_EXISTS)
-    _finish(failures, names, "could be created" if validate_only else "created")
+    harmless = {ErrorCode.TOPIC_ALREADY_EXISTS: "exists already"} if if_not_exists else {}
+    _finish(failures, names, "could be created" if validate_only else "created", harmless)
 
 
 async def _causes(call: Awaitable[object]) -> Causes:
@@ -293,7 +292,8 @@ def alter(
         more = admin.create_partitions({name: partitions}, validate_only=validate_only)
         return await _causes(more)
 
-    _finish(with_admin(bootstrap, work), [name], "could be altered" if validate_only else "altered")
+    verb = "could be altered" if validate_only else "altered"
+    _finish(with_admin(bootstrap, work), [name], verb, {})
 
 
 @command.command(
@@ -308,25 +308,26 @@ def delete(names: tuple[str, ...], if_exists: bool, yes: bool, bootstrap: str) -
     if not yes:
         confirm_topic_deletion(bootstrap, names)
     failures = with_admin(bootstrap, lambda admin: _causes(admin.delete_topics(names)))
-    if if_exists:
-        failures = _without(failures, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    _finish(failures, names, "deleted")
+    harmless = {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "does not exist"} if if_exists else {}
+    _finish(failures, names, "deleted", harmless)
 
 
-def _without(failures: Causes, code: ErrorCode) -> Causes:
-    return {
-        name: error
-        for name, error in failures.items()
-        if not isinstance(error, KafkaError) or error.code is not code
-    }
+def _finish(
+    failures: Causes, names: Sequence[str], verb: str, harmless: dict[ErrorCode, str]
+) -> None:
+    """Print the outcome for each topic. The first failure is raised, and so sets the exit code.
 
-
-def _finish(failures: Causes, names: Sequence[str], verb: str) -> None:
-    """Print the outcome for each topic. The first failure is raised, and so sets the exit code."""
-    for name in names:
-        if name not in failures:
+    `harmless` has the errors that are no failure, each with the words that report it.
+    """
+    told = []
+    for name in dict.fromkeys(names):
+        error = failures.get(name)
+        if error is None:
             note(f"{name}: {verb}")
-    told = [_told(name, error) for name, error in failures.items()]
+        elif isinstance(error, KafkaError) and error.code in harmless:
+            note(f"{name}: {harmless[error.code]}")
+        else:
+            told.append(_told(name, error))
     for failure in told[1:]:
         note(failure.message)
     if told:

@@ -75,7 +75,7 @@ def produce(
         raise Failure(f"{result.failed} records were not delivered.")
 
 
-@command.command("consume", epilog=examples("barnabas bench consume load", "-o json"))
+@command.command("consume", epilog=examples("barnabas bench consume load -o json"))
 @click.argument("topic")
 @click.option("--records", type=click.IntRange(1), help="Stop after about this many.")
 @bootstrap_option

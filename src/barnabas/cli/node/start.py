@@ -103,12 +103,18 @@ log = logging.getLogger("barnabas.cli")
     help="Turn on TLS, logins and ACLs. Creates a CA and an admin user in the data directory. "
     "Later starts stay secured without this flag.",
 )
-@click.option("--log-format", type=click.Choice(["human", "json"]), default="human")
+@click.option(
+    "--log-format",
+    type=click.Choice(["human", "json"]),
+    default="human",
+    help="json writes one object for each line of the log.",
+)
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
     default="info",
     show_default=True,
+    help="The least severe level that is logged.",
 )
 @console_options
 @registry_options

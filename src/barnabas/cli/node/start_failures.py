@@ -50,7 +50,7 @@ def _another_address(error: CannotListen, config: BrokerConfig) -> str:
     if error.errno == errno.EACCES:  # Windows reserves ranges of ports for Hyper-V and WSL
         why = "Ports below 1024 are kept for root. " if port < 1024 else "The system reserves it. "
     # Command line options can move only the metrics listener and the first client listener.
-    if listener is None or listener == config.broker_listeners[0]:
+    if listener is None or listener in config.broker_listeners[:1]:
         if other_port:
             option = "--metrics-port" if listener is None else "--port"
             return f"{why}Choose another port with {option} (0 takes any free one)."

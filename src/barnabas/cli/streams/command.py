@@ -7,6 +7,7 @@ application's internal topics.
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from barnabas.cli.admin.resets import Change, Reset, parse_reset, targets
+from barnabas.cli.common.client_settings import client_settings
 from barnabas.cli.common.exits import Exit, Failure, sentence
 from barnabas.cli.common.explain import explain, says
 from barnabas.cli.common.options import (
@@ -31,7 +33,9 @@ from barnabas.client.admin.api import Admin
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster
+from barnabas.client.consumer.last_records import last_records
 from barnabas.client.errors import ClientError
+from barnabas.client.positions import Anchor
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.metadata_request import MetadataRequest, MetadataRequestTopic
 from barnabas.wire.messages.metadata_response import MetadataResponse
@@ -234,7 +238,7 @@ def reset(
     async def work(cluster: Cluster) -> _Plan:
         admin = Admin.over(cluster)
         members = await _members(admin, application_id, force=force)
-        plan = await _plan(cluster, admin, application_id, where, inputs)
+        plan = await _plan(cluster, admin, application_id, where, inputs, bootstrap)
         if execute:
             if members:
                 await admin.remove_members_from_consumer_group(application_id)
@@ -280,7 +284,12 @@ async def _members(admin: Admin, application_id: str, *, force: bool) -> int:
 
 
 async def _plan(
-    cluster: Cluster, admin: Admin, application_id: str, where: Reset, inputs: tuple[str, ...]
+    cluster: Cluster,
+    admin: Admin,
+    application_id: str,
+    where: Reset,
+    inputs: tuple[str, ...],
+    bootstrap: str,
 ) -> _Plan:
     from barnabas.streams.topology.plan import MANIFEST_SUFFIX
 
@@ -307,12 +316,15 @@ async def _plan(
         dict.fromkeys(names, OffsetSpec.LATEST),
         where.times(names, cluster.ports.clock.wall_ms()),
     )
-    starts, ends, by_time = [
+    starts, ends, looked_up = [
         {name: at.offset for name, at in (await admin.list_offsets(each)).items()} if each else {}
         for each in wanted
     ]
+    if where.start is not None and where.start.anchor is Anchor.LAST:
+        settings = client_settings(bootstrap, "consumer")
+        looked_up = await asyncio.to_thread(last_records, settings, names, where.start.number, ends)
     unmoved = {name: at for name, at in committed.items() if name[0] in kept.difference(topics)}
-    changes = targets(where, committed, starts, ends, by_time)
+    changes = targets(where, committed, starts, ends, looked_up)
     return _Plan(changes, doomed, unmoved, manifest, doubtful)
 
 

@@ -40,7 +40,9 @@ def load(program: str, *, may_start: bool = False) -> KafkaStreams | Topology:
     """
     calls = ["run"] if may_start else ["run", "start", "__aenter__"]
     stops: dict[str, Any] = dict.fromkeys(calls, _intercept)
-    source, _, name = program.partition(":")
+    source, colon, name = program.rpartition(":")
+    if not colon or (program.endswith(".py") and not source.endswith(".py")):
+        source, name = program, ""  # a colon belongs to the path, as after a drive on Windows
     try:
         with patch.multiple(KafkaStreams, **stops):
             found = _pick(_import(source), source, name)

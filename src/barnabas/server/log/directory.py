@@ -272,7 +272,7 @@ def _broker_epoch(data: bytes) -> int:
     """
     _, found, rest = data.decode(errors="replace").partition('"brokerEpoch":')
     text = rest.strip(" }\r\n")
-    return int(text) if found and text.lstrip("-").isdigit() else -1
+    return int(text) if found and text.removeprefix("-").isdecimal() else -1
 
 
 def _remove_durably(disk: Disk, path: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
@@ -147,8 +148,7 @@ def _cordons_absent(broker: Broker, resource: Resource) -> bool:
 
 def check_node_id(broker: Broker, name: str) -> None:
     """Raise INVALID_REQUEST unless `name` is the id of this node."""
-    digits = name.removeprefix("-").removeprefix("+")
-    if not (digits.isascii() and digits.isdecimal()):
+    if not re.fullmatch(r"[+-]?[0-9]{1,100}", name):
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"'{name}' is not a node id.")
     if int(name) != broker.node_id:
         raise KafkaError(
