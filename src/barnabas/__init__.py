@@ -60,7 +60,7 @@ _PLACES = {
 
 
 def __getattr__(name: str) -> object:
-    if name == "testing":  # the import sets the name here
+    if name == "testing":  # importing a submodule also sets it as an attribute here
         return import_module("barnabas.testing")
     place = _PLACES.get(name)
     if place is None:

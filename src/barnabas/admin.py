@@ -1,4 +1,7 @@
-"""What `barnabas.Admin` takes and returns: `from barnabas.admin import NewTopic, ConfigResource, ...`."""
+"""The types that `barnabas.Admin` takes and returns, such as `NewTopic` and `ConfigResource`.
+
+Import them from here: `from barnabas.admin import NewTopic, ConfigResource`.
+"""
 
 from barnabas.client.admin.acls import AclBinding, AclBindingFilter
 from barnabas.client.admin.cluster import (

@@ -1,7 +1,7 @@
-"""How to install an optional dependency.
+"""Builds the install command that an error message suggests for an optional dependency.
 
-The package is not on an index, so a hint names where it came from. If that is gone, it names the
-extra's libraries.
+Barnabas is not on a package index, so the command names the clone, file or repository that it was
+installed from. If that no longer exists, the command lists the extra's libraries instead.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def _installer() -> list[str]:
 
 def _requirements(extra: str) -> list[str]:
     if _is_clone(here := Path(__file__).parent.parent.parent):
-        # Without -e, pip would replace an editable install by a copy that sees no more edits.
+        # Without -e, pip would replace an editable install with a copy that ignores later edits.
         return ["-e", f"{here}[{extra}]"]
     try:
         installed = metadata.distribution("barnabas")

@@ -1,15 +1,19 @@
-"""Import paths of earlier releases resolve to the modules' places today.
+"""Keeps the import paths of earlier releases working, for modules that have moved.
 
-The changelog has promised that the old paths work, and users' pickles name classes by these paths.
+The changelog promises that the old paths work, and users' pickles refer to classes by these paths.
 An old path gives the same module object as the new one, so classes stay identical and old pickles
-load. The finder goes first: otherwise Python would load a second copy through the parent's path.
+load.
+
+The finder must be first in `sys.meta_path`. Otherwise Python would find a submodule through its
+parent's `__path__`, and load a second copy under the old name.
 """
 
 import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 
-#: Old parent, new parent, and the names that moved between them; `old>new` where the name changed.
+#: Each row has the old parent package, the new one, and the modules that moved between them. A
+#: module that was also renamed is written `old>new`.
 _MOVES = (
     ("", "", "partition>server.datapath.state replication>server.metadata_store.kraft"),
     ("", "metrics", "instruments>timers metric_names>names prometheus"),
@@ -58,7 +62,7 @@ MOVED = {
 
 
 def new_name(name: str) -> str | None:
-    """Today's name of a module that moved, or that is in a package that moved."""
+    """The current name of a module that has moved, alone or with its package. Otherwise None."""
     head = name
     while head and head not in MOVED:
         head = head.rpartition(".")[0]
@@ -66,7 +70,7 @@ def new_name(name: str) -> str | None:
 
 
 class MovedModules:
-    """The finder and loader of old paths, for `sys.meta_path`."""
+    """The `sys.meta_path` finder and loader that resolves old import paths."""
 
     def find_spec(self, name: str, _path: object, _target: object = None) -> ModuleSpec | None:
         new = new_name(name)

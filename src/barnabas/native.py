@@ -1,10 +1,28 @@
-"""Finds the compiled form of a package that mypyc compiles (docs/internals.md, "Compiled code").
+"""Finds and loads the compiled form of the two packages that mypyc compiles.
 
-A build lies in the package's folder `_native/<digest of the sources>/`, and goes in front of its
-path. An edit changes the digest, so a stale build is never loaded: the sources run instead, with the
-same results. BARNABAS_KERNELS=plain runs them even where a build exists.
+Both packages (`KERNELS` and `DATA_PATH`) are ordinary Python. The compiled form gives the same
+results, only faster, so the sources can always run in its place. See "Compiled code" in
+docs/internals.md.
 
-`hatch_build.py` runs this file before anything is installed, so it imports nothing of Barnabas.
+A build is stored in the package's folder, as `_native/<digest>/`. The digest covers the package's
+sources, the modules in `Unit.also_read`, and the interpreter's suffix for extension modules. Any
+edit changes the digest, so a stale build is never found.
+
+The package's `__init__` calls `Unit.load`, before any of its modules is imported:
+
+1. If `BARNABAS_KERNELS=plain` is set, the sources run even if a build exists.
+2. It computes the digest, and checks that the build has a file for every module.
+3. It puts the build's folders at the front of the `__path__` of the package and its subpackages.
+   Ordinary imports then find the compiled modules first.
+4. It imports one compiled module, the `probe`. If that fails, it removes the folders again.
+
+If a step fails, `load` returns the reason, and the sources run.
+
+A package's modules are either all compiled or all plain. The data path's build is loaded only if
+the kernels' build was.
+
+`hatch_build.py` runs this file before anything is installed, so it must not import any other part
+of Barnabas.
 """
 
 from __future__ import annotations
@@ -23,9 +41,10 @@ SOURCE: Final = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
 class _Loader(ExtensionFileLoader):
-    """mypyc gives a module a second loader, for the path that it would have in mypyc's own layout.
+    """An extension loader that sets a module's `__loader__` back to itself after loading.
 
-    Python 3.15 warns of that whenever it formats a traceback through the module.
+    mypyc replaces it with a loader for the path that the module would have in mypyc's own layout.
+    Python 3.15 warns about that mismatch whenever it formats a traceback through the module.
     """
 
     def exec_module(self, module: ModuleType) -> None:
@@ -34,21 +53,27 @@ class _Loader(ExtensionFileLoader):
 
 
 class Unit(NamedTuple):
-    """A package whose modules are compiled into one library, and are loaded all or none."""
+    """A package whose modules are compiled into one library. Either all of them load, or none."""
 
     package: str
     probe: str
-    """A module with few imports. If it loads, the library and mypyc's runtime fit this Python."""
+    """The module that is imported to test the build. It should have few imports.
+
+    If it loads, the library and mypyc's runtime are compatible with this Python.
+    """
     also_read: tuple[str, ...]
-    """Plain modules whose constants the compiler copies into the build. It sees no others."""
+    """Uncompiled modules whose constants the compiler copies into the build.
+
+    They are part of the digest. The compiler sees no other uncompiled modules.
+    """
 
     @property
     def folder(self) -> str:
-        """Where the package's sources are."""
+        """The folder of the package's sources."""
         return os.path.join(SOURCE, *self.package.split("."))
 
     def modules(self) -> list[str]:
-        """The full names of the compiled modules: all but the packages' `__init__`."""
+        """The full names of the modules to compile: all except the packages' `__init__`."""
         found: list[str] = []
         for folder, children, files in os.walk(self.folder):
             children[:] = [name for name in children if name[0].isalpha()]
@@ -57,7 +82,7 @@ class Unit(NamedTuple):
         return sorted(found)
 
     def build_folder(self) -> str:
-        """Where a build of the present sources for this interpreter belongs."""
+        """The folder in which a build of the current sources for this interpreter is stored."""
         parts = [EXTENSION_SUFFIXES[0].encode()]
         for name in (*self.modules(), *self.also_read):
             with io.open_code(os.path.join(SOURCE, *name.split(".")) + ".py") as source:
@@ -65,7 +90,10 @@ class Unit(NamedTuple):
         return os.path.join(self.folder, "_native", source_hash(b"\0".join(parts)).hex())
 
     def load(self) -> str | None:
-        """Use the build. Call it from the package's `__init__`. Returns None, or why the sources run."""
+        """Make imports use the compiled build. Call it from the package's `__init__`.
+
+        Returns None on success. Otherwise it returns the reason why the sources run instead.
+        """
         if os.environ.get("BARNABAS_KERNELS") == "plain":
             return "BARNABAS_KERNELS=plain is set"
         if not os.path.isdir(os.path.join(self.folder, "_native")):
@@ -87,7 +115,7 @@ class Unit(NamedTuple):
             path.insert(0, folder)
         try:
             import_module(f"{self.package}.{self.probe}")
-        # A ValueError says that librt's binary interface has changed.
+        # A ValueError means that librt's binary interface has changed.
         except (ImportError, ValueError) as error:
             for name, path in paths.items():
                 path.remove(folders[name])

@@ -1,9 +1,37 @@
-"""The interfaces through which a node and a client reach the outside: time, randomness, disk, network, threads.
+"""The ports: the interfaces through which a node or a client reaches the outside world.
 
-Decision logic is pure and uses none of these. Code with side effects is given an
-implementation: `barnabas.host` on a real machine, `barnabas.testing.sim` in the simulator.
+Code that makes decisions is pure, and uses no port. Code with side effects is given implementations
+of them: `barnabas.host` on a real machine, and `barnabas.testing.sim` in the simulator. The same
+node can therefore run deterministically, with faulty disks and networks. For that to hold, callers
+must rely only on the contracts stated here.
 
-Units: times are milliseconds (int), sizes are bytes, paths are absolute `str`.
+| Clock, Random                       time, timers and random numbers
+| Executor, Bench                     blocking jobs, run off the event loop
+| Disk, File, Span                    the file system
+| Network, Listener                   opening TCP connections
+| Transport, StreamProtocol           the two directions of one connection
+| Machine                             the process's resource usage and memory
+| ObjectStore                         a bucket, or a folder that acts as one
+
+`Ports` bundles those that every node needs. An `ObjectStore` is opened separately, by its URL.
+
+Threads. Every callback runs on the event loop, so callers need no locks. Methods of `Disk`, `File`
+and `ObjectStore` may block, so slow calls belong in an `Executor` job. `File.pread_nowait` and
+`File.span_nowait` exist to read on the event loop without blocking.
+
+Durability. A write may be lost in a power cut until it is synced, and contents and names are synced
+separately:
+
+- A file's contents are durable after `File.sync` or `Disk.sync_files`.
+- Creating, renaming or deleting a file is durable after `Disk.sync_dir` of its directory.
+- A failed sync can't be retried, because the system may have dropped the data (see `File.sync`).
+- A write to an `ObjectStore` is durable when it returns.
+
+Errors. Disks, object stores and new connections fail with `OSError`. The failure of an open
+connection is reported to `StreamProtocol.connection_lost`.
+
+Units. Times are milliseconds (`int`) unless the name says otherwise. Sizes are bytes, and paths are
+absolute `str`.
 """
 
 from __future__ import annotations
@@ -19,11 +47,14 @@ class Timer(Protocol):
     """A pending call made by `Clock.call_later`."""
 
     def cancel(self) -> None:
-        """Cancel the call; harmless when it already ran."""
+        """Cancel the call. Does nothing if it has already run."""
 
 
 class Clock(Protocol):
-    """Wall clock for what is stored, monotonic clock for durations, and the only source of timers."""
+    """Time and timers. Use the wall clock for stored times, and the monotonic clock for durations.
+
+    Timers must come from here or from `Network.call_later`, and not from the event loop directly.
+    """
 
     def wall_ms(self) -> int:
         """Milliseconds since the epoch; may jump."""
@@ -35,12 +66,13 @@ class Clock(Protocol):
     def monotonic_ns(self) -> Callable[[], int]:
         """A function that returns monotonic nanoseconds, for timing short operations.
 
-        On a real machine it is a C function: hot paths keep it and call it twice per request.
+        On a real machine it is a C function. Hot paths keep a reference to it, and call it twice
+        per request.
         """
 
     @property
     def wall_ns(self) -> Callable[[], int]:
-        """The same for the wall clock."""
+        """A function that returns nanoseconds since the epoch, for use on hot paths."""
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
         """Run `callback` on the event loop after `delay_ms`."""
@@ -50,39 +82,48 @@ class Clock(Protocol):
 
 
 class Random(Protocol):
-    """A source of random numbers; seeded in the simulator."""
+    """A source of random numbers. In the simulator it is seeded, so that runs can be repeated."""
 
     def bytes(self, n: int) -> bytes:
-        """`n` random bytes, fit for identifiers."""
+        """`n` random bytes, suitable for identifiers."""
 
     def below(self, n: int) -> int:
         """A uniform integer in [0, n)."""
 
 
 class Executor(Protocol):
-    """Runs blocking jobs off the event loop. One hop costs about 90 µs: use it per round, not per request."""
+    """Runs blocking jobs off the event loop.
+
+    The round trip to a thread costs about 90 µs. So submit one job for many requests together, and
+    not one for each request.
+    """
 
     def submit(
         self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]
     ) -> None:
-        """Run `job` off the loop, then `done(result, error)` on the loop."""
+        """Run `job` off the event loop, then call `done(result, error)` on the event loop.
+
+        `error` is the exception that the job raised, or None.
+        """
 
     async def run(self, job: Callable[[], T]) -> T:
-        """Run `job` off the loop and return its result or raise its error."""
+        """Run `job` off the event loop, and return its result or raise its exception."""
 
     @property
     def unfinished(self) -> int:
-        """Jobs that were submitted and are not done: in the queue or running."""
+        """The number of jobs that are queued or running."""
 
     def pause(self, delay_ms: int, meanwhile: Callable[[], None]) -> bool:
-        """For a job that waits for something: have `meanwhile` called on the loop, and sleep.
+        """Sleep for `delay_ms` inside a job that is waiting for a resource, and return True.
 
-        Other jobs go on in its place. Returns False at once if the caller is no job of this executor or of
-        a dedicated one, as on the loop.
+        `meanwhile` is called on the event loop, and other jobs keep running during the pause.
+
+        Returns False without sleeping if the caller is not a job of this executor or of a dedicated
+        one. That is the case on the event loop, for example.
         """
 
     def dedicated(self) -> Executor:
-        """An executor whose jobs never queue behind this one's. It is closed with this one."""
+        """Create an executor whose jobs never queue behind ours. It is closed with this one."""
 
     def stream(
         self,
@@ -92,12 +133,15 @@ class Executor(Protocol):
         *,
         bytes_per_second: float,
     ) -> Callable[[], None]:
-        """Run a long `job`, in its own process on a real machine. On the loop, `item` is called
-        with each value that it yields, and `done` when it ends.
+        """Start a long `job` that yields results, and return a function that cancels it.
 
-        `job` and all that it yields must be picklable, and it must be safe to stop at any point
-        (`WorkerLost`): when it is cancelled by the function returned, when this process ends, or
-        when the operating system ends the other one. `bytes_per_second` limits its reads and writes.
+        On a real machine the job runs in a separate process, so `job` and everything that it yields
+        must be picklable. On the event loop, `item` is called with each value that the job yields.
+        Finally `done` is called with its exception, or None. `bytes_per_second` limits the job's
+        reads and writes.
+
+        The job must be safe to kill at any point. It is killed when it is cancelled, when this
+        process ends, or when the operating system ends its process. The error is then `WorkerLost`.
         """
 
 
@@ -106,7 +150,7 @@ class WorkerLost(Exception):
 
 
 class Bench(Protocol):
-    """The disk and the rate limiter of a job that `Executor.stream` runs."""
+    """The environment of a job that `Executor.stream` runs: a disk and a rate limiter."""
 
     @property
     def disk(self) -> Disk:
@@ -117,20 +161,22 @@ class Bench(Protocol):
 
 
 class Span(Protocol):
-    """A range of a file that is in the page cache. It can be sent without a copy
-    (`Transport.sendfile`), even when the file is closed or deleted meanwhile."""
+    """A range of a file that is in the page cache, and can be sent without a copy.
+
+    Pass it to `Transport.sendfile`. It stays valid even if the file is closed or deleted.
+    """
 
     def __len__(self) -> int: ...
     def read(self, start: int) -> bytes:
-        """The bytes from `start`, counted from the beginning of the span, to its end.
+        """Read from `start`, an offset within the span, to the span's end.
 
-        Raises `OSError`, and `EOFError` when the file has lost some of them.
+        Raises `EOFError` if the file has been truncated within the span, and `OSError`.
         """
 
     def send(self, descriptor: int) -> int:
-        """Send as much as a non-blocking socket accepts; returns the number of bytes sent.
+        """Send as much of the span as a non-blocking socket accepts. Returns the bytes sent.
 
-        Raises `OSError` when the socket is not connected any more.
+        Raises `OSError` if the socket is disconnected.
         """
 
 
@@ -139,35 +185,37 @@ class File(Protocol):
 
     @property
     def path(self) -> str:
-        """The absolute path it was opened under."""
+        """The absolute path under which the file was opened."""
 
     def size(self) -> int:
         """Current length in bytes."""
 
     def pread(self, n: int, position: int) -> bytes:
-        """Up to `n` bytes from `position`; fewer at the end of the file; blocks on a cold page."""
+        """Read `n` bytes at `position`, or fewer at the end of the file. Blocks if not cached."""
 
     def pread_nowait(self, n: int, position: int) -> bytes | None:
-        """Like `pread`, but `None` when the bytes are not in the page cache (RWF_NOWAIT)."""
+        """Like `pread`, but returns None if the bytes are not in the page cache (RWF_NOWAIT)."""
 
     def span_nowait(self, n: int, position: int) -> Span | None:
-        """Like `pread_nowait`, but returns a `Span`. Also `None` where spans are unsupported."""
+        """Like `pread_nowait`, but returns a `Span`. Always None where spans are unsupported."""
 
     def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
         """Write all `buffers` at `position`, retrying short writes; returns the bytes written."""
 
     def truncate(self, size: int) -> None:
-        """Cut or zero-extend to `size`."""
+        """Shorten the file to `size`, or extend it with zeros."""
 
     def sync(self) -> None:
-        """fdatasync. After an error the file must be abandoned, never synced again.
+        """Make the file's contents durable (fdatasync).
 
-        The lost bytes may stay readable, also for the next process, and no sync writes them. So bytes
-        that are found after a crash count as durable only once they have been written again.
+        After a failure, abandon the file and never sync it again. The bytes that failed may stay
+        readable from the page cache, even for the next process, but no later sync writes them.
+        Bytes that are found after a crash therefore count as durable only after they have been
+        written again.
         """
 
     def close(self) -> None:
-        """Close; harmless twice."""
+        """Close the file. Idempotent."""
 
 
 WINDOWS_DEVICES: Final = frozenset(
@@ -178,18 +226,24 @@ WINDOWS_DEVICES: Final = frozenset(
 class Disk(Protocol):
     """A file system. Every method may block and may raise `OSError`.
 
-    An open file stays usable when it or its directory is renamed, and when it is replaced or removed.
+    An open file stays usable if it or its directory is renamed, and if it is replaced or removed.
     """
 
     @property
     def reserved_names(self) -> frozenset[str]:
-        """What a name may not have before its first dot, in lower case."""
+        """File names that the system reserves, in lower case, such as `con` on Windows.
+
+        The part of a name before its first dot must not be one of them.
+        """
 
     def open(self, path: str, *, create: bool = False) -> File:
-        """Open for reading and writing; `create` makes an empty file when it is absent (never truncates)."""
+        """Open a file for reading and writing, without truncating it.
+
+        With `create`, a missing file is created empty.
+        """
 
     def exists(self, path: str) -> bool:
-        """Whether a file or directory is there. An error in finding that out is raised."""
+        """Whether a file or directory exists at `path`. Raises if that can't be determined."""
 
     def is_dir(self, path: str) -> bool:
         """Whether `path` is a directory."""
@@ -198,22 +252,22 @@ class Disk(Protocol):
         """Names in a directory, sorted."""
 
     def make_dirs(self, path: str) -> None:
-        """Create a directory and its parents; harmless when present."""
+        """Create a directory and its parents. Does nothing if it exists."""
 
     def rename(self, source: str, target: str) -> None:
-        """Atomic rename that replaces `target`; durable only after `sync_dir` of the parent."""
+        """Rename atomically, replacing `target`. Durable only after `sync_dir` of the parent."""
 
     def unlink(self, path: str) -> None:
-        """Remove a file; harmless when absent."""
+        """Remove a file. Does nothing if it doesn't exist."""
 
     def remove_tree(self, path: str) -> None:
-        """Remove a directory and all below it; harmless when absent."""
+        """Remove a directory and everything in it. Does nothing if it doesn't exist."""
 
     def sync_dir(self, path: str) -> None:
-        """fsync of the directory itself (names, not contents)."""
+        """Make the directory's entries durable. This does not sync the contents of its files."""
 
     def sync_files(self, files: Sequence[File]) -> None:
-        """Make the contents of all `files` durable, the cheapest way the host knows."""
+        """Make the contents of all `files` durable, in the cheapest way that the platform has."""
 
     def file_size(self, path: str) -> int:
         """Length of a file in bytes, without opening it."""
@@ -225,27 +279,28 @@ class Disk(Protocol):
         """Set the last modification time."""
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Take the POSIX record lock on `path` (created if absent); returns the release.
+        """Take the POSIX record lock on `path`, and return the function that releases it.
 
-        Raises `BlockingIOError` when another process holds it.
+        The file is created if it is missing. Raises `BlockingIOError` if another process holds the
+        lock.
         """
 
     def file_id(self, path: str) -> tuple[int, int]:
-        """(device, inode) of a file: a copy has others, and a link has the same."""
+        """The (device, inode) of a file. A hard link has the same id, and a copy has another."""
 
     def inode_generation(self, path: str) -> int:
-        """Differs between files that had the same inode; 0 if the file system does not say."""
+        """A number that distinguishes files that reuse an inode. 0 if the file system has none."""
 
     def changed_ns(self, path: str) -> int:
-        """A file's ctime, which no copy of the file keeps; 0 if the disk has none."""
+        """A file's ctime in nanoseconds, which copying never preserves. 0 if there is none."""
 
     def usage(self, path: str) -> tuple[int, int]:
         """(total, usable) bytes of the volume that holds `path`."""
 
     def free_inodes(self, path: str) -> int:
-        """How many more files the volume with the directory `path` can hold; -1 without a limit.
+        """How many more files fit on the volume of the directory `path`. -1 if unlimited.
 
-        It opens the directory, so it also fails when there are no file descriptors.
+        It opens the directory, so it also fails if the process is out of file descriptors.
         """
 
 
@@ -255,54 +310,61 @@ class ObjectInfo(NamedTuple):
     key: str
     size: int
     modified_ms: int
-    """By the store's clock."""
+    """When the object was last written, by the store's clock."""
 
 
 class ObjectStore(Protocol):
-    """Named, immutable byte strings below one URL: a bucket's prefix, or a folder.
+    """Immutable byte strings, stored by key under one URL: a prefix in a bucket, or a folder.
 
-    A key is a relative path such as `a/b/c.log`, and is never a folder of another key. A write is
-    atomic, and durable when it returns. Every method blocks, may be called from any thread, and may
-    raise `OSError`. A write that raised may still have taken effect.
+    A key is a relative path such as `a/b/c.log`. It must not also be a folder in another key. A
+    write is atomic, and is durable when it returns. A write that raised may still have taken
+    effect.
+
+    Every method blocks, may be called from any thread, and may raise `OSError`.
     """
 
     @property
     def url(self) -> str:
-        """Where the store is, without credentials."""
+        """The store's location, without any credentials."""
 
     def put(self, key: str, chunks: Iterable[Buffer]) -> None:
-        """Store the concatenated `chunks`, replacing any object of that key. Memory is bounded."""
+        """Store the concatenated `chunks` under `key`, replacing any existing object.
+
+        The chunks are streamed, so memory is bounded. The exceptions are a cloud store with custom
+        headers and `WaitingStore`, which hold the whole object.
+        """
 
     def create(self, key: str, data: Buffer) -> None:
-        """Store `data` if the key is free, else raise `FileExistsError`. One of several callers wins.
+        """Store `data` under `key`, or raise `FileExistsError` if the key exists.
 
-        A request that the store's client retried can fail against its own first attempt.
+        Of several concurrent callers, only one succeeds. If the store's client retries a request
+        whose first attempt had succeeded, the caller gets `FileExistsError` for its own object.
         """
 
     def get(self, key: str, start: int = 0, length: int | None = None) -> bytes:
-        """Up to `length` bytes from `start`, fewer at the end. Raises `FileNotFoundError`."""
+        """Read `length` bytes from `start`, or fewer at the end. Raises `FileNotFoundError`."""
 
     def head(self, key: str) -> ObjectInfo:
-        """The object's size and age. Raises `FileNotFoundError`."""
+        """The object's size and modification time. Raises `FileNotFoundError`."""
 
     def list(self, folder: str = "") -> Iterator[ObjectInfo]:
         """All objects at any depth below `folder` (`a/b`, no final slash), in no particular order."""
 
     def delete(self, key: str) -> None:
-        """Remove an object; harmless when absent."""
+        """Remove an object. Does nothing if it doesn't exist."""
 
 
 class Transport(Protocol):
-    """The sending half of one connection, in the shape of asyncio's transports."""
+    """The sending side of one connection, modelled on asyncio's transports."""
 
     def write(self, data: Buffer) -> None:
-        """Queue bytes."""
+        """Queue bytes for sending. A mutable buffer must not change until it has been sent."""
 
     def writelines(self, buffers: Sequence[Buffer]) -> None:
-        """Queue several buffers as one."""
+        """Queue several buffers, as if they were one."""
 
     def sendfile(self, span: Span) -> None:
-        """Queue bytes of a file, without reading them where the platform can."""
+        """Queue a span of a file. If the platform allows, it is sent without being read first."""
 
     def pause_reading(self) -> None:
         """Stop delivering received bytes."""
@@ -317,15 +379,19 @@ class Transport(Protocol):
         """Close now, dropping what is queued."""
 
     def get_write_buffer_size(self) -> int:
-        """Bytes queued and not yet taken by the kernel."""
+        """The number of bytes that are queued and not yet passed to the kernel."""
 
     def expect(self, n: int) -> None:
-        """Deliver nothing until `n` bytes have arrived, where the platform supports that.
-        The setting holds until the next call, and starts at 1."""
+        """Hint that no data should be delivered until `n` bytes have arrived.
+
+        Some platforms ignore it. The value applies until the next call, and is initially 1.
+        """
 
     def unacknowledged(self) -> int:
-        """Bytes written that the peer's kernel has not acknowledged, as far as is known. Near zero
-        for a client that reads each response before its next request."""
+        """How many written bytes the peer's kernel has not acknowledged, as far as is known.
+
+        It is near zero for a client that reads each response before it sends its next request.
+        """
 
     @property
     def peer(self) -> tuple[str, int]:
@@ -337,18 +403,25 @@ class Transport(Protocol):
 
 
 class StreamProtocol(Protocol):
-    """The receiving half of one connection. Called on the event loop, never concurrently.
+    """The receiving side of one connection. It is called on the event loop, never concurrently.
 
-    Bytes are delivered in two steps so that a large frame lands in its own buffer without a copy:
-    `get_buffer` returns writable memory, `buffer_updated(n)` says that `n` bytes are there.
+    `connection_made` is called first, and `connection_lost` last. `pause_writing` and
+    `resume_writing` report that the transport's write buffer is full, or has drained.
+
+    Bytes are delivered in two steps, so that a large frame is read into its final buffer without a
+    copy. `get_buffer` returns writable memory, and `buffer_updated(n)` reports that `n` bytes were
+    written to it.
     """
 
     def connection_made(self, transport: Transport) -> None: ...
     def get_buffer(self, sizehint: int) -> memoryview: ...
     def buffer_updated(self, nbytes: int) -> None: ...
     def eof_received(self) -> bool | None:
-        """The peer sends no more. The transport closes itself, unless this is true: then it stays
-        open for what is still to be written, until it is closed."""
+        """Called when the peer has finished sending.
+
+        Return True to keep the transport open for writing; you must then close it yourself.
+        Otherwise the transport closes itself.
+        """
 
     def connection_lost(self, error: BaseException | None) -> None: ...
     def pause_writing(self) -> None: ...
@@ -360,14 +433,14 @@ class Listener(Protocol):
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port it really listens on (port 0 resolved)."""
+        """The host and port that the socket is bound to. For port 0, the port that was assigned."""
 
     def close(self) -> None:
         """Stop accepting; open connections stay."""
 
 
 class Network(Protocol):
-    """Streams of bytes between nodes and clients."""
+    """Opens and accepts the TCP connections between nodes and clients."""
 
     async def listen(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, backlog: int = 50
@@ -378,26 +451,27 @@ class Network(Protocol):
         """Open a connection; returns after `connection_made`. Raises `OSError` when refused."""
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
-        """Run `callback` on the event loop after waiting `delay_ms` for a peer.
+        """Run `callback` on the event loop after `delay_ms`, as a timeout for a peer.
 
-        Like `Clock.call_later`, but it ignores a test clock's jumps, since peers take real time.
+        Unlike `Clock.call_later`, it ignores the jumps of a test's clock, because peers take real
+        time.
         """
 
 
 class Usage(NamedTuple):
-    """What the operating system counts for this process; -1 for a figure that is unavailable."""
+    """The operating system's statistics for this process. A figure that is unavailable is -1."""
 
     cpu_ns: int
-    """Of all threads, since the start."""
+    """The processor time of all threads since the process started."""
     resident_bytes: int
     virtual_bytes: int
     open_files: int
     max_files: int
     threads: int
     started_ms: int
-    """Since the epoch."""
+    """When the process started, in ms since the epoch."""
     read_bytes: int
-    """From and to the disk, since the start."""
+    """Bytes read from the disk since the process started. `written_bytes` counts writes."""
     written_bytes: int
 
 
@@ -409,26 +483,31 @@ class Machine(Protocol):
         """Whether `records/kernels` is compiled, which makes checking every record cheap."""
 
     def usage(self) -> Usage:
-        """The current resource usage. May block for a moment."""
+        """The current resource usage. May block briefly."""
 
     def loop_cpu_ns(self) -> int:
-        """Processor time of the event loop's thread. Call from there."""
+        """The processor time of the event loop's thread. Call it from that thread."""
 
     def resize(self, data: bytearray, size: int) -> None:
-        """Resize `data` to `size` bytes, without a copy if possible. New bytes are not cleared,
-        because clearing a megabyte takes as long as receiving it. Raises `BufferError` while
-        a view of `data` exists."""
+        """Resize `data` to `size` bytes, without a copy if possible.
+
+        New bytes are not cleared, because clearing a megabyte takes as long as receiving it. Raises
+        `BufferError` while a view of `data` exists.
+        """
 
     def keep(self) -> None:
         """Mark all current objects as long-lived, so that the garbage collector skips them."""
 
     def relax_gc(self, begins: bool) -> None:
-        """Begin or end a phase that creates many short-lived objects. Scanning them for
-        garbage would repeatedly block the loop for milliseconds."""
+        """Begin or end a phase that creates many short-lived objects.
+
+        Garbage collection is put off during the phase. Scanning these objects would repeatedly
+        block the event loop for milliseconds.
+        """
 
 
 class Ports(Protocol):
-    """All the interfaces that one node uses."""
+    """The set of ports that one node uses."""
 
     @property
     def clock(self) -> Clock: ...

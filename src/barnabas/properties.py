@@ -1,9 +1,13 @@
-"""Java's `.properties` text: the form of `server.properties` and `meta.properties`.
+"""Reads and writes Java's `.properties` format, as in `server.properties` and `meta.properties`.
 
-The rules are those of `java.util.Properties.load`: lines starting with `#` or `!` are comments; a
-key ends at the first `=`, `:` or blank that is not escaped; a line that ends in an odd number of
-backslashes goes on in the next line; `\\t`, `\\n`, `\\r`, `\\f` and `\\uXXXX` are escapes, any
-other escaped character is itself. Of a key that is there twice, the last value counts.
+The rules are those of `java.util.Properties.load`:
+
+- Lines that start with `#` or `!` are comments.
+- A key ends at the first `=`, `:` or whitespace that is not escaped.
+- A line that ends in an odd number of backslashes continues on the next line.
+- `\\t`, `\\n`, `\\r`, `\\f` and `\\uXXXX` are escapes. Any other escaped character stands for
+  itself.
+- If a key appears twice, its last value is used.
 """
 
 from __future__ import annotations
@@ -15,7 +19,8 @@ _BLANKS = " \t\f"
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _HEX = frozenset("0123456789abcdefABCDEF")
 _PEM_BLOCK = r"\s{0,80}-----BEGIN [A-Z0-9 ]+-----[A-Za-z0-9+/=\s]+-----END [A-Z0-9 ]+-----"
-#: One word, or a line of base64: the rest of a password or key, rather than a setting.
+#: Matches a stray line: a single word, or base64. Such a line is probably the continuation of a
+#: password or key, and not a setting.
 _STRAY = r"[^\s.=:]+\s*|(?![a-z]+=)[A-Za-z0-9+/]+=+\s*|[A-Za-z0-9+/]{40}.*"
 _DURATION = (
     r"[+-]?P(?=[0-9+\-T])(?:([+-]?[0-9]{1,19})D)?(?:T(?=[0-9+\-])(?:([+-]?[0-9]{1,19})H)?"
@@ -32,7 +37,7 @@ class ConfigError(ValueError):
 
 
 def reset_duration_ms(strategy: str) -> int | None:
-    """The duration of an offset reset `by_duration:PnDTnHnMn.nS`; None for any other text."""
+    """Parse the offset reset `by_duration:PnDTnHnMn.nS` into ms. None for any other text."""
     kind, _, text = strategy.partition(":")
     found = re.fullmatch(_DURATION, text, re.IGNORECASE | re.ASCII)
     if kind != "by_duration" or found is None or "-" in text:
@@ -56,10 +61,12 @@ def load(text: str) -> dict[str, str]:
 
 
 def load_handwritten(text: str) -> tuple[dict[str, str], list[int]]:
-    """`load` for a file that a person wrote; also returns the numbers of the lines that it left out.
+    """Like `load`, but tolerates the mistakes of a file that a person wrote.
 
-    PEM text may be pasted as a value without backslashes. What is left out looks like the rest of a
-    secret, which a warning about an unknown name would print.
+    PEM text may be pasted as a value without backslashes at the line ends.
+
+    Lines that look like the continuation of a secret are skipped, because a warning about an
+    unknown setting would print them. Returns the properties and the numbers of the skipped lines.
     """
     text = "\n".join(_natural_lines(text))
     if "-----BEGIN " in text:
@@ -74,13 +81,15 @@ def load_handwritten(text: str) -> tuple[dict[str, str], list[int]]:
 
 
 def _natural_lines(text: str) -> Iterator[str]:
-    """Lines as Java ends them: at CR, LF or both (`splitlines` would know more ends)."""
+    """Split lines as Java does, at CR, LF or CRLF. `splitlines` would split at more characters."""
     return iter(text.replace("\r\n", "\n").replace("\r", "\n").split("\n"))
 
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Lines without comments, blank lines, leading blanks and line breaks that are escaped, each with
-    the number of the line that it begins in."""
+    """Yield each logical line, with the number of the line on which it begins.
+
+    Continued lines are joined. Comments, blank lines and leading whitespace are dropped.
+    """
     begun, first = "", 0
     for number, line in enumerate(_natural_lines(text), 1):
         first = first if begun else number
@@ -133,14 +142,14 @@ def _unescape(text: str) -> str:
 
 
 def _join_surrogates(text: str) -> str:
-    """One character for each pair of UTF-16 surrogates; a lone one becomes U+FFFD."""
+    """Combine each UTF-16 surrogate pair into one character. A lone surrogate becomes U+FFFD."""
     if not any("\ud800" <= char <= "\udfff" for char in text):
         return text
     return text.encode("utf-16-le", "surrogatepass").decode("utf-16-le", "replace")
 
 
 def dump(properties: Mapping[str, str], comments: Iterable[str] = ()) -> str:
-    """`properties` in the form of `meta.properties`: comment lines, then sorted `key=value`.
+    """Format `properties` as in `meta.properties`: comment lines, then sorted `key=value` lines.
 
     `load(dump(p)) == p` for every `p` without lone surrogates.
     """

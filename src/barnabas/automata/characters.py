@@ -1,4 +1,7 @@
-"""Literals, escapes and character classes of RE2's syntax. Bad syntax raises `ValueError`."""
+"""Parses the literals, escapes and character classes of RE2's syntax into predicates.
+
+A predicate tests one character. Bad syntax raises `ValueError`.
+"""
 
 from __future__ import annotations
 
@@ -38,21 +41,24 @@ _CASED_END: Final = 0x1F000
 
 
 class NeedsRe2(ValueError):
-    """A Unicode script, for which Python has no table, or a single byte."""
+    """The pattern uses a feature that only the real RE2 has.
+
+    That is a Unicode script, for which Python has no table, or the escape for a single byte.
+    """
 
     def __init__(self, token: str) -> None:
         super().__init__(f"{token} is unknown without the extra re2")
 
 
 def single(token: str, ignore_case: bool) -> Predicate:
-    """The predicate of one character or escape."""
+    """The predicate for one literal character or escape sequence."""
     if token[1:2] in tuple("dDsSwWpP"):
         return _named(token, ignore_case)
     return _folded(_literal(token).__eq__, ignore_case)
 
 
 def bracketed(text: str, at: int, ignore_case: bool) -> tuple[Predicate, int]:
-    """The predicate and the end of the class whose `[` is just before `at`."""
+    """Parse the class whose `[` is just before `at`. Returns its predicate and its end position."""
     negated = text.startswith("^", at)
     at += negated
     members: list[Predicate] = []
@@ -101,7 +107,7 @@ def _named(token: str, ignore_case: bool) -> Predicate:
 
 
 def _category(char: str) -> str:
-    """RE2 puts unassigned characters in no category."""
+    """A character's Unicode category. It is empty for an unassigned character, as in RE2."""
     return unicodedata.category(char).removeprefix("Cn")
 
 
@@ -111,7 +117,7 @@ def _folded(holds: Predicate, ignore_case: bool) -> Predicate:
 
 @cache
 def _cases() -> dict[str, set[str]]:
-    """Each cased letter with all its cases: `k` has `K` and the Kelvin sign."""
+    """Map each cased letter to all its case variants. For `k`, they include the Kelvin sign."""
     groups: dict[str, set[str]] = {}
     for char in map(chr, range(_CASED_END)):
         if (folded := char.casefold()) != char:

@@ -1,7 +1,12 @@
-"""Runs a program on a text. All paths advance together, so each character is read once.
+"""Matches a text against a compiled `Program`, in linear time.
 
-Whether a text matches is decided with cached transitions (a lazy DFA). Groups take a second, slower
-pass (Pike's machine), which runs only when one is asked for.
+A *path* is one possible way through the program. All paths advance together, one character at a
+time, so there is no backtracking.
+
+Whether a text matches is decided by a lazy DFA. Its state is the set of instructions that the paths
+have reached, and its transitions are cached. Finding the groups takes a second, slower pass (Pike's
+VM), which runs only when a group is requested. In that pass, each path carries *slots*: the start
+and end position of each group.
 """
 
 from __future__ import annotations
@@ -15,51 +20,60 @@ from typing import Final
 from barnabas.automata.characters import Predicate
 from barnabas.automata.program import Program
 
-#: `scan` yields after this many steps. A step is at most one visit to an instruction.
+#: `scan` yields after this many steps, so that its caller can do other work. A step is at most one
+#: visit to an instruction.
 STEPS_AT_ONCE: Final = 10_000
-#: The cache is emptied when its transitions and their states have this many entries.
+#: The cache of transitions is cleared when it exceeds this size, counting both the transitions and
+#: the instructions in their states.
 CACHE_MAX: Final = 50_000
-#: Anchors tell apart word characters, line ends, the text's ends (""), and the rest (" ").
+#: The kinds of character that anchors distinguish: a word character ("w"), a newline, the start or
+#: end of the text (""), and any other character (" ").
 _KINDS: Final = {"": "", "\n": "\n"} | dict.fromkeys(f"{string.ascii_letters}{string.digits}_", "w")
 
 _Slots = tuple[int, ...]
-#: The next instruction and the slots of each path, the preferred path first.
+#: The live paths, in order of preference. Each maps its next instruction's index to its slots.
 _Paths = dict[int, _Slots]
-#: Stands for the instruction of a path that has reached the program's end.
+#: The instruction index of a path that has reached the end of the program.
 _MATCHED: Final = -1
 _State = frozenset[int]
 
 
 @cache
 def _anchors(before: str, after: str) -> str:
-    """The anchors that hold between two kinds of characters."""
+    """The anchors (letters of `^$AzbB`) that match between characters of these two kinds."""
     boundary = "b" if (before == "w") != (after == "w") else "B"
     return boundary + {"": "A^", "\n": "^"}.get(before, "") + {"": "z$", "\n": "$"}.get(after, "")
 
 
 class Pattern:
-    """The part of `re.Pattern` that Barnabas uses."""
+    """A compiled regular expression, with the subset of `re.Pattern`'s API that Barnabas uses."""
 
     def __init__(self, text: str, growth_max: int = 100_000) -> None:
-        """Repeats may add `growth_max` instructions. Raises `ValueError`."""
+        """Compile the pattern `text`. Raises `ValueError`.
+
+        Expanding repetitions such as `x{100}` may add at most `growth_max` instructions.
+        """
         program = Program(text, growth_max)
         self.pattern, self.groups, self.groupindex = text, program.groups, program.names
         self.steps = len(program.code) + len(text)
-        """The most steps per character. The text's length covers the members of classes."""
+        """An upper bound on the steps per input character.
+
+        The pattern's length is added to account for testing the members of character classes.
+        """
         self._code = program.code
         self._transitions: dict[tuple[_State, str, str, bool], tuple[_State, str, bool]] = {}
         self._cached = 0
 
     def fullmatch(self, text: str) -> Match | None:
-        """A match of the whole text."""
+        """Match the whole text, or return None."""
         return self._find(text, 0, whole=True)
 
     def match(self, text: str, at: int = 0) -> Match | None:
-        """A match that starts at `at`."""
+        """Match starting at the position `at`, or return None."""
         return self._find(text, at)
 
     def search(self, text: str) -> Match | None:
-        """The leftmost match."""
+        """Find the leftmost match, or return None."""
         return self._find(text, 0, anywhere=True)
 
     def _find(
@@ -72,7 +86,10 @@ class Pattern:
     def scan(
         self, text: str, at: int = 0, whole: bool = True, anywhere: bool = False
     ) -> Iterator[bool]:
-        """Yield False after each slice of work, and True at the end if the text matches."""
+        """Match incrementally. Yields False every `STEPS_AT_ONCE` steps, and True on a match.
+
+        If the text doesn't match, the iterator ends without yielding True.
+        """
         state, kind, steps = frozenset([0]), _KINDS.get(text[at - 1 : at], " "), 0
         for position in range(at, len(text) + 1):
             key = state, kind, (char := text[position : position + 1]), anywhere
@@ -93,7 +110,10 @@ class Pattern:
     def _transition(
         self, state: _State, kind: str, char: str, anywhere: bool
     ) -> tuple[_State, str, bool]:
-        """The state after `char`, its kind, and whether a match ends before it."""
+        """Compute one DFA transition. `kind` is the kind of the previous character.
+
+        Returns the state after `char`, the kind of `char`, and whether a match ends before `char`.
+        """
         paths = self._advance(dict.fromkeys(state, ()), kind, char, 0)
         matched = paths.pop(_MATCHED, None) is not None
         self._cached += 10 + len(paths)
@@ -122,7 +142,7 @@ class Pattern:
         return best
 
     def _advance(self, paths: _Paths, kind: str, char: str, position: int) -> _Paths:
-        """The paths after `char`. Of those that meet at an instruction, the preferred one goes on."""
+        """Advance all paths over `char`. Where paths merge, keep only the preferred one."""
         anchors = _anchors(kind, _KINDS.get(char, " "))
         pending, seen = list(reversed(paths.items())), set()
         verdicts: dict[Predicate, bool] = {}
@@ -149,7 +169,7 @@ class Pattern:
 
 
 class Match:
-    """The part of `re.Match` that Barnabas uses."""
+    """A successful match, with the subset of `re.Match`'s API that Barnabas uses."""
 
     def __init__(self, pattern: Pattern, text: str, find_slots: Callable[[], _Slots]) -> None:
         self._names, self._text, self._find_slots = pattern.groupindex, text, find_slots
@@ -159,12 +179,12 @@ class Match:
         return self._find_slots()
 
     def span(self, group: int | str = 0) -> tuple[int, int]:
-        """The start and the end of a group, or -1 for both."""
+        """The start and end of a group. Both are -1 if the group took no part in the match."""
         slot = 2 * (self._names[group] if isinstance(group, str) else group)
         return self._slots[slot], self._slots[slot + 1]
 
     def groups(self) -> tuple[str | None, ...]:
-        """The texts of all groups from the first on."""
+        """The texts of all groups, starting with group 1."""
         return tuple(map(self.group, range(1, len(self._slots) // 2)))
 
     def group(self, group: int | str = 0) -> str | None:

@@ -1,6 +1,7 @@
 """Compiles RE2's syntax to a nondeterministic automaton (Thompson's construction).
 
-Jumps are relative, so pieces of a program can be joined and repeated as plain lists.
+The automaton is a list of instructions. Jumps are relative, so parts of a program can be
+concatenated and repeated as plain lists.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ class Instruction(NamedTuple):
     """One state of the automaton."""
 
     jumps: tuple[int, ...] = (1,)
-    """The distances to the next instructions, the preferred one first."""
+    """The relative offsets of the possible next instructions, the preferred one first."""
     accepts: Predicate | None = None
-    """Consumes one character."""
+    """If set, the instruction consumes one character, which must satisfy this predicate."""
     anchor: str = ""
-    """Passes only at such a position: one of `^$AzbB`."""
+    """If set, the instruction matches only where this anchor holds. It is one of `^$AzbB`."""
     slot: int | None = None
-    """Records the position: group n starts in slot 2n and ends in slot 2n + 1."""
+    """If set, the current position is saved in this slot. Group n uses slots 2n and 2n + 1."""
 
 
 Code = list[Instruction]
@@ -65,7 +66,10 @@ class Program:
     """A compiled pattern. A match is a path from the first instruction to the end of `code`."""
 
     def __init__(self, text: str, growth_max: int) -> None:
-        """Repeats may add `growth_max` instructions. Raises `ValueError`."""
+        """Compile the pattern `text`. Raises `ValueError`.
+
+        Expanding repetitions such as `x{100}` may add at most `growth_max` instructions.
+        """
         self.groups = 0
         self.names: dict[str, int] = {}
         self._growth_left = growth_max
@@ -80,7 +84,7 @@ class Program:
         self.code = self._open.pop().code()
 
     def _read(self, token: re.Match[str]) -> int:
-        """Add a token, and return the position of the next."""
+        """Compile one token, and return the position of the next token."""
         word, end, group = token[0], token.end(), self._open[-1]
         pieces, ignore_case = group.branches[-1], "i" in group.flags
         if token["repeat"]:

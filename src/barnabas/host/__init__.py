@@ -1,6 +1,20 @@
-"""The real ports: the machine's event loop, sockets, files, threads and clocks.
+"""The implementations of `barnabas.ports` for a real machine, and other code that needs the OS.
 
-`loop = new_event_loop(); ports = open_ports(loop)`; or `run(main)` with `open_ports` inside.
+A port is an interface through which a node or a client reaches the outside world. Begin with
+`open_ports`, which returns all of them for one event loop. Get the loop from `new_event_loop()`, or
+call `open_ports` inside the coroutine that you pass to `run(main)`.
+
+| port          implemented in
+| Clock         `clock.py`
+| Random        `random_.py`
+| Executor      `executor.py` (threads), `subprocesses/` (long jobs in other processes)
+| Disk, File    `files/`
+| Network       `net/`, which also has TLS and HTTP
+| Machine       `system/`, which also has resource limits, signals and start-up checks
+| ObjectStore   `object_stores/`; opened by URL, not by `open_ports`
+
+`credentials/` loads key stores and fetches tokens. `background.py` runs an event loop in a thread
+for the blocking clients.
 """
 
 from __future__ import annotations
@@ -24,7 +38,7 @@ __all__ = ["OTHER_TIME", "HostPorts", "compressing_threads", "new_event_loop", "
 
 
 class HostPorts(NamedTuple):
-    """`ports.Ports` of this machine, bound to one event loop."""
+    """The `ports.Ports` of this machine, bound to one event loop."""
 
     clock: Clock
     random: HostRandom
@@ -34,18 +48,24 @@ class HostPorts(NamedTuple):
     machine: HostMachine
 
     def close(self) -> None:
-        """Wait for queued jobs and end the threads; idempotent. Locks and files stay open."""
+        """Wait for queued jobs and end the threads. Locks and files stay open. Idempotent."""
         self.executor.close()
         self.disk.close()
 
 
 OTHER_TIME: ContextVar[Callable[[asyncio.AbstractEventLoop, HostPorts], HostPorts] | None]
 OTHER_TIME = ContextVar("other time", default=None)
-"""Lets a test give the clients created in its context another clock."""
+"""A hook that lets a test give another clock to the clients created in its context.
+
+If it is set, `open_ports` passes the real ports through this function and returns the result.
+"""
 
 
 def compressing_threads() -> int:
-    """The size of a producer's thread pool. More threads than cores would slow its loop."""
+    """The size of a producer's thread pool: one thread per core, at least 2 and at most 4.
+
+    More threads than cores would slow down the producer's event loop.
+    """
     return min(max(os.cpu_count() or 1, 2), 4)
 
 
@@ -54,8 +74,9 @@ def open_ports(
 ) -> HostPorts:
     """Open the ports of this machine for `loop`.
 
-    `threads` bounds both the executor's threads and the parallel syncs of `sync_files`. `background`: see
-    `HostNetwork`.
+    `threads` limits both the executor's threads and the parallel syncs of `sync_files`. Set
+    `background` if the loop runs in a background thread. Socket writes then release the GIL (see
+    `HostNetwork`).
     """
     ports = HostPorts(
         clock=HostClock(loop),

@@ -1,7 +1,8 @@
-"""An event loop in a thread of its own, for callers that block.
+"""Runs an event loop in a background thread, for the blocking APIs.
 
-A signal handler may call in here while the code that it interrupted is in here too. So waiting takes no
-lock that the loop's thread needs, as `threading.Event` and `concurrent.futures.Future` would.
+A signal handler may call this module while the code that it interrupted is inside this module too.
+A waiting caller must therefore never hold a lock that the loop's thread needs. `threading.Event`
+and `concurrent.futures.Future` do take such a lock, so `Latch` is used instead.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ process_id = os.getpid
 at_exit = atexit.register
 
 EXIT_WAIT_S: Final = 60.0
-"""How long the end of the program waits for a loop that is still closing."""
+"""How long an exiting program waits for an event loop that is still shutting down."""
 
 
 class Latch:
-    """Set once, from any thread; others wait for it. Waiting can be interrupted by Ctrl-C."""
+    """A one-shot event that any thread can set or wait for. Ctrl-C interrupts a wait."""
 
     __slots__ = ("_waiters", "error", "is_set")
 
@@ -42,15 +43,18 @@ class Latch:
         self.error: BaseException | None = None
 
     def set(self, error: BaseException | None = None) -> None:
-        """Wake all waiters. With `error`, they raise it."""
+        """Wake all waiters. If `error` is given, they raise it."""
         self.error = error
         self.is_set = True
         while self._waiters:
-            with suppress(IndexError):  # another thread took the last one
+            with suppress(IndexError):  # another thread took the last waiter
                 self._waiters.pop().release()
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Wait up to `timeout` seconds; False on a timeout. Raises the error given to `set`."""
+        """Wait up to `timeout` seconds for `set`. Returns False on a timeout.
+
+        Raises the error that was given to `set`, if any.
+        """
         if not self.is_set:
             waiter = Lock()
             waiter.acquire()
@@ -66,11 +70,11 @@ class Latch:
 
 
 class LoopStopped(RuntimeError):
-    """The loop ended before a call was finished."""
+    """The event loop stopped before a call had finished."""
 
 
 class _Call:
-    """A coroutine that another thread waits for."""
+    """A coroutine that runs on the event loop while another thread waits for its result."""
 
     def __init__(self, work: Coroutine[Any, Any, Any]) -> None:
         self.latch = Latch()
@@ -92,10 +96,12 @@ class _Call:
 
 
 class LoopThread:
-    """Runs an event loop in a daemon thread until `stop`.
+    """Runs an event loop in a daemon thread until `stop` is called.
 
-    `stopped` makes the error for calls that the loop's end cuts off. With `survives_exit`, `sys.exit()`
-    in a task fails only that task. Raises `RuntimeError` where gevent or eventlet have replaced threads.
+    `stopped` creates the exception that `call` raises if the loop stops first. With
+    `survives_exit`, `sys.exit()` in a task fails only that task, and the loop keeps running.
+
+    The constructor raises `RuntimeError` if gevent or eventlet has replaced Python's threads.
     """
 
     def __init__(
@@ -132,21 +138,24 @@ class LoopThread:
 
     @property
     def is_current(self) -> bool:
-        """Whether the caller is on the loop's own thread."""
+        """Whether the caller is running on the event loop's thread."""
         return threading.current_thread() is self._thread
 
     @property
     def alive(self) -> bool:
-        """Whether the loop runs: not after `stop`, and never in a forked process."""
+        """Whether the event loop is running. False after `stop`, and always in a forked child."""
         return self.pid == os.getpid() and self._thread.is_alive()
 
     def soon(self, callback: Callable[[], object]) -> None:
-        """Call `callback` on the loop. Raises `RuntimeError` once it is stopped."""
+        """Schedule `callback` on the event loop. Raises `RuntimeError` if the loop is closed."""
         self.loop.call_soon_threadsafe(callback)
 
     def call(self, work: Coroutine[Any, Any, T], timeout: float | None = None) -> T:
-        """Run a coroutine on the loop and wait for its result. Ctrl-C cancels it, and so does the end
-        of `timeout` seconds, with `TimeoutError`."""
+        """Run a coroutine on the event loop, and wait for its result.
+
+        Ctrl-C cancels the coroutine. After `timeout` seconds it is cancelled too, and
+        `TimeoutError` is raised.
+        """
         if self.is_current:
             work.close()
             raise RuntimeError("a callback of the client must not wait for the client")
@@ -173,9 +182,9 @@ class LoopThread:
         return result
 
     def stop(self) -> None:
-        """Stop the loop and wait for the thread; idempotent."""
+        """Stop the event loop and wait for its thread. Idempotent."""
         if self.alive and not self.is_current:
-            with suppress(RuntimeError):  # it is ending already
+            with suppress(RuntimeError):  # the loop is closed already
                 self.soon(self._stop_loop)
             self._thread.join()
 
@@ -184,16 +193,19 @@ class LoopThread:
         self.loop.stop()
 
     def join_at_exit(self) -> None:
-        """The loop will stop by itself: let the end of the program wait for that."""
+        """Make the program wait at exit for this event loop, which will stop by itself."""
         at_exit(self.join)
 
     def join(self, timeout_s: float = EXIT_WAIT_S) -> None:
-        """Wait for a loop that stops by itself."""
+        """Wait up to `timeout_s` seconds for an event loop that will stop by itself."""
         if self.alive:
             self._thread.join(timeout_s)
 
     def end_after(self, work: Coroutine[Any, Any, object]) -> None:
-        """Run `work` on the loop, then stop the loop. It never waits, so a finalizer may call it."""
+        """Run `work` on the event loop, then stop the loop.
+
+        This method never blocks, so a finalizer may call it.
+        """
 
         def start() -> None:
             self._last = self.loop.create_task(work)
@@ -208,15 +220,22 @@ class LoopThread:
 def _report(
     loop: asyncio.AbstractEventLoop,
     context: dict[str, Any],
-    finalizing: Callable[[], bool] = sys.is_finalizing,  # the module's names are gone by then
+    # Bound here, because the module's globals are gone while the interpreter shuts down.
+    finalizing: Callable[[], bool] = sys.is_finalizing,
 ) -> None:
-    """The tasks of a client that is still open when the interpreter ends are not errors."""
+    """The loop's exception handler: the default one, but silent during interpreter shutdown.
+
+    A client that is still open at that point has unfinished tasks, and they are not errors.
+    """
     if not finalizing():
         loop.default_exception_handler(context)
 
 
 def _refuse_green_threads() -> None:
-    """An event loop in a greenlet would block all other greenlets, or be blocked by them."""
+    """Raise `RuntimeError` if gevent or eventlet has replaced threads with greenlets.
+
+    An event loop in a greenlet would block all other greenlets, or be blocked by them.
+    """
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched("threading"):
         library = "gevent"
@@ -231,8 +250,10 @@ def _refuse_green_threads() -> None:
 
 
 def at_fork(in_child: Callable[[], None]) -> None:
-    """Call `in_child` in every child process that Python forks. A fork made in C may skip it: compare
-    `process_id` as well."""
+    """Call `in_child` in every child process that Python forks.
+
+    A fork made by C code may skip the hook, so callers must also compare `process_id()`.
+    """
     if hasattr(os, "register_at_fork"):  # not on Windows
         os.register_at_fork(after_in_child=in_child)
 

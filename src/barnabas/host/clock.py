@@ -13,27 +13,28 @@ from typing import Final
 
 from barnabas.ports import Timer
 
-# Tests freeze time by replacing `time.monotonic_ns` (freezegun). Timeouts must go on all the same.
+# Libraries such as freezegun freeze time in tests by replacing `time.monotonic_ns`. Timeouts must
+# still expire, so this reads the clock through a function that they leave alone.
 _monotonic_ns: Final[Callable[[], int]] = (
     partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
     if hasattr(time, "clock_gettime_ns")
-    # Windows, where `monotonic_ns` moves in steps of 16 ms before Python 3.13.
+    # On Windows, `monotonic_ns` advances in steps of 16 ms before Python 3.13.
     else partial(time.perf_counter_ns)
 )
 
 
 def monotonic_ms() -> int:
-    """Milliseconds from an arbitrary start; never goes back. For threads without a loop."""
+    """Monotonic milliseconds from an arbitrary start. For threads that have no event loop."""
     return _monotonic_ns() // 1_000_000
 
 
 def wall_ms() -> int:
-    """Milliseconds since the epoch; may jump. For threads without a loop."""
+    """Milliseconds since the epoch, which may jump. For threads that have no event loop."""
     return time.time_ns() // 1_000_000
 
 
 class _ThreadTimer:
-    """A timer for a loop whose own clock is frozen."""
+    """A timer that waits in a thread, for use while a test has frozen the event loop's clock."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, delay_ms: int, callback: Callable[[], None]
@@ -53,7 +54,7 @@ class _ThreadTimer:
             self._callback()
 
     def cancel(self) -> None:
-        """Forget the call."""
+        """Cancel the callback, even if it is already queued on the event loop."""
         self._callback = None
         self._timer.cancel()
 
@@ -64,18 +65,19 @@ def _wake(future: asyncio.Future[None]) -> None:
 
 
 class HostClock:
-    """`ports.Clock` over the operating system and one event loop.
+    """The `ports.Clock` that uses the operating system's clocks and one event loop's timers.
 
-    uvloop rounds timers to milliseconds and counts from the start of the current loop iteration,
-    so a callback may run up to one iteration early by `monotonic_ms`: compare deadlines when it
-    runs, do not assume that they have passed.
+    uvloop rounds timers to milliseconds and counts from the start of the current loop iteration.
+    Measured by `monotonic_ms`, a callback may therefore run up to one iteration early. A callback
+    must check its deadline, and not assume that it has passed.
     """
 
     __slots__ = ("_freezable", "_loop", "monotonic_ns", "wall_ns")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._freezable = isinstance(loop, asyncio.BaseEventLoop)  # uvloop reads the clock in C
+        # Uvloop reads the clock in C, where a test can't freeze it.
+        self._freezable = isinstance(loop, asyncio.BaseEventLoop)
         self.monotonic_ns = _monotonic_ns
         self.wall_ns = time.time_ns
 
@@ -88,6 +90,7 @@ class HostClock:
         return _monotonic_ns() // 1_000_000
 
     def _frozen(self) -> bool:
+        """Whether a test has replaced `time.monotonic`, which asyncio's timers depend on."""
         return self._freezable and type(time.monotonic) is not BuiltinFunctionType
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> Timer:

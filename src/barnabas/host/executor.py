@@ -1,4 +1,16 @@
-"""Blocking jobs on a few threads, finished on the event loop."""
+"""Runs blocking jobs on a small thread pool, and delivers their results on the event loop.
+
+The loop puts jobs in one queue, from which the threads take them. Each thread appends its results
+to a second queue and wakes the loop, which calls the jobs' `done` callbacks.
+
+Two rare cases need more:
+
+- A job may call `pause` to wait for a resource that only a later job will free. If every thread
+  were paused, that later job would never run. So a temporary thread, a "stand-in", is started in
+  place of a paused one. It runs queued jobs and ends when the queue is empty.
+- The system may refuse to start a thread. An executor with no thread at all is "starved". A
+  dedicated executor then passes its jobs to its parent. Any other retries after `START_AGAIN_S`.
+"""
 
 from __future__ import annotations
 
@@ -22,23 +34,25 @@ _Job: TypeAlias = tuple[Callable[[], Any], Callable[[Any, BaseException | None],
 _Finished: TypeAlias = tuple[Callable[[Any, BaseException | None], None], Any, BaseException | None]
 
 JOIN_TIMEOUT_S = 10.0
-"""How long `close` waits for running jobs; a disk that hangs must not hang the shutdown too."""
+"""How long `close` waits for each thread, so that a hung disk doesn't hang the shutdown too."""
 MAX_STAND_INS = 64
-"""Threads that take the place of paused ones."""
+"""The most temporary threads that may run in place of paused ones."""
 START_AGAIN_S = 0.1
 
 log = logging.getLogger("barnabas.host")
 _current = threading.local()
-"""On a thread of an executor, `executor` is that."""
+"""Thread-local state. On an executor's thread, `_current.executor` is that executor."""
 
 
 class HostExecutor:
-    """`ports.Executor` over threads of its own, started when first needed.
+    """The `ports.Executor` that runs jobs on its own threads, which it starts on demand.
 
-    Completions that pile up while the loop is busy share one wake-up of the loop. Not
-    `concurrent.futures`, whose future, condition and wait list cost more: measured per job on
-    uvloop 70 µs against 87 for `run_in_executor` one at a time, 31 against 164 for 20,000 at once;
-    42 for `submit` one at a time.
+    Jobs that finish while the event loop is busy share one wake-up of the loop.
+
+    It does not use `concurrent.futures`, whose future, condition and wait list cost more. Measured
+    on uvloop, a single job takes 70 µs with `run`, 42 µs with `submit` and 87 µs with
+    `run_in_executor`. With 20,000 jobs queued together, each takes 31 µs with `run` and 164 µs with
+    `run_in_executor`.
     """
 
     __slots__ = (
@@ -70,23 +84,26 @@ class HostExecutor:
         self._workers: Workers | None = None
         self._children: list[HostExecutor] = []
         self._parent: HostExecutor | None = None
-        #: Threads whose job has paused. They count as waiting until it ends, since an attempt between
-        #: two pauses may block too: on Windows, a rename of a held file takes a second to fail.
+        #: The ids of the threads whose job has called `pause`. A thread counts as paused until its
+        #: job ends, because an attempt between two pauses may block too. On Windows, for example,
+        #: renaming a file that another program has open takes a second to fail.
         self._paused: set[int] = set()
         self._stand_ins: list[threading.Thread] = []
-        #: It has no thread, because the system refuses to start one.
+        #: Set the first time that this executor is left without a thread, so that the error is
+        #: logged only once.
         self._starved = False
 
     def submit(
         self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]
     ) -> None:
-        """Run `job` off the loop, then `done(result, error)` on the loop. Call from the loop.
+        """Run `job` in a thread, then `done(result, error)` on the event loop.
 
-        Raises RuntimeError after `close`.
+        Call it from the event loop. Raises `RuntimeError` after `close`.
         """
         if self._max_threads == 0:
             raise RuntimeError("executor is closed")
-        # `_idle` counts jobs that a running thread can still take; only the loop touches it.
+        # `_idle` is the number of threads minus the unfinished jobs, so it is negative when jobs
+        # have to queue. Only the event loop changes it.
         self._idle -= 1
         if self._idle < 0 and len(self._threads) < self._max_threads:
             self._start_thread()
@@ -97,9 +114,9 @@ class HostExecutor:
             self._stand_in()
 
     async def run(self, job: Callable[[], T]) -> T:
-        """Run `job` off the loop and return its result or raise its error.
+        """Run `job` in a thread, and return its result or raise its exception.
 
-        When the caller is cancelled the job still runs to its end; its result is dropped.
+        If the caller is cancelled, the job still runs to its end, and its result is dropped.
         """
         future: asyncio.Future[T] = self._loop.create_future()
 
@@ -116,11 +133,15 @@ class HostExecutor:
 
     @property
     def unfinished(self) -> int:
-        """Jobs that are queued or running. `_idle` is the threads' spare capacity."""
+        """The number of jobs that are queued or running."""
         return len(self._threads) - self._idle
 
     def pause(self, delay_ms: int, meanwhile: Callable[[], None]) -> bool:
-        """See `ports.Executor`."""
+        """From inside a job, schedule `meanwhile` on the event loop and sleep for `delay_ms`.
+
+        Returns False without sleeping if the caller is not a job, or if its executor or loop is
+        closed. See `ports.Executor.pause`.
+        """
         owner: HostExecutor | None = getattr(_current, "executor", None)
         if owner is None or not owner._max_threads:
             return False
@@ -134,7 +155,7 @@ class HostExecutor:
         return True
 
     def dedicated(self) -> HostExecutor:
-        """An executor with a thread of its own, which is closed with this one."""
+        """Create a separate executor with one thread. It is closed together with this executor."""
         self._children.append(HostExecutor(self._loop, 1))
         self._children[-1]._parent = self
         return self._children[-1]
@@ -147,9 +168,9 @@ class HostExecutor:
         *,
         bytes_per_second: float,
     ) -> Callable[[], None]:
-        """Run `job` in a process of its own; see `ports.Executor`. Call from the loop.
+        """Run `job` in a worker process, as `ports.Executor.stream` describes.
 
-        Raises RuntimeError after `close`.
+        Call it from the event loop. Raises `RuntimeError` after `close`.
         """
         if self._max_threads == 0:
             raise RuntimeError("executor is closed")
@@ -160,9 +181,10 @@ class HostExecutor:
         return self._workers.stream(job, item, done, bytes_per_second)
 
     def close(self, *, wait: bool = True) -> None:
-        """Let queued jobs finish, then end the threads. Their `done` calls may not run any more.
+        """Let the queued jobs finish, then end the threads. Streamed jobs are aborted.
 
-        Streamed jobs are cut off. Without `wait` threads end when their jobs do.
+        The `done` callbacks of the remaining jobs might never be called. With `wait=False` this
+        returns immediately, and the threads end when their jobs do.
         """
         self._max_threads = 0
         for child in self._children:
@@ -181,8 +203,8 @@ class HostExecutor:
             self._idle += 1
 
     def _new_thread(self, name: str, take: Callable[[], _Job | None]) -> threading.Thread | None:
-        """None if the system can't start another thread."""
-        # Daemon: a thread stuck in a dead disk must not keep the process alive.
+        """Start a thread that runs the jobs that `take` returns. None if the system refuses."""
+        # A daemon thread, so that one that hangs on a dead disk doesn't keep the process alive.
         name = f"barnabas-executor-{name}"
         thread = threading.Thread(target=self._work, args=(take,), name=name, daemon=True)
         try:
@@ -192,7 +214,7 @@ class HostExecutor:
         return thread
 
     def _starve(self) -> None:
-        """Without a thread of its own, it lets its parent run the jobs, or tries again soon."""
+        """Handle having no thread: pass the queued jobs to the parent, or else retry later."""
         if not self._starved:
             log.error(
                 "the process is out of threads (ulimit -u, pids.max), so disk work is delayed"
@@ -212,7 +234,10 @@ class HostExecutor:
                 self._loop.call_later(START_AGAIN_S, self._start_late)
 
     def _stand_in(self) -> None:
-        """A job has paused. It may wait for what a later job will free, so those must not wait for it."""
+        """Start a temporary thread if jobs are queued while a thread is paused.
+
+        The paused job may be waiting for a resource that a queued job will free.
+        """
         self._stand_ins = [each for each in self._stand_ins if each.is_alive()]
         working = len(self._threads) + len(self._stand_ins) - len(self._paused)
         needed = working < self._max_threads and not self._jobs.empty()
@@ -223,7 +248,7 @@ class HostExecutor:
         with suppress(Empty):
             if (entry := self._jobs.get_nowait()) is not None:
                 return entry
-            self._jobs.put(None)  # it is meant for one of `_threads`
+            self._jobs.put(None)  # put back the stop signal, which is meant for one of `_threads`
         return None
 
     def _work(self, take: Callable[[], _Job | None]) -> None:
@@ -237,7 +262,8 @@ class HostExecutor:
             if self._paused:
                 self._paused.discard(threading.get_ident())
             self._finished.append(finished)
-            # A lost race only costs a second wake-up: `_deliver` clears the flag before it drains.
+            # `_waking` needs no lock. `_deliver` clears it before it drains the results, so a race
+            # costs at most an extra wake-up.
             if not self._waking:
                 self._waking = True
                 try:

@@ -1,8 +1,9 @@
-"""Fails a program whose buffered records turn out to be lost when it has already ended.
+"""Sets a failing exit status when buffered records turn out to be lost during program exit.
 
-An exit handler cannot set the exit status, except with `os._exit`, which would skip other handlers and
-leave files unflushed. But Python itself exits with 120 if it cannot flush a standard stream at the very
-end, which is its status for buffered data that was lost.
+An exit handler can set the status only with `os._exit`, which would skip the other handlers and
+leave files unflushed. But Python itself exits with status 120 if its final flush of a standard
+stream fails. That status means that buffered data was lost, which fits. So this module makes the
+final flush of `sys.stderr` fail.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Any
 
 
 class _FailsAtTheEnd:
-    """Stands in for `sys.stderr`."""
+    """A wrapper for `sys.stderr` whose `flush` fails during interpreter shutdown."""
 
     closed = False
 
@@ -32,11 +33,11 @@ class _FailsAtTheEnd:
 
 
 _failed_in: set[int] = set()
-"""Process ids, because a forked child does not share its parent's failure."""
+"""The ids of the processes that must fail. A forked child would inherit a plain flag."""
 
 
 def fail_at_exit() -> None:
-    """Have the process end with status 120. All exit handlers still run."""
+    """Make the process exit with status 120. All exit handlers still run."""
     _failed_in.add(os.getpid())
 
 
@@ -45,7 +46,8 @@ def fails_at_exit() -> bool:
     return os.getpid() in _failed_in
 
 
-@atexit.register  # before the producer's own handler, and so it runs after that
+# Registered before the producer's exit handler, so it runs after that handler.
+@atexit.register
 def _apply() -> None:
     if fails_at_exit():
         sys.stderr = _FailsAtTheEnd(sys.stderr)
@@ -60,8 +62,9 @@ class _CallsWhenFreed:
 
 
 def after_exit_handlers(callback: Callable[[], None]) -> None:
-    """Call `callback` after all handlers of `atexit`, also those that were registered earlier.
+    """Call `callback` after all `atexit` handlers have run, even those registered earlier.
 
-    CPython frees the handlers' arguments when the last one has returned, while threads still run.
+    This relies on CPython freeing the handlers' arguments after the last handler returns. Other
+    threads are still running at that point.
     """
     atexit.register(id, _CallsWhenFreed(callback))

@@ -1,7 +1,8 @@
-"""Tells a process from its forked copies without a system call.
+"""Detects, without a system call, that code is running in a forked child process.
 
-`os.getpid()` can cost as much as all else that `send` does, and servers that fork in C run no
-`at_fork` hooks. Linux can wipe a page of memory in each child instead (MADV_WIPEONFORK).
+`os.getpid()` can cost as much as all the rest of a producer's `send`. `at_fork` hooks are not
+enough, because servers that fork in C don't run them. Instead, Linux is asked to zero one page of
+memory in each child (MADV_WIPEONFORK).
 """
 
 from __future__ import annotations
@@ -17,13 +18,18 @@ _NO_ADVICE: Final = 0x7FFF
 
 
 def fork_marker() -> Sequence[int]:
-    """Its first byte is 1 only in the calling process. A 0 proves nothing: compare process ids then."""
+    """Return memory whose first byte is 1 in this process, and 0 in its forked children.
+
+    Where that is not supported, the byte is always 0. So on reading 0, the caller must compare
+    process ids.
+    """
     if sys.platform == "linux":
         with suppress(OSError):
             page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
             page.madvise(_WIPE_ON_FORK)
             try:
-                page.madvise(_NO_ADVICE)  # an emulator may accept all advice and follow none
+                # This invalid advice must fail. An emulator may accept all advice and follow none.
+                page.madvise(_NO_ADVICE)
             except OSError:
                 page[0] = 1
                 return memoryview(page)

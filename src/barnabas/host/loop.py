@@ -13,11 +13,11 @@ T = TypeVar("T")
 STOP_SIGNALS: Final = tuple(
     getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGBREAK") if hasattr(signal, name)
 )
-"""The last is Ctrl-Break on Windows."""
+"""The signals that request a clean shutdown. SIGBREAK is Ctrl-Break on Windows."""
 
 
 def new_event_loop() -> asyncio.AbstractEventLoop:
-    """uvloop's loop where it is installed, else asyncio's."""
+    """Create an event loop: uvloop's if it is installed, otherwise asyncio's."""
     if sys.platform == "win32":
         from barnabas.host.net.proactor import new_loop
 
@@ -30,10 +30,10 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def run(main: Callable[[asyncio.Event], Coroutine[Any, Any, T]]) -> T:
-    """Run `main(stop)` to its end on a new loop and return its result.
+    """Run `main(stop)` on a new event loop, and return its result.
 
-    `stop` is set by the first SIGINT or SIGTERM, which asks for a clean shutdown; the second one
-    has its default effect, so that a stuck shutdown can be ended by hand.
+    The first SIGINT or SIGTERM sets `stop`, to request a clean shutdown. A second signal has its
+    default effect, so that a user can end a shutdown that hangs.
     """
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
         return runner.run(_with_signals(main))
@@ -55,14 +55,15 @@ async def _with_signals(main: Callable[[asyncio.Event], Coroutine[Any, Any, T]])
 
 
 def _handle_signals(loop: asyncio.AbstractEventLoop, callback: Callable[[], None] | None) -> None:
-    """Have the signals to stop call `callback` on the loop. None gives them their default effect."""
+    """Make the stop signals call `callback` on the event loop. None restores their defaults."""
     for number in STOP_SIGNALS:
         if sys.platform != "win32":
             if callback is None:
                 loop.remove_signal_handler(number)
             else:
                 loop.add_signal_handler(number, callback)
-        elif callback is not None:  # the loop has no handlers there, but a signal wakes it
+        elif callback is not None:
+            # On Windows the loop has no signal handlers, but a signal does wake it.
             signal.signal(number, lambda *_: loop.call_soon_threadsafe(callback))
         else:
             is_ctrl_c = number == signal.SIGINT

@@ -9,7 +9,7 @@ _chance = SystemRandom()
 
 
 class HostRandom:
-    """`ports.Random` over the kernel's generator: fit for ids, salts and nonces."""
+    """The `ports.Random` that uses the kernel's generator. Suitable for ids, salts and nonces."""
 
     __slots__ = ()
 

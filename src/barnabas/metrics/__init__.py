@@ -1,7 +1,8 @@
-"""Watch clients and applications with Prometheus or OpenTelemetry.
+"""Monitor clients and applications with Prometheus or OpenTelemetry.
 
-Every long-running part has `metrics()`. `collect` joins those of several parts, `serve` puts them
-on a port for Prometheus, and `instrument` reports them to OpenTelemetry.
+Every long-running part, such as a producer or a consumer, has a method `metrics()`. `collect`
+combines the metrics of several parts, `serve` exposes them on a port for Prometheus, and
+`instrument` reports them to OpenTelemetry.
 """
 
 from importlib import import_module
@@ -31,7 +32,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
-    # Every client and node imports this package. Few need the exporters' HTTP server.
+    # The exporters are imported lazily. Every client and node imports this package, but few need
+    # the exporters' HTTP server.
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module("barnabas.metrics.exporters"), name)

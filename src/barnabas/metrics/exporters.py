@@ -1,4 +1,7 @@
-"""Exports metrics: as one scrape, on a port for Prometheus, or to OpenTelemetry."""
+"""Exports metrics as text, on an HTTP port for Prometheus, or to OpenTelemetry.
+
+A *part* is any object with a method `metrics()`, such as a producer or a consumer.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ def _checked(parts: Sequence[Monitored]) -> Sequence[Monitored]:
 
 
 class _Owned(NamedTuple):
-    """A series as one part reports it. `repeat` counts the equal ones of that part."""
+    """Identifies one series of one part. `repeat` numbers the equal series within that part."""
 
     series: object
     part: int
@@ -42,16 +45,17 @@ class _Owned(NamedTuple):
 
 
 class _Duplicates:
-    """Tells equal series apart. Each keeps its label `duplicate` for as long as it is reported.
+    """Makes equal series distinct by adding the label `duplicate`.
 
-    A counter that took over the series of a part that has left would seem to jump.
+    A series keeps its number for as long as it is reported. If series were renumbered when a part
+    goes away, one counter would continue another's series, and would seem to jump.
     """
 
     def __init__(self) -> None:
         self._numbers: dict[_Owned, int] = {}
 
     def joined(self, readings: Mapping[int, Metrics]) -> list[Sample]:
-        """The samples of one collection. `readings` is by the `id` of the part."""
+        """Combine the samples of one collection. `readings` is keyed by the `id` of each part."""
         before, numbers, samples = self._numbers, {}, []
         used = {(owned.series, number) for owned, number in before.items()}
         for part, reading in readings.items():
@@ -161,8 +165,11 @@ def serve(*parts: Monitored, port: int, host: str = "127.0.0.1") -> MetricsServe
 class _Instruments:
     """The instruments of one meter provider, shared by all calls of `instrument`.
 
-    OpenTelemetry ignores a second instrument of the same name, and cannot remove one. It calls each
-    instrument once in a collection, so a name that is asked for again begins the next collection.
+    They are shared because OpenTelemetry ignores a second instrument of the same name, and can't
+    remove one.
+
+    The parts are read only once per collection. OpenTelemetry calls each instrument once in a
+    collection, so a repeated name shows that the next collection has begun.
     """
 
     def __init__(self, meter: Meter) -> None:
@@ -183,7 +190,10 @@ class _Instruments:
             self._names.add(name)
 
     def _read(self) -> dict[int, Metrics]:
-        """A part that fails is left out. The others may belong to other calls of `instrument`."""
+        """Read every part's metrics. A part that raises is logged and skipped.
+
+        One failure must not hide the other parts, which may come from other calls of `instrument`.
+        """
         readings = {}
         for part in [part for some in list(self.parts.values()) for part in some]:
             try:
@@ -208,7 +218,10 @@ class _Instruments:
 
 
 _instruments: dict[MeterProvider | None, _Instruments] = {}
-"""None stands for the global provider, which is a proxy until the program sets it."""
+"""The instruments of each meter provider.
+
+The key None stands for the global provider, which is only a proxy until the program sets it.
+"""
 _changing = threading.Lock()
 
 

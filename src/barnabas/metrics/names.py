@@ -1,7 +1,7 @@
 """Every metric of the clients, Streams, Connect, the registry and backups, with its meaning.
 
-A name is Kafka's JMX domain, type and attribute, joined by underscores. The list is complete
-because OpenTelemetry must be given each name before the metric has a value.
+A metric's name is Kafka's JMX domain, type and attribute, joined by underscores. The list must be
+complete, because OpenTelemetry needs each name before the metric has a value.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ class Sample(NamedTuple):
 
 
 class Group:
-    """The metrics with one prefix: what Kafka has as the attributes of one MBean."""
+    """The metrics that share a prefix. They correspond to the attributes of one MBean in Kafka."""
 
     def __init__(self, prefix: str, **descriptions: str) -> None:
         self.prefix = prefix

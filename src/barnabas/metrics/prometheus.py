@@ -1,4 +1,7 @@
-"""Prometheus' text format, version 0.0.4."""
+"""Renders metrics in Prometheus' text format, version 0.0.4.
+
+A *family* is all the samples of one metric name, with its HELP and TYPE lines.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +14,11 @@ from barnabas.metrics.names import DESCRIPTIONS, Sample
 from barnabas.metrics.timers import Times, quantile_ns
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
-#: A scrape is sent in pieces. A piece ends at this many bytes or this many steps (see `pieces`).
+#: A scrape is rendered and sent in pieces, so that it never blocks the event loop for long. A piece
+#: ends after this many bytes, or after `PIECE_STEPS` lines (see `pieces`).
 PIECE_BYTES: Final = 16 * 1024
 PIECE_STEPS: Final = 200
-#: The percentiles of Kafka's histograms, as the exporter's rules label them.
+#: The percentiles of Kafka's histograms, each with the label that the JMX exporter's rules give it.
 QUANTILES: Final = (
     ("0.50", 0.5),
     ("0.75", 0.75),
@@ -23,7 +27,7 @@ QUANTILES: Final = (
     ("0.99", 0.99),
     ("0.999", 0.999),
 )
-#: Nanoseconds in each unit that a metric name can end in.
+#: The number of nanoseconds in each unit that a metric's name can end in.
 MS: Final = 1_000_000
 SECONDS: Final = 1_000_000_000
 
@@ -44,7 +48,7 @@ class Metrics(str):
     """
 
     samples: tuple[Sample, ...]
-    """The values of their labels are strings."""
+    """The snapshot's samples. All their label values are strings."""
 
     def __new__(cls, samples: Iterable[Sample]) -> Self:
         """Render `samples`."""
@@ -85,11 +89,14 @@ class Monitored(Protocol):
     """A long-running part, such as a `Producer`, a `Consumer` or a `KafkaStreams`."""
 
     def metrics(self) -> Metrics:
-        """Return its metrics. Any thread may call this at any time, and it sends no request."""
+        """Return the current metrics. It sends no request. Any thread may call it at any time."""
 
 
 def _checked(name: str, labels: Mapping[str, object], value: float) -> Sample:
-    """Prometheus drops a whole scrape for one line that it cannot parse."""
+    """Validate and normalise a sample. Raises `ValueError`.
+
+    Prometheus drops a whole scrape if it can't parse one line.
+    """
     for each in (name, *labels):
         if not _NAME.fullmatch(each):
             raise ValueError(f"{each!r} cannot name a metric or a label: use letters, digits and _")
@@ -102,17 +109,20 @@ def _checked(name: str, labels: Mapping[str, object], value: float) -> Sample:
 
 
 def _as_text(value: object) -> str:
-    """A lone surrogate, as from a file name, would make a whole scrape fail to encode."""
+    """Convert a label's value to text, escaping any lone surrogates.
+
+    One of those, for example from a file name, would make the whole scrape fail to encode.
+    """
     return str(value).encode(errors="backslashreplace").decode()
 
 
 def is_counter(name: str) -> bool:
-    """Whether a `Sample` of this name is of a counter, and not of a gauge."""
+    """Whether a metric with this name is a counter. Otherwise it is a gauge."""
     return name.endswith("_total")
 
 
 def render(samples: Iterable[Sample]) -> str:
-    """A whole scrape, with the samples grouped into families and their labels escaped."""
+    """Render a complete scrape, with the samples grouped into families and their labels escaped."""
     families: dict[str, list[str]] = {}
     for name, labels, value in samples:
         if name not in families:
@@ -126,31 +136,34 @@ def render(samples: Iterable[Sample]) -> str:
 
 
 def text(value: str) -> str:
-    """A label's value, quoted."""
+    """Quote and escape a label's value."""
     return f'"{value.translate(_ESCAPES)}"'
 
 
 def head(name: str, kind: str, about: str) -> str:
-    """The lines in front of a family: `kind` is counter, gauge or summary."""
+    """Render a family's HELP and TYPE lines. `kind` is counter, gauge or summary."""
     return f"# HELP {name} {about}\n# TYPE {name} {kind}\n"
 
 
 def gauge(name: str, about: str, value: float) -> str:
-    """A family of one gauge."""
+    """Render a family that has a single gauge."""
     return f"{head(name, 'gauge', about)}{name} {value}\n"
 
 
 def counter(name: str, about: str, value: float) -> str:
-    """A family of one counter."""
+    """Render a family that has a single counter."""
     return f"{head(name, 'counter', about)}{name} {value}\n"
 
 
 def summary(
     name: str, labels: str, times: Times, now_ms: int, unit_ns: int, *, of: Times | None = None
 ) -> str:
-    """Quantiles of the last minute or two, sum and count. `labels` end in a comma, or are empty.
+    """Render a summary: the quantiles of the last minute or two, and the overall sum and count.
 
-    `of`: the total durations that `times` are a part of. A part that was not timed counts as 0.
+    `labels` must be empty or end in a comma.
+
+    If `times` measures one phase of an operation, pass the durations of the whole operation as
+    `of`. Operations in which the phase was not timed then count as 0.
     """
     recent = times.recent(now_ms)
     count = times.count
@@ -168,7 +181,10 @@ def summary(
 
 
 def pieces(lines: Iterable[str]) -> Iterator[bytes]:
-    """Join lines into pieces that take under a millisecond each. "" is a step without output."""
+    """Join lines into pieces, each of which takes under a millisecond to produce.
+
+    An empty string counts as a line. Pass one to account for work that produced no output.
+    """
     found: list[str] = []
     size = steps = 0
     for line in lines:

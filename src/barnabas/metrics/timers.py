@@ -1,6 +1,6 @@
-"""Timers for hot paths: durations go into buckets, and percentiles are computed when they are read.
+"""Cheap timers for hot paths. They count durations in buckets, and compute percentiles when read.
 
-Pure. Nothing here reads a clock: durations are nanoseconds that the caller has measured.
+Pure. Nothing here reads a clock. Durations are nanoseconds that the caller has measured.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
-#: Upper bounds of the buckets, four to each doubling, 4 µs to 67 s: a quantile is off by 9 % at most.
+#: The upper bounds of the buckets, from 4 µs to 67 s. There are four buckets per doubling, so a
+#: quantile is off by at most 9 %.
 BOUNDS_NS: Final = tuple(round(4000 * 2 ** (step / 4)) for step in range(97))
 BUCKETS: Final = len(BOUNDS_NS) + 1
 #: Quantiles cover the last one to two windows of this length.
@@ -26,7 +27,7 @@ class Times:
     __slots__ = ("_middle", "_old", "_turned_ms", "counts", "total_ns")
 
     def __init__(self) -> None:
-        #: How many fell into each bucket, since the start.
+        #: The number of durations in each bucket, since the start.
         self.counts = [0] * BUCKETS
         self.total_ns = 0
         self._old: list[int] = []
@@ -44,9 +45,10 @@ class Times:
         return sum(self.counts)
 
     def recent(self, now_ms: int) -> list[int]:
-        """Counts per bucket over the last one to two windows (over all, at first).
+        """The count in each bucket over the last one to two windows (at first, since the start).
 
-        `now_ms` is monotonic. Windows rotate only in this call, so unread timers need no upkeep.
+        `now_ms` is monotonic time. Windows rotate only in this call, so a timer that nobody reads
+        needs no maintenance.
         """
         if self._turned_ms is None:
             self._turned_ms = now_ms
@@ -58,7 +60,7 @@ class Times:
 
 
 def quantile_ns(counts: Sequence[int], share: float) -> float:
-    """The duration below which `share` (0 to 1) of all in `counts` lie; 0 when there are none."""
+    """Estimate the quantile `share` (0 to 1) from the bucket `counts`. Returns 0 if all are 0."""
     total = sum(counts)
     wanted = share * total
     below = 0

@@ -1,4 +1,4 @@
-"""Access control entries, what makes one valid, and the filters that select them (KIP-140, KIP-290)."""
+"""Access control entries (ACLs), their validation, and filters for them (KIP-140, KIP-290)."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ class Permission(IntEnum):
 
 
 class Acl(NamedTuple):
-    """One entry. The numbers are those of `ResourceType`, `PatternType`, `Operation`, `Permission`."""
+    """One access control entry.
+
+    Its integer fields hold values of `ResourceType`, `PatternType`, `Operation` and `Permission`.
+    """
 
     resource_type: int
     resource_name: str
@@ -52,7 +55,7 @@ class Acl(NamedTuple):
         return self.resource_name in (name, WILDCARD)
 
     def problem(self) -> str | None:
-        """Why the entry cannot be stored; None if it can."""
+        """A message that says why the entry is invalid, or None if it is valid."""
         if not ResourceType.ANY < self.resource_type <= max(ResourceType):
             return f"Resource type {self.resource_type} is not one that an ACL can have."
         if self.pattern_type not in (PatternType.LITERAL, PatternType.PREFIXED):
@@ -77,9 +80,9 @@ class Acl(NamedTuple):
 
 
 def address_range(host: str) -> IPv4Network | IPv6Network | None:
-    """The addresses of a host in CIDR notation; None for any other host.
+    """Parse an ACL's host as a CIDR range. Returns None if it is not one.
 
-    It reads what Kafka accepts: leading zeros, brackets, and bits set behind the prefix.
+    Like Kafka, it accepts leading zeros, brackets, and bits that are set after the prefix.
     """
     try:
         if found := re.fullmatch(r"((?:[0-9]{1,3}\.){3}[0-9]{1,3})/([0-9]{1,2})", host):
@@ -95,7 +98,7 @@ def address_range(host: str) -> IPv4Network | IPv6Network | None:
 
 
 class AclFilter(NamedTuple):
-    """Selects entries. None and ANY match everything."""
+    """A filter that selects ACL entries. A field that is None or ANY matches every entry."""
 
     resource_type: int = ResourceType.ANY
     resource_name: str | None = None
@@ -107,7 +110,7 @@ class AclFilter(NamedTuple):
 
     @property
     def known(self) -> bool:
-        """Whether all its numbers mean something."""
+        """Whether every integer field holds a known value of its enum."""
         return (
             0 < self.resource_type <= max(ResourceType)
             and 0 < self.pattern_type <= max(PatternType)

@@ -1,4 +1,4 @@
-"""The checks of every HTTP port: the Basic login (RFC 7617) and the Host header."""
+"""The checks that all HTTP servers share: Basic authentication (RFC 7617) and the Host header."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from barnabas.wire.addresses import is_loopback
 
 
 def basic_user(authorization: str, passwords: Mapping[str, str]) -> str | None:
-    """The user of an Authorization header, if the password is that user's."""
+    """The user named in an Authorization header if the password is correct, otherwise None."""
     scheme, _, encoded = authorization.strip().partition(" ")
     try:
         user, _, password = base64.b64decode(encoded.strip(), validate=True).decode().partition(":")
@@ -23,9 +23,10 @@ def basic_user(authorization: str, passwords: Mapping[str, str]) -> str | None:
 
 
 def is_own_host(header: str, name: str | None = None) -> bool:
-    """Whether a Host header has a loopback address or the server's advertised `name`.
+    """Whether a Host header names a loopback address or the server's advertised `name`.
 
-    On a loopback port, any other host is a web page that uses DNS rebinding to pass origin checks.
+    On a loopback port, a request for any other host comes from a web page that uses DNS rebinding
+    to get past the browser's origin checks.
     """
     try:
         host = urlsplit(f"//{header}").hostname

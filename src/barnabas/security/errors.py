@@ -8,7 +8,7 @@ class SecurityConfigError(ValueError):
 
 
 class LoginFailed(Exception):
-    """The other side of a SASL exchange is not who it says, or breaks the mechanism's rules."""
+    """A SASL login failed: the credentials are wrong, or the peer broke the mechanism's rules."""
 
 
 class TlsFailed(ConnectionError):

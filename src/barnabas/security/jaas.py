@@ -30,9 +30,9 @@ class JaasEntry:
 
 
 def parse_jaas(text: str) -> JaasEntry:
-    """The one entry of a JAAS string. The final semicolon may be missing.
+    """Parse a JAAS string, which must have exactly one entry. The final semicolon is optional.
 
-    Raises `SecurityConfigError`, which gives a position and never quotes the text.
+    Raises `SecurityConfigError`. Its message never quotes the text, which may contain a password.
     """
     tokens = _tokens(text)
     if tokens and tokens[-1][0] == ";":
@@ -51,14 +51,14 @@ def parse_jaas(text: str) -> JaasEntry:
 
 
 def quote(value: str) -> str:
-    """A value as a JAAS string holds it."""
+    """Quote and escape a value for use in a JAAS string."""
     for character, escape in (("\\", "\\"), ('"', '"'), ("\n", "n"), ("\r", "r")):
         value = value.replace(character, f"\\{escape}")
     return f'"{value}"'
 
 
 def _tokens(text: str) -> list[tuple[str, str, int]]:
-    """(kind, value, position) of each word, quoted string and mark."""
+    """Split `text` into words, quoted strings, `=` and `;`, each as (kind, value, position)."""
     tokens, at = [], 0
     while at < len(text):
         found = _TOKEN.match(text, at)

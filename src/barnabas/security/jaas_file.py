@@ -17,9 +17,10 @@ _PIECE: Final = re.compile(
 
 
 def parse_jaas_file(text: str) -> dict[str, list[str]]:
-    """The entries of each section, each as a value of `sasl.jaas.config`.
+    """Parse a JAAS file into its sections' entries, each in the form of `sasl.jaas.config`.
 
-    Raises `SecurityConfigError`, which gives a line and never quotes the text.
+    Raises `SecurityConfigError`. Its message gives a line number and never quotes the text, which
+    may contain a password.
     """
     sections: dict[str, list[str]] = {}
     entries: list[str] | None = None
@@ -52,5 +53,5 @@ def _is_entry(text: str) -> bool:
 def _error(text: str, at: int) -> SecurityConfigError:
     line = text.count("\n", 0, at) + 1
     return SecurityConfigError(
-        f'what ends in line {line} is not of the form `Name {{ <login module> required key="value"; }};`'
+        f'the text that ends in line {line} is not of the form `Name {{ <login module> required key="value"; }};`'
     )

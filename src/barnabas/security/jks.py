@@ -40,12 +40,12 @@ class _Reader:
 
     def certificate(self, version: int) -> bytes:
         if version == 2:
-            self.take(self.number(2))  # "X.509"
+            self.take(self.number(2))  # skip the certificate's type, "X.509"
         return self.take(self.number())
 
 
 def read_jks(data: bytes, password: str | None) -> Jks:
-    """Parse a store; with a password, check its digest first. Raises `SecurityConfigError`."""
+    """Parse a JKS store. With a password, verify its digest. Raises `SecurityConfigError`."""
     body, digest = data[:-_SHA1_BYTES], data[-_SHA1_BYTES:]
     if password is not None:
         expected = hashlib.sha1(_encoded(password) + b"Mighty Aphrodite" + body).digest()
@@ -56,7 +56,7 @@ def read_jks(data: bytes, password: str | None) -> Jks:
         raise SecurityConfigError("this is no JKS file")
     for _ in range(reader.number()):
         kind = reader.number()
-        reader.take(reader.number(2) + 8)  # alias and date
+        reader.take(reader.number(2) + 8)  # skip the alias and the date
         if kind == _PRIVATE_KEY:
             key = reader.take(reader.number())
             store.keys.append((key, [reader.certificate(version) for _ in range(reader.number())]))
@@ -68,7 +68,7 @@ def read_jks(data: bytes, password: str | None) -> Jks:
 
 
 def decrypt_key(protected: bytes, password: str) -> bytes:
-    """A private key as PKCS#8 DER. Raises `SecurityConfigError`."""
+    """Decrypt a private key of a JKS store into PKCS#8 DER. Raises `SecurityConfigError`."""
     try:
         ((_, info, _),) = der_items(protected)
         _, (_, data, _) = der_items(info)

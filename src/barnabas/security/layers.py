@@ -1,7 +1,8 @@
-"""Merges layers of client or listener settings, so that the later layer wins in any spelling.
+"""Merges layers of client or listener settings, so that a later layer wins under any name.
 
-A login, a certificate and a CA can each be given under several names. In a plain merge of dicts, the
-name that `client_security` happens to prefer would win, and a connector could run as its worker.
+A login, a certificate and a CA can each be set under several names. If the dicts were simply
+merged, the name that `client_security` happens to prefer would win, whichever layer it came from. A
+connector could then log in with its worker's credentials instead of its own.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ _KEY: Final = {*SPELLINGS["key_location"], *SPELLINGS["key_pem"]}
 _CHAIN: Final = {*SPELLINGS["certificate_location"], *SPELLINGS["certificate_pem"]}
 _KEYSTORE: Final = {*SPELLINGS["keystore_location"]}
 _TRUST: Final = {*SPELLINGS["truststore_location"], *SPELLINGS["truststore_pem"]}
-#: A layer that has a name of the first set replaces those of the second.
+#: Pairs of sets of names. If a layer sets any name in the first set, all names in the second set
+#: are dropped from earlier layers.
 _REPLACES: Final = (
     *((set(names), set(names)) for names in SPELLINGS.values()),
     (_KEYSTORE, _KEY | _CHAIN),
@@ -35,9 +37,10 @@ _REPLACES: Final = (
 
 
 def merged(*layers: Mapping[str, Value]) -> dict[str, Value]:
-    """All settings; those of a later layer replace equivalent ones of an earlier layer.
+    """Merge `layers`. A setting in a later layer replaces the equivalent ones of earlier layers.
 
-    Names may have a prefix, such as `producer.`; only names with the same prefix replace each other.
+    Names may have a prefix, such as `producer.`. Only names with the same prefix replace each
+    other.
     """
     result: dict[str, Value] = {}
     for layer in layers:
@@ -49,7 +52,7 @@ def merged(*layers: Mapping[str, Value]) -> dict[str, Value]:
 
 
 def _by_prefix(layer: Mapping[str, object]) -> dict[str, dict[str, object]]:
-    """The security settings that have a value."""
+    """The layer's non-empty security settings, grouped by the prefix of their names."""
     found: dict[str, dict[str, object]] = {}
     for key, value in layer.items():
         name = next((each for each in CLIENT_NAMES if f".{key}".endswith(f".{each}")), None)
@@ -59,14 +62,17 @@ def _by_prefix(layer: Mapping[str, object]) -> dict[str, dict[str, object]]:
 
 
 def _replaced(given: Mapping[str, object], earlier_token_url: str) -> set[str]:
+    """The names that must be dropped from earlier layers, because `given` overrides them."""
     names = {name for own, others in _REPLACES if own & given.keys() for name in others}
     has_user = bool(_USER & given.keys())
-    with suppress(SecurityConfigError):  # no client starts with it
+    # An invalid JAAS string can be ignored here, because no client will start with it.
+    with suppress(SecurityConfigError):
         if JAAS in given and names_a_user(parse_jaas(str(given[JAAS])).options):
             names |= {*_USER, *_PASSWORD, "oauth_cb"}
             has_user = True
     if "sasl.username" in given and "sasl.password" in given:
         names.add(JAAS)
-    if has_user and earlier_token_url.startswith("file:"):  # that token is a login by itself
+    # A token file is a complete login by itself, so a later user replaces it.
+    if has_user and earlier_token_url.startswith("file:"):
         names.add(_TOKEN_URL)
     return names

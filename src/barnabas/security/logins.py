@@ -1,6 +1,6 @@
-"""A cluster's logins, as a node gives them to a super user's backup.
+"""The format in which a node sends the cluster's logins to a backup that a super user runs.
 
-Kafka's protocol has no request for this. It travels as a tagged field of
+Kafka's protocol has no request for this. The logins are sent as a tagged field of
 DescribeUserScramCredentials, which Apache Kafka ignores.
 """
 
@@ -11,9 +11,12 @@ from typing import Final, NamedTuple
 import msgspec
 
 LOGINS: Final = 16_540
-"""The tag: empty in the request, `Logins` as JSON in the response."""
+"""The tag's number. Its payload is empty in the request, and `Logins` as JSON in the response."""
 SECURE_FILES: Final = ("ca.key", "ca.pem", "security.properties")
-"""What `--secure` cannot make again. The last one marks a folder as secured."""
+"""The files of `--secure` that can't be regenerated, and so must be backed up.
+
+The presence of the last one marks a folder as secured.
+"""
 
 
 class ScramUser(NamedTuple):
@@ -28,7 +31,10 @@ class ScramUser(NamedTuple):
 
 
 class Logins(msgspec.Struct, frozen=True):
-    """`files` has the text of all `SECURE_FILES`, or is empty without `--secure`."""
+    """The cluster's SCRAM credentials, and the files that `--secure` created.
+
+    `files` maps each of `SECURE_FILES` to its text. It is empty if `--secure` is not used.
+    """
 
     users: tuple[ScramUser, ...] = ()
     files: dict[str, str] = {}

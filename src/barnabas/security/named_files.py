@@ -1,7 +1,7 @@
-"""The files that client settings make a client read.
+"""Finds the files that a client would read because its settings name them.
 
-A client sends a token file's content to its broker, so a program that takes settings from others must
-check these paths.
+A client sends the content of a token file to its broker. A program that accepts settings from other
+people must therefore check these paths, or it could be made to leak any file.
 """
 
 from __future__ import annotations
@@ -25,16 +25,21 @@ class NamedFile(NamedTuple):
 
 
 def named_files(settings: Mapping[str, str]) -> Iterator[NamedFile]:
-    """Paths in settings, `file:` URLs and JAAS options. The settings' names may have any prefix."""
+    """Yield the files named in settings, `file:` URLs and JAAS options.
+
+    The settings' names may have any prefix.
+    """
     for name, value in settings.items():
         if name.endswith("sasl.jaas.config"):
-            with suppress(SecurityConfigError):  # no client starts with it
+            # An invalid JAAS string can be ignored here, because no client will start with it.
+            with suppress(SecurityConfigError):
                 options = parse_jaas(value).options
                 yield from (each._replace(setting=name) for each in named_files(options))
         elif name.endswith("endpoint.url"):
             if (path := url_path(value)) is not None:
                 yield NamedFile(name, path, True)
-        elif name.endswith(("keytab", "keyTab")):  # Kerberos allows a type in front
+        elif name.endswith(("keytab", "keyTab")):
+            # Kerberos allows a type prefix before the path.
             yield NamedFile(name, value.removeprefix("WRFILE:").removeprefix("FILE:"), True)
         elif name.endswith((".location", ".file")):
             yield NamedFile(name, value, name.endswith(("keystore.location", "key.location")))
@@ -50,5 +55,5 @@ def url_path(url: str) -> str | None:
 
 
 def without_root(path: str) -> str:
-    """A `file:` URL has a slash before a drive of Windows, as in `file:///C:/data`."""
+    """Remove the slash that precedes a Windows drive in a URL's path, as in `file:///C:/data`."""
     return path[1:] if re.match(r"/[A-Za-z]:[/\\]", path) else path

@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class Operation(IntEnum):
-    """ACL operations; `authorized operations` have bit n set for operation n (KIP-430)."""
+    """ACL operations. Operation n is bit n of an "authorized operations" field (KIP-430)."""
 
     UNKNOWN = 0
     ANY = 1

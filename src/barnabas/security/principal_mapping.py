@@ -1,4 +1,4 @@
-"""From a client certificate to a user name: `ssl.principal.mapping.rules` (KIP-371)."""
+"""Derives a user name from a client certificate, by `ssl.principal.mapping.rules` (KIP-371)."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ from barnabas.security.errors import LoginFailed, SecurityConfigError
 _PART: Final = r"((?:\\.|[^\\/])*)"
 _RULE: Final = re.compile(rf"\s*(?:DEFAULT|RULE:{_PART}/{_PART}/([LU]?))\s*(?:,|$)")
 _REFERENCE: Final = re.compile(r"\\(.)|\$([0-9]+)|\$\{(\w+)\}")
-#: An escape, a character class, or the start of a named group.
+#: Finds the parts of a Java regular expression that `_from_java` must see: escapes, character
+#: classes, and the start of a named group.
 _SYNTAX: Final = re.compile(r"\\.|\[\^?((?:\\.|[^\\])(?:\\.|[^\\\]])*)\]|\(\?<(?=[A-Za-z])")
 
-#: The attributes that Java's RFC 2253 form calls by name, by the DER of their object identifiers.
+#: The attributes that Java writes by name in RFC 2253 form, keyed by their DER object identifiers.
 _KEYWORDS: Final = {
     **{
         bytes([0x55, 4, last]): name
@@ -28,13 +29,14 @@ _SPECIAL: Final = re.compile(r'[,=+<>#;"\\]|^ | $')
 
 
 class PrincipalMapper:
-    """Applies the first rule whose pattern matches a whole distinguished name.
+    """Maps a distinguished name to a user name, with the first rule that matches all of it.
 
-    A rule gives the name that it gives in Kafka, or is refused: ACLs depend on that name.
+    ACLs depend on the user name, so a rule must produce exactly the same name as in Kafka. A rule
+    for which that can't be guaranteed is refused.
     """
 
     def __init__(self, rules: str) -> None:
-        """Raises `SecurityConfigError`."""
+        """Parse the value of `ssl.principal.mapping.rules`. Raises `SecurityConfigError`."""
         self._rules: list[tuple[re.Pattern[str], str, str]] = []
         at, rules = 0, rules.strip() or "DEFAULT"
         while at < len(rules):
@@ -58,7 +60,7 @@ class PrincipalMapper:
             at = found.end()
 
     def name(self, distinguished: str) -> str:
-        """The user name. Raises `LoginFailed` if no rule matches."""
+        """The user name for a distinguished name. Raises `LoginFailed` if no rule matches."""
         for pattern, replacement, case in self._rules:
             if pattern.fullmatch(distinguished):
                 name = _replace_all(pattern, replacement, distinguished)
@@ -67,14 +69,14 @@ class PrincipalMapper:
 
 
 def _from_java(found: re.Match[str]) -> str:
-    """Python's form of a match of `_SYNTAX`. Raises `re.error`."""
+    """Translate one match of `_SYNTAX` from Java's syntax to Python's. Raises `re.error`."""
     if re.search(r"\[|&&", re.sub(r"\\.", "_", found[1] or "")):
         raise re.error("nested character classes and && are not supported; list the characters")
     return "(?P<" if found[0] == "(?<" else found[0]
 
 
 def _replace_all(pattern: re.Pattern[str], replacement: str, text: str) -> str:
-    """Java's `replaceAll`. Unlike `re.sub`, it moves on by a character after an empty match."""
+    """Java's `replaceAll`. Unlike `re.sub`, it skips a character after an empty match."""
     parts, copied, at = [], 0, 0
     while at <= len(text) and (found := pattern.search(text, at)):
         parts += [text[copied : found.start()], _expand(replacement, found)]
@@ -90,7 +92,8 @@ def _expand(replacement: str, found: re.Match[str]) -> str:
         if reference[3] is not None:
             return found[reference[3]] or ""
         digits = reference[2]
-        for length in range(len(digits), 0, -1):  # the longest number that is a group
+        # As in Java, use the longest prefix that is a group's number.
+        for length in range(len(digits), 0, -1):
             if (group := int(digits[:length])) <= found.re.groups:
                 return (found[group] or "") + digits[length:]
         return reference[0]
@@ -99,8 +102,10 @@ def _expand(replacement: str, found: re.Match[str]) -> str:
 
 
 def subject_of(certificate: bytes) -> str:
-    """The subject of a verified DER certificate as Java prints it (RFC 2253), so that ACLs and
-    `super.users` written for Kafka match."""
+    """The subject of a verified DER certificate, formatted as Java does (RFC 2253).
+
+    With the same format, ACLs and `super.users` that were written for Kafka still match.
+    """
     ((_, signed, _),) = der_items(certificate)
     fields = [each for each in der_items(next(der_items(signed))[1]) if each[0] != 0xA0]
     names = [
@@ -130,7 +135,7 @@ def _dotted(oid: bytes) -> str:
 
 
 def der_items(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
-    """(tag, content, whole encoding) of each DER value in `data`. Raises `ValueError`."""
+    """Yield (tag, content, complete encoding) for each DER value in `data`. Raises `ValueError`."""
     at = 0
     while at < len(data):
         if at + 2 > len(data):

@@ -1,4 +1,27 @@
-"""The server's side of SASL PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628)."""
+"""The server's side of SASL PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628).
+
+Each login is one `ServerExchange` object; `scram.py` has the one for SCRAM. The caller passes each
+of the client's messages to `step`, and sends back the result. The login has succeeded when `done`
+is true. It has failed when `step` raises `LoginFailed`. In both cases the exchange is over.
+
+| mechanism     state                     client's message      result
+| PLAIN         new                       correct password      done
+|                                         anything else         `LoginFailed`
+| OAUTHBEARER   new                       valid token           done
+|                                         invalid token         rejected; sends an error status
+|                                         malformed             `LoginFailed`
+|               rejected (`_failure`)     anything              `LoginFailed`
+
+OAUTHBEARER has the state "rejected" because RFC 7628 requires the server to send an error status,
+and to fail the login only after the client has acknowledged it.
+
+These rules hold for every mechanism:
+
+- `user` is unverified until `done` is true. Before that, it must not be used to grant anything.
+- A client can't act for another user. An authorisation id must be empty or name the same user.
+- An unknown user and a wrong password get the same error, so that clients can't find out which
+  users exist.
+"""
 
 from __future__ import annotations
 
@@ -20,19 +43,22 @@ _AUTH: Final = re.compile(rb"(?i:auth=bearer) +([-._~+/A-Za-z0-9]+=*)")
 
 
 class ServerExchange(Protocol):
-    """One login. `user` is what the client claims until `done` is true."""
+    """The server's side of one SASL login.
+
+    Until `done` is true, `user` is only the name that the client claims.
+    """
 
     user: str
     done: bool
-    #: When the credential expires (ms since the epoch), if it does.
+    #: When the credential expires, in ms since the epoch. None if it never does.
     expires_ms: int | None
 
     def step(self, token: bytes) -> bytes:
-        """The answer to the client's next message. Raises `LoginFailed`."""
+        """Process the client's next message, and return the response. Raises `LoginFailed`."""
 
 
 class PlainServer:
-    """`ServerExchange` for PLAIN, against passwords by user."""
+    """The `ServerExchange` for PLAIN. `passwords` maps each user name to its password."""
 
     def __init__(self, passwords: Mapping[str, str]) -> None:
         self._passwords = passwords
@@ -41,7 +67,7 @@ class PlainServer:
         self.expires_ms: int | None = None
 
     def step(self, token: bytes) -> bytes:
-        """Check the one message: authorization id, user and password."""
+        """Check the client's only message, which has an authorisation id, a user and a password."""
         parts = token.split(b"\0")
         if len(parts) != 3 or not parts[1] or not parts[2]:
             raise LoginFailed("a PLAIN message needs a user name and a password")
@@ -58,7 +84,10 @@ class PlainServer:
 
 
 def parse_bearer(message: bytes) -> tuple[str, str] | None:
-    """The authorization id (may be empty) and the token in a client's OAUTHBEARER message."""
+    """Parse a client's OAUTHBEARER message into (authorisation id, token). None if malformed.
+
+    The authorisation id may be empty.
+    """
     found = _BEARER.fullmatch(message)
     pairs = found[2].split(b"\x01") if found else []
     bearer = next(filter(None, map(_AUTH.fullmatch, pairs)), None)
@@ -68,8 +97,10 @@ def parse_bearer(message: bytes) -> tuple[str, str] | None:
 
 
 class OAuthBearerServer:
-    """`ServerExchange` for OAUTHBEARER. `validate` gives a token's subject and expiry (ms), or raises
-    `LoginFailed`."""
+    """The `ServerExchange` for OAUTHBEARER.
+
+    `validate(token)` returns the token's subject and expiry (ms), or raises `LoginFailed`.
+    """
 
     def __init__(self, validate: Callable[[str], tuple[str, int]]) -> None:
         self._validate = validate
@@ -79,7 +110,10 @@ class OAuthBearerServer:
         self.expires_ms: int | None = None
 
     def step(self, token: bytes) -> bytes:
-        """Check the token. A bad one gets a status, and the login fails at the client's reply."""
+        """Check the client's token.
+
+        For an invalid token this returns an error status, and the next call raises `LoginFailed`.
+        """
         if self._failure is not None:
             raise self._failure
         found = parse_bearer(token)

@@ -1,6 +1,32 @@
-"""SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802), both sides, as Kafka speaks them.
+"""The client's and the server's side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802).
 
-There is no channel binding and no SASLprep: a password is its UTF-8 bytes.
+As in Kafka, there is no channel binding and no SASLprep: a password is simply its UTF-8 bytes.
+
+A login takes four messages. Each side proves that it knows the password's keys without sending
+them:
+
+| message        content                            written by           read by
+| client-first   user, client's nonce               `ScramClient.first`  `ScramServer._first`
+| server-first   combined nonce, salt, iterations   `ScramServer._first` `ScramClient.challenge`
+| client-final   combined nonce, client's proof     `ScramClient.final`  `ScramServer._final`
+| server-final   server's signature                 `ScramServer._final` `ScramClient.verify`
+
+`ScramServer` expects client-first while `_credential` is None, and client-final after that. It sets
+`done` when the proof is correct. A malformed or wrong message raises `LoginFailed` on either side,
+which ends the login.
+
+These rules hold:
+
+- The proof and the signature cover the transcript of the exchange, including both nonces. A
+  recorded login therefore can't be replayed.
+- An unknown user fails only at the last step, with the same error as for a wrong password. It gets
+  a made-up salt, which stays the same as long as the server's `secret` does. One server's responses
+  therefore don't reveal which users exist.
+- The client accepts only `MIN_ITERATIONS` to `MAX_ITERATIONS`. A server therefore can't obtain a
+  weakly hashed proof, or keep the client busy hashing.
+
+With the extension `tokenauth=true`, the user name is the id of a delegation token. After the login,
+`user` is the token's owner.
 """
 
 from __future__ import annotations
@@ -29,7 +55,7 @@ _SERVER_FINAL: Final = re.compile(rf"v=({_BASE64}){_MORE}")
 
 
 class ScramCredential(NamedTuple):
-    """What the server keeps of a password."""
+    """The values that the server stores instead of a user's password."""
 
     salt: bytes
     stored_key: bytes
@@ -49,11 +75,11 @@ class Mechanism(NamedTuple):
     hash_name: str
 
     def salted(self, password: str, salt: bytes, iterations: int) -> bytes:
-        """The salted password. Takes milliseconds: keep it off the event loop."""
+        """Derive the salted password. This takes milliseconds, so keep it off the event loop."""
         return hashlib.pbkdf2_hmac(self.hash_name, password.encode(), salt, iterations)
 
     def credential(self, salted: bytes, salt: bytes, iterations: int) -> ScramCredential:
-        """What the server stores for a salted password."""
+        """Derive the credential that the server stores from a salted password."""
         stored_key = self.digest(self.mac(salted, b"Client Key"))
         return ScramCredential(salt, stored_key, self.mac(salted, b"Server Key"), iterations)
 
@@ -62,7 +88,7 @@ class Mechanism(NamedTuple):
         return hmac.digest(key, data, self.hash_name)
 
     def digest(self, data: bytes) -> bytes:
-        """The mechanism's hash."""
+        """Hash `data` with the mechanism's hash function."""
         return hashlib.new(self.hash_name, data).digest()
 
 
@@ -74,7 +100,7 @@ BY_NUMBER: Final = {each.number: each for each in MECHANISMS.values()}
 
 
 class TokenLogin(NamedTuple):
-    """What a delegation token logs in with, as which user, and until when (ms since the epoch)."""
+    """A delegation token's credential, its owner, and its expiry in ms since the epoch."""
 
     credential: ScramCredential
     owner: str
@@ -82,9 +108,15 @@ class TokenLogin(NamedTuple):
 
 
 class ScramServer:
-    """`sasl.ServerExchange`. An unknown user is led through both steps with a made-up salt, so that
-    the responses do not reveal which users exist. `secret` keeps that salt unpredictable.
-    `find_token` takes a mechanism, a token id and a salt."""
+    """The `sasl.ServerExchange` for SCRAM.
+
+    `lookup(mechanism number, user)` returns a user's credential.
+    `find_token(mechanism, token id, salt)` returns a delegation token's. Both return None if there
+    is none.
+
+    An unknown user is given a made-up salt, so that the responses don't reveal which users exist.
+    The salt is derived from `secret`, which makes it unpredictable.
+    """
 
     def __init__(
         self,
@@ -108,7 +140,7 @@ class ScramServer:
         self.expires_ms: int | None = None
 
     def step(self, token: bytes) -> bytes:
-        """The answer to the client's next message. Raises `LoginFailed`."""
+        """Process the client's next message, and return the response. Raises `LoginFailed`."""
         if self._credential is None:
             return self._first(_match(_CLIENT_FIRST, token))
         return self._final(_match(_CLIENT_FINAL, token), self._credential)
@@ -151,7 +183,11 @@ class ScramServer:
 
 
 class ScramClient:
-    """The client's three steps: `first`, `challenge` and `final`, then `verify`."""
+    """The client's side of one SCRAM login.
+
+    Send `first`, and pass the response to `challenge`. Derive the salted password from its result,
+    and send `final(salted)`. Pass the last response to `verify`.
+    """
 
     def __init__(self, mechanism: Mechanism, user: str, nonce: str, *, token: bool = False) -> None:
         self._mechanism = mechanism
@@ -162,7 +198,7 @@ class ScramClient:
         self.first = f"n,,{self._transcript}".encode()
 
     def challenge(self, token: bytes) -> tuple[bytes, int]:
-        """The salt and iterations that the server asks for. Raises `LoginFailed`."""
+        """Parse the server's first message into (salt, iterations). Raises `LoginFailed`."""
         found = _match(_SERVER_FIRST, token)
         nonce, salt, iterations = found[1], b64decode(found[2]), int(found[3])
         if not nonce.startswith(self._nonce):
@@ -177,7 +213,7 @@ class ScramClient:
         return salt, iterations
 
     def final(self, salted: bytes) -> bytes:
-        """The proof that the client knows the password."""
+        """Build the client's final message, which proves that it knows the password."""
         mac, signed = self._mechanism.mac, self._transcript.encode()
         key = mac(salted, b"Client Key")
         self._expected = mac(mac(salted, b"Server Key"), signed)

@@ -1,4 +1,4 @@
-"""TLS and SASL settings of one side of a connection, read from Java's names and librdkafka's."""
+"""Parses the TLS and SASL settings of a client or listener, under Java's or librdkafka's names."""
 
 from __future__ import annotations
 
@@ -11,14 +11,17 @@ from barnabas.security.errors import SecurityConfigError
 from barnabas.security.jaas import parse_jaas
 
 JAAS: Final = "sasl.jaas.config"
-#: Security protocols, in the order of their numbers in registrations.
+#: The security protocols. A protocol's index here is its number in a node's registration.
 PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 CLIENT_MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "GSSAPI")
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """Where keys and certificates come from. Stores are told apart by content, not by type."""
+    """The TLS settings: where keys and certificates come from, and what is verified.
+
+    There is no field for a store's type, because the format is detected from the content.
+    """
 
     keystore_location: str | None = None
     keystore_password: str | None = field(default=None, repr=False)
@@ -50,7 +53,7 @@ class SaslSettings:
     extensions: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     token_callback: Callable[..., object] | None = None
     callback_config: str | None = field(default=None, repr=False)
-    #: TLS towards the token endpoint.
+    #: The TLS settings for connecting to the token endpoint.
     token_tls: TlsSettings = TlsSettings()
     #: Form-encode the id and the secret in the Authorization header (RFC 6749, 2.3.1).
     urlencode: bool = False
@@ -61,12 +64,15 @@ class SaslSettings:
 
 @dataclass(frozen=True, slots=True)
 class ClientSecurity:
-    """A client's TLS and SASL; both are None for PLAINTEXT."""
+    """A client's TLS and SASL settings. Both are None for PLAINTEXT."""
 
     tls: TlsSettings | None = None
     sasl: SaslSettings | None = None
     tls_context: Any = None
-    """An `ssl.SSLContext` to use in place of the stores that `tls` names, which may have changed since it was made."""
+    """An `ssl.SSLContext` to use instead of loading the stores that `tls` names.
+
+    The stores' files may have changed since the context was built.
+    """
 
 
 _TLS: Final = {
@@ -102,7 +108,7 @@ _OAUTH_CLIENT: Final = {
         "sasl.oauthbearer.client.secret",
     ),
 }
-#: Options of a JAAS entry, by the field that they fill.
+#: For each field of `SaslSettings`, the options of a JAAS entry that can set it.
 _JAAS: Final = {
     "username": ("username", "clientId"),
     "password": ("password", "clientSecret"),
@@ -111,7 +117,8 @@ _JAAS: Final = {
     "kerberos_principal": ("principal",),
     "kerberos_keytab": ("keyTab",),
 }
-#: The names of each field of `TlsSettings` and `SaslSettings`, outside JAAS.
+#: For each field of `TlsSettings` and `SaslSettings`, the settings (other than JAAS options) that
+#: can set it.
 SPELLINGS: Final = {
     name: (*_TLS.get(name, ()), *_SASL.get(name, ()), *_OAUTH_CLIENT.get(name, ()))
     for name in (*_TLS, *_SASL)
@@ -146,10 +153,10 @@ CLIENT_NAMES: Final = (
 
 
 def client_security(given: Mapping[str, object]) -> ClientSecurity:
-    """What a client's settings ask for. Raises `SecurityConfigError`.
+    """Parse a client's security settings. Raises `SecurityConfigError`.
 
-    As in Kafka, TLS and SASL settings have no effect unless `security.protocol` names them;
-    `unused.py` finds those.
+    As in Kafka, TLS and SASL settings have no effect unless `security.protocol` enables them.
+    `unused.py` reports such settings.
     """
     protocol = (_text(given, "security.protocol") or "PLAINTEXT").strip().upper()
     if protocol not in PROTOCOLS:
@@ -170,22 +177,28 @@ def client_security(given: Mapping[str, object]) -> ClientSecurity:
 
 
 def tls_settings(given: Mapping[str, object]) -> TlsSettings:
-    """The TLS settings among a client's or a listener's. Raises `SecurityConfigError`."""
+    """Parse the TLS settings of a client or a listener. Raises `SecurityConfigError`."""
     value = given.get(_IDENTIFICATION)
     algorithm = str("https" if value is None else value).strip().lower()
     if algorithm not in ("https", "none", ""):
         raise SecurityConfigError(f"{_IDENTIFICATION}: {algorithm!r} is neither https nor none")
     fields = _fields(given, _TLS)
-    if fields.get("truststore_location") == "probe":  # librdkafka: the system's
+    # In librdkafka, "probe" means the system's CA certificates.
+    if fields.get("truststore_location") == "probe":
         del fields["truststore_location"]
-    if (_text(given, "ssl.protocol") or "").strip() == "TLSv1.2":  # Java's highest version
+    # In Java, `ssl.protocol` is the highest version that may be used.
+    if (_text(given, "ssl.protocol") or "").strip() == "TLSv1.2":
         fields.setdefault("protocols", "TLSv1.2")
     verify = _flag(given, _VERIFICATION, default=True)
     return TlsSettings(**fields, verify=verify, check_hostname=algorithm == "https")
 
 
 def provider_tls(given: Mapping[str, object]) -> TlsSettings:
-    """TLS towards an OAuth provider: the `ssl.*` options of the JAAS entry, as in Java."""
+    """The TLS settings for connecting to an OAuth provider.
+
+    As in Java, they are the `ssl.*` options of the JAAS entry. librdkafka's `https.ca.location` is
+    accepted too.
+    """
     jaas = _text(given, JAAS)
     options: dict[str, object] = {**parse_jaas(jaas).options} if jaas else {}
     if ca := _text(given, _TOKEN_CA):
@@ -194,7 +207,7 @@ def provider_tls(given: Mapping[str, object]) -> TlsSettings:
 
 
 def names_a_user(options: Mapping[str, str]) -> bool:
-    """Whether the options of a JAAS entry say who logs in."""
+    """Whether the options of a JAAS entry name a user, an OAuth client or a Kerberos principal."""
     return any(name in options for name in (*_JAAS["username"], *_JAAS["kerberos_principal"]))
 
 

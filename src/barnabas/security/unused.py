@@ -9,7 +9,8 @@ from typing import Final
 from barnabas.security.jaas import parse_jaas
 from barnabas.security.settings import JAAS, SPELLINGS, ClientSecurity, TlsSettings
 
-#: Settings of Java's security classes, and the values for which OpenSSL does the same.
+#: Settings that choose Java's security classes. Each has the values that are harmless, because
+#: OpenSSL behaves the same way.
 _JAVA_ONLY: Final = {
     "security.providers": (),
     "ssl.provider": ("sunjsse",),
@@ -27,7 +28,7 @@ _LOGIN: Final = (JAAS, "oauth_cb", *SPELLINGS["username"], *SPELLINGS["kerberos_
 
 
 def no_effect(names: Iterable[str], reason: str) -> Iterator[str]:
-    """One sentence about `names`, if there are any."""
+    """Yield one message that says that the settings `names` have no effect, unless it is empty."""
     if listed := sorted(names):
         yield f"{', '.join(listed)} {'has' if len(listed) == 1 else 'have'} no effect: {reason}."
 
@@ -37,7 +38,7 @@ def _is_empty(value: object) -> bool:
 
 
 def unused_by_client(given: Mapping[str, object], security: ClientSecurity) -> Iterator[str]:
-    """A sentence for each kind of setting in `given` that `security` does not use."""
+    """Yield a message for each group of settings in `given` that `security` does not use."""
     names = [name for name, value in given.items() if not _is_empty(value)]
     protocol = f"security.protocol is {given.get('security.protocol') or 'not set'}"
     if security.tls is None:
@@ -64,15 +65,17 @@ def unused_by_client(given: Mapping[str, object], security: ClientSecurity) -> I
 
 
 def unused_login(layer: Mapping[str, object], settings: Mapping[str, object]) -> str | None:
-    """The name of a login in `layer`, if a client with `settings` would be known by its
-    certificate instead."""
+    """The name of a login setting in `layer` that a client with `settings` would ignore, or None.
+
+    With `security.protocol=SSL`, a client is identified by its certificate, and not by a login.
+    """
     if str(settings.get("security.protocol")).strip().upper() != "SSL":
         return None
     return next((name for name in _LOGIN if layer.get(name)), None)
 
 
 def unused_tls(given: Mapping[str, object], tls: TlsSettings) -> Iterator[str]:
-    """The same for the settings of a client or a listener that has TLS."""
+    """Yield a message for each TLS setting that has no effect although TLS is enabled."""
     for name, harmless in _JAVA_ONLY.items():
         if str(given.get(name) or "").strip().lower() not in ("", *harmless):
             yield from no_effect([name], "TLS comes from OpenSSL, with PEM, PKCS12 or JKS files")

@@ -17,17 +17,17 @@ _HOST_PORT: Final = r"(?:[\w%.+-]*://)?\[?([\w%.:-]*)\]?:([0-9]{1,10})"
 
 
 def host_port(text: str) -> Address | None:
-    """Split `HOST:PORT` or `[IPV6]:PORT`; None for any other form.
+    """Split `HOST:PORT` or `[IPV6]:PORT`. Returns None for any other form.
 
-    As in Kafka, a listener name in front (`PLAINTEXT://`) is ignored, the host may be empty, and
-    the port may be any 32-bit number.
+    As in Kafka, a leading listener name (`PLAINTEXT://`) is ignored, the host may be empty, and the
+    port may be any 32-bit number.
     """
     found = re.fullmatch(_HOST_PORT, text)
     return (found[1], int(found[2])) if found and int(found[2]) < 1 << 31 else None
 
 
 def parse_address(text: str) -> Address:
-    """An address to connect to. The port defaults to 9092. Raises `ValueError`."""
+    """Parse an address to connect to. The port defaults to 9092. Raises `ValueError`."""
     bare = text.strip().rpartition("://")[2].removesuffix("/")
     found = host_port(bare if ":" in bare and bare[-1] != "]" else f"{bare}:{DEFAULT_PORT}")
     if found is None or not found[0] or not 0 < found[1] < 65_536:
@@ -41,7 +41,7 @@ def format_address(host: str, port: int) -> str:
 
 
 def is_loopback(host: str | None) -> bool:
-    """Whether only this machine can reach the host. Names other than `localhost` don't count."""
+    """Whether `host` is a loopback address or `localhost`. Other names are not resolved."""
     try:
         return host == "localhost" or ipaddress.ip_address(host or "").is_loopback
     except ValueError:
@@ -49,7 +49,7 @@ def is_loopback(host: str | None) -> bool:
 
 
 def parse_addresses(value: object) -> tuple[tuple[str, int], ...]:
-    """`bootstrap.servers`: a text with commas, or a list of texts. Raises `ValueError`."""
+    """Parse `bootstrap.servers`: a comma-separated string or a list. Raises `ValueError`."""
     if isinstance(value, str):
         parts = [value]
     elif isinstance(value, Iterable) and not isinstance(value, bytes | bytearray | memoryview):

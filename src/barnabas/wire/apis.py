@@ -14,14 +14,18 @@ from barnabas.wire.message import NEVER, Message
 
 
 class Api:
-    """One API.
+    """One API of the Kafka protocol, with its versions and how a node treats it.
 
-    `min_version` to `max_version` are accepted; a broker lists `advertised_min` to `max_version` in
-    ApiVersions (they differ for Produce alone: librdkafka turns features off when it misses version
-    0 there, KAFKA-18659). `flexible` is the first flexible version. `forwarded`: a broker passes
-    the request to the active controller. `internal`: a call between nodes, which needs the
-    permission ClusterAction and is exempt from request quotas. `read_only`: its handler changes
-    nothing, so it may be aborted and run again.
+    Attributes:
+        min_version, max_version: The range of versions that are accepted.
+        advertised_min: The lowest version that a broker lists in ApiVersions. It differs from
+            `min_version` only for Produce, because librdkafka turns features off if version 0 is
+            not listed (KAFKA-18659).
+        flexible: The first flexible version.
+        forwarded: A broker forwards the request to the active controller.
+        internal: Nodes send it to each other. It needs the permission ClusterAction, and is exempt
+            from request quotas.
+        read_only: Its handler changes nothing, so it may be aborted and run again.
     """
 
     def __init__(
@@ -54,18 +58,18 @@ class Api:
     def __repr__(self) -> str:
         return f"Api({self.key}, {self.name!r}, {self.min_version}-{self.max_version})"
 
-    @cached_property  # a pure memo: the module is imported at the first use
+    @cached_property  # the message's module is imported at the first use
     def request(self) -> type[Message]:
         """The class of its requests."""
         return _load(f"{self.name}Request")
 
-    @cached_property  # a pure memo: the module is imported at the first use
+    @cached_property  # the message's module is imported at the first use
     def response(self) -> type[Message]:
         """The class of its responses."""
         return _load(f"{self.name}Response")
 
     def accepts(self, version: int) -> bool:
-        """Whether requests of `version` are answered."""
+        """Whether requests of `version` are supported."""
         return self.min_version <= version <= self.max_version
 
     def request_header_version(self, version: int) -> int:
@@ -75,7 +79,8 @@ class Api:
     def response_header_version(self, version: int) -> int:
         """Version of the response header: 1 for flexible versions, else 0.
 
-        Always 0 for ApiVersions: its reader does not know yet what the broker speaks (KIP-511).
+        It is always 0 for ApiVersions, because the client doesn't know yet which versions the
+        broker supports (KIP-511).
         """
         return 1 if version >= self.flexible and self.key != API_VERSIONS else 0
 
@@ -189,7 +194,7 @@ _TABLE: Final = (
 # fmt: on
 
 API: Final[dict[int, Api]] = {api.key: api for api in _TABLE}
-"""Every API by its key. Constant."""
+"""Every API, by its key. Never modify it."""
 
 
 def keys(*names: str) -> frozenset[int]:

@@ -1,10 +1,10 @@
-"""Bytes to messages and back.
+"""Decodes bytes into messages, and encodes messages as bytes.
 
-Readers and writers are compiled at the first use of a (class, version) and kept: a memo of pure
-functions, the only state here. Hot paths hold what `reader` and `writer` return.
+A reader or writer function is compiled when a (class, version) is first used, and then cached. That
+cache is the only state here. Hot paths keep the function that `reader` or `writer` returns.
 
-Reading raises nothing but `ProtocolError`, whatever the bytes, and `UnsupportedVersion` for a
-version that the message does not have.
+Whatever the bytes are, decoding raises only `ProtocolError`. Asking for a version that the message
+doesn't have raises `UnsupportedVersion`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ M_co = TypeVar("M_co", bound=Message, covariant=True)
 
 
 class Reader(Protocol[M_co]):
-    """Reads one message at a position; returns it and the position after it."""
+    """A function that decodes one message at `pos`, and returns it with the position after it."""
 
     def __call__(
         self, buf: Buffer, pos: int, budget: int = MAX_ELEMENTS, /
@@ -78,19 +78,22 @@ def reader(cls: type[M], version: int) -> Reader[M]:
 
 
 def writer(cls: type[M], version: int) -> Callable[[M, bytearray], None]:
-    """The writer of `cls` in `version`: appends a message to a bytearray.
+    """The function that appends a message of `cls` in `version` to a bytearray.
 
-    It raises `UnsupportedVersion` for a field that is set and not ignorable where the version does
-    not have it; when it raises, the bytearray ends in half a message. Raises `UnsupportedVersion`.
+    Raises `UnsupportedVersion` if the message has no such version.
+
+    The returned function raises `UnsupportedVersion` too, if a field is set that the version lacks
+    and that is not ignorable. The bytearray then ends with an incomplete message.
     """
     return _writer(cls, version)
 
 
 def gatherer(cls: type[M], version: int) -> Callable[[M, bytearray], list[Buffer]]:
-    """Like `writer`, for messages that carry records: returns the whole as a list of buffers.
+    """Like `writer`, but the function returns the encoded message as a list of buffers.
 
-    The first is the bytearray that was given. Large records are in the list as they are in the
-    message, so that they leave without a copy; they must not change until they are sent.
+    Use it for messages that carry records. The first buffer is the bytearray that was passed in.
+    Large records appear in the list without being copied, so they must not change until they are
+    sent.
     """
     return _gatherer(cls, version)
 
@@ -104,11 +107,11 @@ def decode(
     exact: bool = False,
     budget: int = MAX_ELEMENTS,
 ) -> M:
-    """Read the message that starts at `pos`.
+    """Decode the message that starts at `pos`.
 
-    Bytes after it are ignored, as Kafka does with requests and responses; `exact` makes them an
-    error, as Kafka does with metadata records. `budget` bounds the array elements of the message.
-    Fields of kind records and buffer are views of `data`.
+    Trailing bytes are ignored, as Kafka does for requests and responses. With `exact` they are an
+    error, as in Kafka's metadata records. `budget` limits the total number of array elements.
+    Fields of the kinds records and buffer are views of `data`, not copies.
     """
     message, after = _reader(cls, version)(data, pos, budget)
     if exact and after != len(data):
@@ -119,18 +122,24 @@ def decode(
 def decode_in_slices(
     cls: type[M], version: int, data: Buffer, pos: int = 0, *, budget: int = MAX_ELEMENTS
 ) -> Generator[None, None, M]:
-    """Like `decode`, but pauses after every `limits.SLICE` elements; returns the message."""
+    """Like `decode`, but a generator that yields after every `limits.SLICE` array elements.
+
+    The caller can do other work between these slices. The generator's return value is the message.
+    """
     message, _ = yield from _sliced_reader(cls, version)(data, pos, budget)
     return cast("M", message)
 
 
 def write_in_slices(message: Message, version: int, out: bytearray) -> Generator[None, None, None]:
-    """Like `writer`, but pauses after every `limits.SLICE` elements. The message must not change."""
+    """Append `message` to `out`, yielding after every `limits.SLICE` array elements.
+
+    The message must not change until the generator has finished.
+    """
     yield from _sliced_writer(type(message), version)(message, out)
 
 
 def encode(message: Message, version: int) -> bytes:
-    """The bytes of `message` in `version`. Raises `UnsupportedVersion`, as `writer` says."""
+    """Encode `message` in `version`. Raises `UnsupportedVersion`, as described for `writer`."""
     out = bytearray()
     _writer(type(message), version)(message, out)
     return bytes(out)

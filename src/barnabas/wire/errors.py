@@ -1,10 +1,12 @@
-"""Kafka's error codes, and the three families of errors.
+"""Kafka's error codes, and the exceptions of the protocol.
 
-* `ProtocolError`: the peer broke the protocol; close the connection.
-* `KafkaError`: a request that is answered with an error code.
-* Anything else is a bug of ours.
+There are three kinds of exception:
 
-Codes, names and what is retriable are those of Apache Kafka 4.4 (`Errors`).
+* `ProtocolError`: the peer violated the protocol, so the connection is closed.
+* `KafkaError`: a request failed, and its response carries an error code.
+* Any other exception is a bug in Barnabas.
+
+The codes, their names and which are retriable follow the class `Errors` of Apache Kafka 4.4.
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from typing import Final
 
 
 class ErrorCode(IntEnum):
-    """Every error code of the protocol, -1 to 133."""
+    """Every error code of the Kafka protocol."""
 
     UNKNOWN_SERVER_ERROR = -1
     NONE = 0
@@ -258,7 +260,7 @@ def restore_error(kind: type[Exception], args: tuple[object, ...]) -> Exception:
 
 
 class UnsupportedVersion(KafkaError):
-    """A message cannot be written, or read, in the version asked for (code 35)."""
+    """A message cannot be written or read in the requested version (code 35)."""
 
     def __init__(self, message: str | None = None) -> None:
         super().__init__(ErrorCode.UNSUPPORTED_VERSION, message)

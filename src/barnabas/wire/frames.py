@@ -1,7 +1,9 @@
-"""Splits a stream of bytes into frames, for clients.
+"""Splits a stream of bytes into size-prefixed frames, for clients.
 
-The server reads into buffers of its own (its limits depend on who is connected); this is the plain
-form: bytes in, whole frames out. The rest of a large frame can be read into its final buffer.
+Small frames are passed to `feed`. For a large frame, `space` and `filled` let the socket read the
+remaining bytes directly into the frame's buffer, which saves a copy.
+
+The server has its own framing, because its limits depend on who is connected.
 """
 
 from __future__ import annotations
@@ -14,17 +16,20 @@ from barnabas.wire.primitives import Buffer
 from barnabas.wire.spares import Spares
 
 LARGE_BYTES: Final = 64 * 1024
-"""Once this much of an incomplete frame has arrived, the rest is read into its final buffer."""
+"""Once this much of an incomplete frame has arrived, the rest is read directly into its buffer."""
 ROOM_BYTES: Final = 1 << 20
-"""That buffer grows to this size, or to twice the bytes received or the last large frame if more."""
+"""The smallest size to which a large frame's buffer grows, unless the frame is smaller.
+
+The buffer may also grow to twice the bytes received so far, or twice the previous large frame.
+"""
 
 
 class FrameReader:
-    """Collects bytes until frames are whole.
+    """Collects received bytes into complete frames.
 
-    `max_size` bounds one frame, in bytes, without its four bytes of size. Memory grows with what
-    has arrived, not with the announced size (see `ROOM_BYTES`). `resize` works like
-    `ports.Machine.resize`.
+    `max_size` is the largest allowed frame in bytes, not counting its four-byte size. Memory grows
+    with the bytes that have arrived, not with the announced size (see `ROOM_BYTES`). `resize` works
+    like `ports.Machine.resize`.
     """
 
     __slots__ = ("_free", "_last", "_max_size", "_resize", "_rest", "spares")
@@ -36,20 +41,23 @@ class FrameReader:
         self._resize = resize
         self._rest = bytearray()
         self._free = 0
-        """Bytes at the end of `_rest` that have not arrived."""
+        """How many bytes at the end of `_rest` are allocated but not yet filled."""
         self._last = 0
-        """Bytes of the last large frame."""
+        """The size of the previous large frame."""
         self.spares: Spares | None = None
         """The pool of buffers for large frames."""
 
     @property
     def pending(self) -> int:
-        """Bytes of a frame that is not whole yet."""
+        """How many bytes of an incomplete frame have arrived."""
         return len(self._rest) - self._free
 
     @property
     def missing(self) -> int:
-        """Bytes that a large frame lacks; 0 when there is none. Raises as `feed`."""
+        """How many bytes of a large frame have yet to arrive, or 0 if no large frame is pending.
+
+        Raises `ProtocolError` as `feed` does.
+        """
         have = self.pending
         return 0 if have < LARGE_BYTES else 4 + self._size(self._rest, 0) - have
 
@@ -83,16 +91,18 @@ class FrameReader:
         return [memoryview(whole).toreadonly()[4:]]
 
     def feed(self, data: Buffer) -> list[memoryview]:
-        """Take `data`; return the frames that are whole now, without their sizes.
+        """Add received bytes, and return the frames that are now complete, without their sizes.
 
-        The frames are read-only views that stay valid for as long as they are held. Raises
-        `ProtocolError` for a negative size or one above `max_size`; the stream is lost then. Whole
-        frames in front of such a size are handed out first: it is the next call that raises.
+        The frames are read-only views that stay valid for as long as they are referenced.
+
+        Raises `ProtocolError` for a size that is negative or above `max_size`, after which the
+        stream is unusable. If complete frames precede the bad size, they are returned first, and
+        the next call raises.
         """
         self._rest += data
         if len(self._rest) < 4 or len(self._rest) < 4 + self._size(self._rest, 0):
             return []
-        whole = self._rest  # handed out as it is: a response may have megabytes
+        whole = self._rest  # not copied, because a response can be megabytes long
         view = memoryview(whole).toreadonly()
         frames = []
         pos = 0

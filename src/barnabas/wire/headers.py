@@ -1,9 +1,11 @@
-"""Headers of requests and responses, for both sides of a connection.
+"""Reads and writes the headers of requests and responses, for both clients and nodes.
 
-A frame is a signed 32-bit size (not counting itself), a header and a body. Flexible versions take
-the headers with tagged fields (request 2, response 1), the others those without (request 1,
-response 0). The client id is in the old string form in every version. Unknown tagged fields of
-headers are skipped: Kafka 4.4 defines none.
+A frame is a signed 32-bit size (not counting itself), a header and a body. Flexible versions use
+the headers with tagged fields: request header v2 and response header v1. Other versions use request
+header v1 and response header v0.
+
+The client id is a non-compact string in every version. Tagged fields in headers are skipped,
+because Kafka 4.4 defines none.
 """
 
 from __future__ import annotations
@@ -25,9 +27,9 @@ _FRAME: Final = Struct(">i")
 
 
 class RequestHeader(NamedTuple):
-    """A parsed request header; `end` is where the body starts.
+    """A parsed request header. `end` is the position at which the body starts.
 
-    `client_id` is empty when the client sent null, as Kafka has it.
+    If the client sent a null `client_id`, it is empty here, as in Kafka.
     """
 
     api_key: int
@@ -38,10 +40,11 @@ class RequestHeader(NamedTuple):
 
 
 def parse_request_header(view: Buffer) -> RequestHeader:
-    """Parse the header at the start of a request frame (without its size).
+    """Parse the header at the start of a request frame, which must not include the size.
 
-    The version is not checked against the API's range: an unknown version of ApiVersions has an
-    answer. Raises `ProtocolError` for bytes that are no header and for an unknown API key.
+    The version is not checked against the API's range, because an ApiVersions request of an unknown
+    version still gets a response. Raises `ProtocolError` for a malformed header or an unknown API
+    key.
     """
     try:
         key, version, correlation_id, length = _REQUEST.unpack_from(view)
@@ -71,7 +74,7 @@ def _skip_tags(view: Buffer, pos: int) -> int:
 
 
 def parse_response_header(view: Buffer, api_key: int, version: int) -> tuple[int, int]:
-    """Parse the header of a response to (`api_key`, `version`): (correlation id, start of body)."""
+    """Parse a response's header. Returns the correlation id and the position of the body."""
     if len(view) < 4:
         raise ProtocolError("response header is cut off")
     (correlation_id,) = _FRAME.unpack_from(view)
@@ -104,7 +107,7 @@ def write_response_header(out: bytearray, api_key: int, version: int, correlatio
 def request_frame(
     message: Message, version: int, correlation_id: int, client_id: str | None
 ) -> bytearray:
-    """A whole request, with size and header."""
+    """Encode a complete request frame: size, header and body."""
     out = bytearray(4)
     write_request_header(out, message.API_KEY, version, correlation_id, client_id)
     writer(type(message), version)(message, out)
@@ -115,9 +118,9 @@ def request_frame(
 def request_buffers(
     message: Message, version: int, correlation_id: int, client_id: str | None
 ) -> list[Buffer]:
-    """A whole request, with size and header, as buffers to send in order.
+    """Encode a complete request frame as a list of buffers, to be sent in order.
 
-    Large records are not copied: see `codec.gatherer`.
+    Large records are not copied (see `codec.gatherer`).
     """
     out = bytearray(4)
     write_request_header(out, message.API_KEY, version, correlation_id, client_id)
@@ -127,7 +130,7 @@ def request_buffers(
 
 
 def response_frame(message: Message, version: int, correlation_id: int) -> bytearray:
-    """A whole response, with size and header."""
+    """Encode a complete response frame: size, header and body."""
     out = bytearray(4)
     write_response_header(out, message.API_KEY, version, correlation_id)
     writer(type(message), version)(message, out)

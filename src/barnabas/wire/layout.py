@@ -1,4 +1,4 @@
-"""What a struct looks like in one version: which fields are there, how, and how small it can be."""
+"""The layout of a struct in one version: its fields, their encoding, and its smallest size."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def memo(function: F) -> F:
-    """`functools.cache` that keeps the signature. For pure functions of definitions only."""
+    """`functools.cache`, but keeping the function's type signature.
+
+    The cache is unbounded, so use it only for pure functions of message definitions.
+    """
     return cast("F", cache(function))
 
 
@@ -28,7 +31,7 @@ SCALARS: Final = {
     "float64": ("d", 8),
     "uuid": ("16s", 16),
 }
-"""Kinds of fixed size: `struct` code and size in bytes."""
+"""The `struct` format code and the size in bytes of each fixed-size kind of field."""
 
 
 class Where(Enum):
@@ -40,7 +43,10 @@ class Where(Enum):
 
 
 class Placed(NamedTuple):
-    """A field as one version has it; `compact` says that lengths are unsigned varints plus one."""
+    """How one field is encoded in one version.
+
+    If `compact` is true, a length is written as an unsigned varint of the length plus one.
+    """
 
     field: Field
     where: Where
@@ -55,7 +61,7 @@ def within(version: int, span: tuple[int, int]) -> bool:
 
 @memo
 def place(cls: type[Message], version: int) -> tuple[Placed, ...]:
-    """All fields of `cls` in the order of the definition, as `version` has them."""
+    """The layout of each field of `cls` in `version`, in the order of their definition."""
     flexible = version >= cls.FLEXIBLE
     placed = []
     for field in cls.FIELDS:

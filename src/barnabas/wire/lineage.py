@@ -1,14 +1,36 @@
-"""Lineage: whether a stored position, a disk or an object store belongs to this history. Pure.
+"""Decides whether a stored position or a disk is still valid after a restore or rollback. Pure.
 
-A *history* is one line of a log in which each offset has one meaning. A topic's history is named by
-its topic id. A restore begins a new history, which shares its parent's records up to a *point of
-departure* and then uses the same offsets for other records. A bare offset therefore means nothing:
-store a `Position`, and ask `Lineage.locate` before you use it again.
+After a cluster has gone back in time, it reuses offsets for different records. A bare offset is
+therefore not safe to store. Store a `Position`, and check it with `Lineage.locate` before using it
+again. `client/lineage.py` fetches the evidence for that check.
 
-A copy or a rollback of the disks keeps all ids. So each log directory and the object store keep a
-position in the metadata log (`locate_seen`), and a node keeps the place where it last ran (`copied`).
-A node that finds a rollback records a `Departure` too, and reports it to clients. After either kind,
-counters go on at `first_unused_id`.
+A *history* is one version of a log, in which each offset always means the same record. A topic's
+history is identified by its topic id. A *departure* is the start of a new history from an older
+state of a *parent*. The two share their records up to the *point of departure*. The *lineage* is
+the tree of all known departures.
+
+| parent     0 ─── 100 ─── 180     a backup is taken at offset 100
+| restored          └───── 150     offsets from 100 on are different records
+
+A position at offset 80 of the parent is still valid in the restored topic (`Kinship.OURS`). One at
+120 covers records that are gone (`AHEAD`), so its reader must resume at 100. A position in an
+unrelated topic of the same name is `FOREIGN`.
+
+Three events must be detected:
+
+- A *restore* from a backup gives each topic a new id. It records a `Departure` for each in
+  `LINEAGE_TOPIC`, with the point of departure of every partition.
+- A *rollback* puts older contents back on a node's disks, so all ids stay the same. To detect it,
+  each log directory and the object store record how far they have seen the metadata log (`Seen`),
+  and `locate_seen` compares that with the metadata. A node that finds a rollback records a
+  `Departure` too, and reports it to clients through ApiVersions (`ROLLBACKS`). Leader epochs then
+  jump, which marks the point of departure in each partition.
+- A *copy* of a node's directory also keeps all ids, and the original may still be running. Each
+  node records where it last ran (`NodeLocation`), and `copied` compares that with where it runs
+  now.
+
+Ids must not be reused either, since the parent may have issued more of them after the point of
+departure. After a restore or a rollback, counters therefore skip ahead to `first_unused_id`.
 """
 
 from __future__ import annotations
@@ -24,24 +46,31 @@ from barnabas.wire.addresses import is_loopback
 LINEAGE_TOPIC: Final = "__barnabas_lineage"
 """A compacted topic with one `Departure` for each restored topic. Only a restore writes to it.
 
-A restored cluster also has one under its cluster id, for counters whose topic was not in the backup.
+The restore of a whole cluster adds a `Departure` under the new cluster id. It is for counters whose
+topic was not in the backup.
 """
 COPY_ID: Final = 16_002
-"""A tag of ApiVersions. The response has an id if the node is a copy that was not adopted."""
+"""An ApiVersions tag that asks whether the node runs on a copy of another node's directory.
+
+If it does, and `barnabas adopt` has not been run, the tag in the response holds an id of the copy.
+"""
 ROLLBACKS: Final = 16_003
-"""A tag of ApiVersions. The response has the node's latest rollbacks, a JSON list of `Departure`,
-and the tag `CLOCK`."""
+"""An ApiVersions tag that asks for the node's latest rollbacks.
+
+In the response it holds a JSON list of `Departure`. The response also has the tag `CLOCK`.
+"""
 ROLLBACK_EPOCHS: Final = 1_000
-"""A rollback skips at least this many leader epochs."""
+"""After a rollback, leader epochs jump ahead by at least this much."""
 GENERATION_BITS: Final = 40
-"""The bits of a producer id below its `generation`."""
+"""The number of low bits of a producer id. The bits above them are its `generation`."""
 
 
 class Point(NamedTuple):
-    """Where one partition leaves its parent.
+    """The point of departure of one partition: where its history diverges from its parent's.
 
-    Below `shared` both have the same committed records, and new records begin at `end`. In between
-    are transactions that the restore aborted and that the parent may have committed.
+    Below the offset `shared`, both have the same committed records. New records begin at `end`.
+    Between the two are transactions that the restore aborted, but that the parent may have
+    committed.
     """
 
     shared: int
@@ -49,10 +78,13 @@ class Point(NamedTuple):
 
 
 class Departure(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`history` began as a copy of `parent`, as that was at `time_ms`. `points` are by partition.
+    """The record that `history` began as a copy of the state that `parent` had at `time_ms`.
 
-    A rollback may have lost what was written from `time_ms` to `noticed_ms`. It lists no points:
-    each partition leaves its parent at its first leader epoch above `leader_epoch` (-1 if not known).
+    For a restore, `points` has the point of departure of each partition, by partition index.
+
+    A rollback may have lost the writes between `time_ms` and `noticed_ms`, when it was detected. It
+    has no `points`. Instead, each partition diverges at its first leader epoch above
+    `leader_epoch`, which is -1 if unknown.
     """
 
     history: str
@@ -63,29 +95,32 @@ class Departure(msgspec.Struct, frozen=True, omit_defaults=True):
     leader_epoch: int = -1
 
     def may_have_lost(self, written_ms: int | None) -> bool:
-        """Whether this is a rollback to a copy from before that time."""
+        """Whether this is a rollback that may have lost a write made at `written_ms`."""
         return written_ms is not None and self.time_ms <= written_ms < self.noticed_ms
 
     def shifted(self, skew_ms: int) -> Departure:
-        """This rollback on a clock that is `skew_ms` ahead of the one that recorded it."""
+        """Convert this rollback's times to a clock that is `skew_ms` ahead of the node's."""
         return msgspec.structs.replace(
             self, time_ms=self.time_ms + skew_ms, noticed_ms=self.noticed_ms + skew_ms
         )
 
     def point(self, partition: int) -> Point:
-        """A partition that was added after the copy shares nothing."""
+        """A partition's point of departure. A partition that was added later shares no records."""
         return self.points[partition] if partition < len(self.points) else Point(0, 0)
 
 
 class Position(NamedTuple):
-    """Everything below `offset` was read or written. `history` is None if it is not known.
+    """A reader's or writer's position in a partition: it has handled everything below `offset`.
 
-    The other fields are optional, and show a rollback. Only the first needs the right to read:
+    `history` is the topic id, or None if it is not known. The fields after `offset` are optional
+    evidence for detecting a rollback. Only checking `timestamp_ms` needs the permission Read.
 
-    - `timestamp_ms` is that of the record at `offset - 1`.
-    - `valid_ms` is a time at which the position was valid, so that only later rollbacks count.
-    - `lookup` is the offset and the timestamp that ListOffsets then returned for `timestamp_ms`.
-    - `leader_epoch` is the partition's at that time. No later epoch may begin below `offset` (KIP-320).
+    - `timestamp_ms` is the timestamp of the record at `offset - 1`.
+    - `valid_ms` is a time at which the position was valid. Only later rollbacks can affect it.
+    - `lookup` is the offset and timestamp that ListOffsets returned for `timestamp_ms` at that
+      time.
+    - `leader_epoch` is the partition's leader epoch at that time. If a later epoch begins below
+      `offset`, the log has diverged (KIP-320).
     """
 
     history: str | None
@@ -103,15 +138,17 @@ class Kinship(enum.Enum):
     OURS = "ours"
     """The log has everything that the position covers."""
     AHEAD = "ahead"
-    """The position covers records that a restore has left behind."""
+    """The position covers records that were lost in a restore."""
     FOREIGN = "foreign"
     """The position belongs to another log, or the point of departure is not known."""
 
 
 class Verdict(NamedTuple):
-    """`resume_at` is the first offset of the current history that the position does not cover.
+    """The result of checking a position against the current history.
 
-    It is None for a foreign position. `reason` is a clause for a message, empty for `OURS`.
+    `resume_at` is the first offset of the current history that the position does not cover, or None
+    for a foreign position. `reason` explains the result, as a clause for use in a message. It is
+    empty for `OURS`.
     """
 
     kinship: Kinship
@@ -120,7 +157,7 @@ class Verdict(NamedTuple):
 
 
 class Lineage:
-    """The known departures. Invariant: a history has at most one parent."""
+    """The known departures, which form a tree of histories. A history has at most one parent."""
 
     def __init__(self, departures: Iterable[Departure] = ()) -> None:
         self._departures = {each.history: each for each in departures}
@@ -129,7 +166,7 @@ class Lineage:
         return iter(self._departures.values())
 
     def ancestry(self, history: str) -> list[Departure]:
-        """The departures that led to `history`, its own first. Empty if it was never restored."""
+        """The departures that led to `history`, newest first. Empty if it was never restored."""
         found: dict[str, Departure] = {}
         while history in self._departures and history not in found:
             found[history] = self._departures[history]
@@ -137,9 +174,9 @@ class Lineage:
         return list(found.values())
 
     def locate(self, position: Position, current: str) -> Verdict:
-        """What `position` means in the history `current`.
+        """Decide whether `position` is valid in the history `current`, and where to resume.
 
-        A position without a history is taken to be older than every known restore.
+        A position without a history is assumed to be older than every known restore.
         """
         ours = self.ancestry(current)
         our_root = ours[-1].parent if ours else current
@@ -152,7 +189,8 @@ class Lineage:
         points = [each.point(position.partition) for each in set(ours) ^ set(theirs)]
         if all(position.offset <= each.shared for each in points):
             return Verdict(Kinship.OURS, position.offset)
-        # A transaction that was aborted only on their side is committed here, and is still unread.
+        # A transaction that was aborted only in the position's history may be committed in the
+        # current one. Its records have not been read, so resume before them.
         unread = [each.point(position.partition).shared for each in set(theirs) - set(ours)]
         resume_at = min(position.offset, *(each.end for each in points), *unread)
         shared = min(each.shared for each in points)
@@ -161,21 +199,26 @@ class Lineage:
 
 
 def first_unused_id(highest: int, departure_ms: int, now_ms: int, per_second: int) -> int:
-    """The next id of a counter that had reached `highest` at a point of departure.
+    """The next safe id for a counter that had reached `highest` at a point of departure.
 
-    The parent went on giving out ids, and so did earlier restores of the same backup. The skip grows
-    with time, so it passes them all if they used at most `per_second` on average. It adds 1,000
-    seconds for bursts and for clocks that differ.
+    The parent went on issuing ids after that point, and so did earlier restores of the same backup.
+    The result skips `per_second` ids for each second since the departure. It is therefore above all
+    those ids, unless they were issued faster than that on average. Another 1,000 seconds are added,
+    to allow for bursts and clock skew.
     """
     return highest + 1 + (max(now_ms - departure_ms, 0) + 1_000_000) * per_second // 1000
 
 
 class Seen(NamedTuple):
-    """The last record (`offset`, `epoch`) that a broker applied, and the counters at that point.
+    """How far a broker has seen the metadata log. It is stored to detect a later rollback.
 
-    `leader_epoch` is the highest of any partition. `accepted`: the operator wants the next start to go
-    on from restored metadata. `removed` is the id, in hex, of the last topic whose deletion is done.
-    `time_ms` is when this was last true, or 0.
+    `offset` and `epoch` identify the last metadata record that the broker applied. `broker_epoch`,
+    `next_producer_id` and `leader_epoch` are the counters at that point. `leader_epoch` is the
+    highest of any partition.
+
+    `accepted` is true if the operator has allowed the next start to continue from restored
+    metadata. `removed` is the id, in hex, of the last topic whose deletion is complete. `time_ms`
+    is the last time at which these values were current, or 0 if unknown.
     """
 
     offset: int = -1
@@ -189,14 +232,15 @@ class Seen(NamedTuple):
 
 
 def generation(next_producer_id: int) -> int:
-    """How many rollbacks of its metadata a cluster has accepted."""
+    """How many metadata rollbacks the cluster has accepted, read from a producer id's high bits."""
     return max(next_producer_id, 0) >> GENERATION_BITS
 
 
 def locate_seen(seen: Seen, current: Seen, *, replaced: bool) -> Verdict:
-    """Whether the metadata, which ends at `current`, has all that a disk or a store has `seen`.
+    """Check that the metadata, which ends at `current`, has all that a disk or store has `seen`.
 
-    `replaced`: it has another record at that offset. An accepted rollback adopts all earlier positions.
+    `replaced` says that the metadata log has a different record at `seen.offset`. Once the cluster
+    has accepted a rollback, every position from before that rollback counts as `OURS`.
     """
     if generation(current.next_producer_id) > generation(seen.next_producer_id):
         return Verdict(Kinship.OURS, min(seen.offset, current.offset) + 1)
@@ -216,10 +260,11 @@ def locate_seen(seen: Seen, current: Seen, *, replaced: bool) -> Verdict:
 
 
 class NodeLocation(NamedTuple):
-    """Where a node runs. `inode` and `changed_ns` (ctime) are those of `meta.properties`.
+    """Where a node runs: its directory, machine and addresses.
 
-    Other nodes reach it on `listener` at `host` and `port`. `controllers` are the configured addresses
-    of the quorum or of ZooKeeper, and empty for a node that is its own quorum.
+    `inode` and `changed_ns` (ctime) are those of the directory's `meta.properties`. Other nodes
+    connect to `listener` at `host` and `port`. `controllers` are the configured addresses of the
+    quorum or of ZooKeeper. It is empty for a node that is a quorum by itself.
     """
 
     path: str
@@ -232,18 +277,24 @@ class NodeLocation(NamedTuple):
     changed_ns: int = 0
 
     def same_files(self, other: NodeLocation) -> bool:
-        """A copy differs in both. Some mounts renumber inodes, and `chown` changes the ctime."""
+        """Whether both locations have the very same `meta.properties`, and not a copy of it.
+
+        A copy has both another inode and another ctime. One difference is not enough, because some
+        mounts renumber inodes, and `chown` changes the ctime.
+        """
         return self.inode == other.inode or 0 < self.changed_ns == other.changed_ns
 
     def shares_controllers(self, other: NodeLocation) -> bool:
-        """Whether nodes at both places would join one cluster."""
+        """Whether nodes at these two locations would join the same cluster."""
         return not set(self.controllers).isdisjoint(other.controllers)
 
 
 def copied(former: NodeLocation, now: NodeLocation, *, remains: bool, answers: bool) -> str | None:
-    """What shows that a directory is a copy. A new path, address or host name alone does not.
+    """Describe the evidence that a node's directory is a copy, or return None if there is none.
 
-    The original `remains` at its former path, or `answers` at its former address.
+    `former` is where the node last ran, and `now` is where it is starting. `remains` says that the
+    original directory still exists at the former path. `answers` says that the original node
+    responds at the former address. A new path, address or host name alone is not evidence.
     """
     if remains:
         return f"the original is in {former.path}"

@@ -31,6 +31,9 @@ TIME_TYPES: Final[dict[str | None, TimeType]] = {
 
 
 def timestamp_ms(name: str | None, value: int) -> int | None:
-    """One of Debezium's numeric timestamps in milliseconds; None for any other type."""
+    """Convert `value` to milliseconds if the type `name` is one of Debezium's numeric timestamps.
+
+    Returns None for any other type.
+    """
     kind = TIME_TYPES.get(name)
     return value * kind.unit_ns // 10**6 if kind and kind.sql_type == "TIMESTAMP" else None

@@ -1,25 +1,29 @@
-"""Base class of the generated messages, and the table of fields that the codec compiles."""
+"""The base class of the generated messages, and the field descriptions that the codec reads."""
 
 from __future__ import annotations
 
 from typing import Any, ClassVar, Final, NamedTuple
 
 NEVER: Final = 32767
-"""As a first version: no version has it. As a last version: no end."""
+"""A version above all real ones.
+
+As the start of a range it means "in no version", and as the end it means "in all later versions".
+"""
 
 ALWAYS: Final = (0, NEVER)
 NO_VERSIONS: Final = (NEVER, -1)
 
 EMPTY: Final[Any] = ()
-"""Default of arguments whose field starts as a fresh empty list or a fresh struct."""
+"""A marker default. A field with this default starts as a new empty list or a new struct."""
 
 
 class Field(NamedTuple):
-    """One field of a struct, as Kafka's message definition has it.
+    """One field of a struct, as described in Kafka's message definitions.
 
-    `kind` is one of: bool, int8, int16, uint16, int32, uint32, int64, float64, uuid, string,
-    bytes, buffer (bytes that are not copied when decoded), records, struct, array.
-    For an array `element` is the kind of its elements; `struct` is the class of a struct field or
+    `kind` is one of: bool, int8, int16, uint16, int32, uint32, int64, float64, uuid, string, bytes,
+    buffer, records, struct, array. A buffer is bytes that are not copied when decoded.
+
+    For an array, `element` is the kind of its elements. `struct` is the class of a struct field, or
     of an array's elements. All version ranges are inclusive.
     """
 
@@ -42,10 +46,10 @@ def names_of(fields: tuple[Field, ...]) -> tuple[str, ...]:
 
 
 class Message:
-    """A message, or a struct inside one: plain attributes, compared by value.
+    """A message, or a struct inside one. It has plain attributes, and is compared by value.
 
-    `unknown_tags` holds tagged fields that this release does not know, as they came, so that they
-    are written back as they came.
+    `unknown_tags` holds the raw bytes of tagged fields that this release doesn't know, so that they
+    are written back unchanged.
     """
 
     __slots__ = ("unknown_tags",)
@@ -79,7 +83,10 @@ class Message:
 
 
 class Encoded(Message):
-    """A message whose `body` the codec copies as it is, because its sender or receiver has its own."""
+    """A message whose `body` is already encoded, and which the codec passes through unchanged.
+
+    It is for a sender or receiver that does its own encoding or decoding.
+    """
 
     __slots__ = ("body",)
 

@@ -1,9 +1,11 @@
-"""The header that carries the microseconds of Connect's Time and Timestamp, for Connect and SQL.
+"""A record header that adds microseconds to Connect's Time and Timestamp, for Connect and SQL.
 
-Those types are stored as milliseconds, and a topic's consumers rely on that unit. So a source adds
-one header to a record that has more digits, and readers put them back. The header is a JSON object,
-`{"/value/at":1700000000123456}`: a JSON pointer to each such field, and its whole count of
-microseconds. A field gets its digits back only while it has the same millisecond.
+These types are stored as milliseconds, and a topic's consumers rely on that unit. So if a record
+has more precise values, the source adds this header, and readers use it to restore the precision.
+
+The header is a JSON object such as `{"/value/at":1700000000123456}`. It maps a JSON pointer to each
+such field to the field's complete value in microseconds. The precision is restored only if the
+field still holds the same millisecond.
 """
 
 from __future__ import annotations
@@ -17,19 +19,19 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 HEADER: Final = "__barnabas.micros"
 Times: TypeAlias = Mapping[tuple[str, ...], int]
-"""Microseconds by the steps that lead to a field. The first step is `key` or `value`."""
+"""The parsed header: microseconds by field path. A path begins with `key` or `value`."""
 _TOKEN: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(-?[0-9][0-9.eE+-]*)')
 
 
 class FieldLocation(NamedTuple):
-    """Where a field is: `holder[name]`."""
+    """The location of a field in a decoded value: the field is `holder[name]`."""
 
     holder: Any
     name: Any
 
 
 class _Number(NamedTuple):
-    """A number of a JSON text, and how many numbers come before it."""
+    """A number in a JSON text. `ordinal` is how many numbers precede it."""
 
     ordinal: int
     text: str
@@ -39,14 +41,15 @@ class _Number(NamedTuple):
 
 
 def step(name: object) -> str:
-    """The part of a pointer for a field's name, an index or a map's key."""
+    """Escape a field name, index or map key as one segment of a JSON pointer."""
     return "/" + str(name).replace("~", "~0").replace("/", "~1")
 
 
 def parse(data: bytes | None) -> Times:
-    """Read the header. Raises `ValueError`.
+    """Parse the header's value. Raises `ValueError`.
 
-    JsonConverter, as the source's header converter, wraps the text in a string or an envelope.
+    If the source's header converter is JsonConverter, the text is wrapped in a JSON string or in a
+    schema envelope. Both are unwrapped.
     """
     try:
         node = json.loads((data or b"").decode())
@@ -66,9 +69,10 @@ def parse(data: bytes | None) -> Times:
 
 
 def places(holder: Any, steps: Sequence[str]) -> Iterator[FieldLocation]:
-    """The fields that the steps can mean.
+    """Yield each field in `holder` that the path `steps` could refer to.
 
-    JSON that is read without a schema can have an envelope, and has some maps as lists of pairs.
+    There can be several. JSON that is read without a schema may have a schema envelope, and
+    represents some maps as lists of pairs.
     """
     for place in _children(holder, steps[0]):
         inner = place.holder[place.name]
@@ -85,7 +89,8 @@ def _children(holder: Any, name: str) -> Iterator[FieldLocation]:
         keys = [name] if name in holder else [key for key in holder if str(key) == name]
         yield from (FieldLocation(holder, key) for key in keys)
     elif isinstance(holder, list):
-        # Pairs come first: an index into them could lead to a key that looks like the time.
+        # Try the list as a map of pairs first. Treating `name` as an index could lead to a map key
+        # that happens to look like the time.
         for pair in holder if holder and isinstance(holder[0], list) else ():
             if isinstance(pair, list) and len(pair) == 2 and str(pair[0]) == name:
                 yield FieldLocation(pair, 1)
@@ -94,14 +99,15 @@ def _children(holder: Any, name: str) -> Iterator[FieldLocation]:
 
 
 def milliseconds(micros: int) -> str:
-    """A JSON number of milliseconds with three decimals."""
+    """Format microseconds as a JSON number of milliseconds with three decimals."""
     return str(Decimal(f"{micros}e-3"))
 
 
 def with_fractions(text: str, part: str, times: Times) -> tuple[str, int]:
-    """The JSON of a key or value with decimals added to its milliseconds, and to how many.
+    """Add the decimals from `times` to the millisecond values in the JSON `text`.
 
-    No other character changes. Text that is not JSON comes back as it is.
+    `part` is "key" or "value". Returns the new text and the number of values that were matched. No
+    other character changes. Text that is not JSON is returned unchanged.
     """
     ordinals = count()
 

@@ -1,6 +1,7 @@
-"""Variable-length integers of the protocol.
+"""Reads and writes the protocol's variable-length integers.
 
-The generated codecs and the record code inline the one-byte case and call these for the rest.
+The generated codecs and the record code inline the one-byte case, and call these functions for
+longer values.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from typing import TypeAlias
 from barnabas.wire.errors import ProtocolError
 
 Buffer: TypeAlias = bytes | bytearray | memoryview
-"""What decoders read and writers append: the same as `ports.Buffer`, which is above this layer."""
+"""Any bytes-like object. It repeats `ports.Buffer`, which this lower layer may not import."""
 
 
 def read_uvarint(buf: Buffer, pos: int) -> tuple[int, int]:

@@ -1,6 +1,7 @@
-"""Tagged fields that only Barnabas knows. Apache Kafka skips unknown tags, so it never sees them.
+"""Tagged fields that Barnabas adds to the protocol. Apache Kafka skips tags that it doesn't know.
 
-Their numbers are far above those that Kafka gives out, and travel in `Message.unknown_tags`.
+Their numbers are far above those that Kafka assigns. In a message object they are stored in
+`Message.unknown_tags`.
 """
 
 from __future__ import annotations
@@ -10,21 +11,23 @@ from typing import Final
 
 from barnabas.wire.primitives import read_uvarint, write_uvarint
 
-#: ApiVersions. Empty in the request; in the response the node's wall and steady time, two int64.
+#: Asks for a node's clocks in ApiVersions. It is empty in the request. In the response it holds the
+#: node's wall time and steady time, as two int64.
 CLOCK: Final = 16_000
 CLOCK_READING: Final = Struct(">qq")
-#: A partition in a DescribeLogDirs response: its bytes in tiered storage, as a big-endian integer.
+#: On a partition in a DescribeLogDirs response. It holds the partition's bytes in tiered storage,
+#: as a big-endian integer.
 REMOTE_SIZE: Final = 16_400
-#: A `StateBatch` of share state, also in stored records: the wall time in ms, an int64, before which
-#: its available records are not delivered again.
+#: On a `StateBatch` of share state, in requests and in stored records. It holds the wall time
+#: (int64, ms) before which the batch's available records are not redelivered.
 REDELIVERY_TIME: Final = 16_100
-#: An `AcknowledgementBatch` that releases records. Empty: no application has worked on them, so the
-#: delivery does not count.
+#: On an `AcknowledgementBatch` that releases records, with no payload. It says that the application
+#: never got the records, so this delivery does not count as an attempt.
 UNSEEN_RECORDS: Final = 16_101
 
 
 def encode_tag(tag: int, payload: bytes = b"") -> bytes:
-    """One entry of `unknown_tags`."""
+    """Encode one tagged field, in the form that `unknown_tags` holds."""
     entry = bytearray()
     write_uvarint(entry, tag)
     write_uvarint(entry, len(payload))

@@ -1,8 +1,13 @@
-"""Compiles the reader of one message class in one version.
+"""Generates and compiles the function that decodes one message class in one version.
 
-The whole message becomes one Python function: nested structs are inlined, neighbouring fields of
-fixed size are unpacked together (with the first byte of the length that follows them), and the
-one-byte case of varints costs no call. The source is made from the `FIELDS` tables alone.
+For speed, the whole message becomes one Python function:
+
+- Nested structs are inlined.
+- Adjacent fixed-size fields are unpacked in one call, together with the first byte of the length
+  that follows them.
+- One-byte varints are decoded inline.
+
+The source code is built only from the classes' `FIELDS` tables, never from received data.
 """
 
 from __future__ import annotations
@@ -25,13 +30,14 @@ from barnabas.wire.message import EMPTY, Message
 from barnabas.wire.primitives import Buffer, read_uvarint
 
 SMALL: Final = 9
-"""Arrays of scalars shorter than this use unpackers made in advance."""
+"""Arrays of scalars with fewer elements than this use precompiled `struct` unpackers."""
 
 
 def compile_reader(cls: type[Message], version: int, *, sliced: bool = False) -> Callable[..., Any]:
-    """A function `read(buf, pos, budget=MAX_ELEMENTS) -> (message, position after it)`.
+    """Build the function `read(buf, pos, budget=MAX_ELEMENTS) -> (message, position after it)`.
 
-    If `sliced`, a generator that returns the same and pauses after every `SLICE` elements.
+    With `sliced`, `read` is a generator. It yields after every `SLICE` array elements, and returns
+    the same result.
     """
     source, names = _Source(cls, version, sliced=sliced).build()
     exec(compile(source, f"<reader {cls.__name__} v{version}>", "exec"), names)
@@ -40,24 +46,24 @@ def compile_reader(cls: type[Message], version: int, *, sliced: bool = False) ->
 
 
 def bad_length(name: str) -> ProtocolError:
-    """For a length that is negative, zero for null where null is not allowed, or too large."""
+    """The error for a length that is too large, or that means null in a non-nullable field."""
     return ProtocolError(f"{name}: null where the protocol has no null, or cut off")
 
 
 def bad_count(name: str, count: int, remaining: int) -> ProtocolError:
-    """For an array count that the remaining bytes, or the budget of elements, cannot hold."""
+    """The error for an array count that is null, or exceeds the remaining bytes or the budget."""
     if count < 0:
         return ProtocolError(f"{name}: null where the protocol has no null")
     return ProtocolError(f"{name}: {count} elements in {remaining} bytes, or more than allowed")
 
 
 def bad_tag(name: str, tag: int) -> ProtocolError:
-    """For a tagged field whose payload is not as long as it says."""
+    """The error for a tagged field whose content doesn't match its declared size."""
     return ProtocolError(f"{name}: tagged field {tag} has another size than announced")
 
 
 def long_string(buf: Buffer, pos: int) -> tuple[int, int]:
-    """The length plus one of a compact string that needs more than one byte."""
+    """Read a compact string's multi-byte length prefix. Returns (length + 1, next position)."""
     length, pos = read_uvarint(buf, pos)
     if length > MAX_STRING_BYTES + 1:
         raise ProtocolError(f"string of {length - 1} bytes")
@@ -65,10 +71,11 @@ def long_string(buf: Buffer, pos: int) -> tuple[int, int]:
 
 
 def tagged_section(buf: Buffer, pos: int, end: int) -> tuple[list[tuple[int, int, int, int]], int]:
-    """Split a section of tagged fields that starts at `pos` and may not go beyond `end`.
+    """Split the section of tagged fields that starts at `pos` and must not extend beyond `end`.
 
-    Returns ((tag, start of the entry, start of the payload, end of the payload), ...) and the
-    position after the section. Any order is taken, as Kafka does; a tag given twice is not.
+    Returns a list of entries and the position after the section. Each entry is (tag, start of the
+    entry, start of the payload, end of the payload). Tags may be in any order, as in Kafka, but a
+    repeated tag is an error.
     """
     count, pos = read_uvarint(buf, pos)
     if count > MAX_TAGGED_FIELDS:
@@ -95,14 +102,14 @@ def raw_tag(buf: Buffer, entry: int, start: int, stop: int) -> bytes:
 
 
 def unknown_section(buf: Buffer, pos: int, end: int) -> tuple[bytes, int, int]:
-    """A section of tagged fields none of which is known: (raw entries, their count, end)."""
+    """Read a section with only unknown tags. Returns (raw entries, their count, next position)."""
     entries, pos = tagged_section(buf, pos, end)
     raw = b"".join([raw_tag(buf, entry, start, stop) for _, entry, start, stop in entries])
     return raw, len(entries), pos
 
 
 def keeps_views(cls: type[Message]) -> bool:
-    """Whether `cls` has fields that stay views of the received bytes."""
+    """Whether `cls` has fields that are decoded as views of the received bytes, without a copy."""
     return any(
         field.kind in ("records", "buffer")
         or (field.struct is not None and keeps_views(field.struct))
@@ -111,7 +118,10 @@ def keeps_views(cls: type[Message]) -> bool:
 
 
 class _Source:
-    """Builds the source text and the names it needs."""
+    """Builds the source code of one reader, and the global names that the code needs.
+
+    The methods that "read" something emit the code that will read it.
+    """
 
     def __init__(self, cls: type[Message], version: int, *, sliced: bool) -> None:
         self.cls = cls
@@ -157,10 +167,10 @@ class _Source:
         ]
         return "\n".join(head + self.lines + tail), self.names
 
-    # Small tools
+    # Helpers
 
     def name(self, stem: str) -> str:
-        """A fresh variable."""
+        """A new, unique variable name."""
         self.serial += 1
         return f"{stem}{self.serial}"
 
@@ -168,16 +178,16 @@ class _Source:
         self.lines.append("    " * self.depth + line)
 
     def constant(self, stem: str, value: Any) -> str:
-        """A name for `value` in the namespace of the function."""
+        """Make `value` available to the generated code as `stem`, and return that name."""
         self.names.setdefault(stem, value)
         return stem
 
     def fixed(self, code: str, target: str) -> None:
-        """Unpack `code` into `target`, together with its neighbours."""
+        """Queue a fixed-size field of format `code`, which `flush` will unpack into `target`."""
         self.pending.append((code, target))
 
     def flush(self) -> None:
-        """Emit the unpacking of what is pending."""
+        """Emit one call that unpacks all the queued fixed-size fields."""
         pending, self.pending = self.pending, []
         if not pending:
             return
@@ -207,7 +217,7 @@ class _Source:
             self.tags(cls, var, [p for p in placed if p.where is Where.TAGGED])
 
     def defaults(self, var: str, placed: list[Placed]) -> None:
-        """Give fields that are not there, or perhaps not there, their defaults."""
+        """Set the defaults of fields that this version lacks, and of optional tagged fields."""
         for p in placed:
             field = p.field
             if field.default is not EMPTY:
@@ -230,7 +240,8 @@ class _Source:
             self.known_tags(cls, var, known, count)
         else:
             self.emit(f"{var}.unknown_tags, {count}, pos = unknown_section(buf, pos - 1, end)")
-        # Tags cost steps like elements do, and a frame can hold many millions of them.
+        # Tagged fields count against the budget like array elements. They take as long to decode,
+        # and a frame can hold many millions of them.
         self.emit(f"budget -= {count}")
         self.emit(f"if budget < 0: raise bad_count({cls.__name__!r}, {count}, end - pos)")
         self.depth -= 1
@@ -282,7 +293,9 @@ class _Source:
         tagged = p.where is Where.TAGGED
         self.fixed("B" if tagged else "b", mark)
         self.flush()
-        if tagged:  # Kafka's generator marks presence otherwise here: a varint, zero for null
+        # For a tagged struct, Kafka marks presence with a varint that is 0 for null. Other structs
+        # have a signed byte that is negative for null.
+        if tagged:
             self.emit(f"if {mark} > 127: {mark}, pos = uvarint(buf, pos - 1)")
         self.emit(f"if {f'not {mark}' if tagged else f'{mark} < 0'}: {target} = None")
         self.emit("else:")
@@ -329,7 +342,7 @@ class _Source:
         return f"bytes({piece})" if self.views and kind == "bytes" else piece
 
     def array(self, p: Placed, target: str, label: str) -> None:
-        """Read an array: its count, checked, then its elements."""
+        """Read an array: its count, which is checked against the limits, and then its elements."""
         count = self.name("n")
         self.fixed("B" if p.compact else "i", count)
         self.flush()
@@ -370,7 +383,7 @@ class _Source:
             self.loop(p, target, label, count)
 
     def pieces(self, target: str, element: str, count: str) -> None:
-        """Read an array of plain values, `PLAIN_SLICE` at a time."""
+        """Read an array of numbers or UUIDs, yielding after every `PLAIN_SLICE` elements."""
         items, left, many = self.name("a"), self.name("l"), self.name("n")
         self.emit(f"{target} = {items} = []")
         self.emit(f"for {left} in range({count}, 0, -{PLAIN_SLICE}):")

@@ -1,7 +1,11 @@
 """Tagged fields that make a share group a job queue. Apache Kafka and other clients skip them.
 
-Share groups have the tag numbers 16,100 to 16,199; see `private_tags`. Readers ignore a payload that
-is too short.
+A *worker* is a share consumer that uses these extensions. A *suspect* is a record whose workers
+have repeatedly died, so that it may be the cause. A worker runs a suspect alone, to find out
+whether it is.
+
+Share groups use the tag numbers 16,100 to 16,199, two of which are in `private_tags`. Readers
+ignore a payload that is too short.
 """
 
 from __future__ import annotations
@@ -13,36 +17,43 @@ from typing import Final, NamedTuple
 
 from barnabas.wire.private_tags import encode_tag, find_tag
 
-#: A ShareFetch request. Empty: the client runs suspects alone. In the response: `QUEUE_FACTS`.
+#: On a ShareFetch request, with no payload: the client is a worker, and will run suspects alone. In
+#: the response, the payload is `QUEUE_FACTS`.
 WORKER: Final = 16_102
-#: The group's delivery limit, and whether its dead letters keep the record.
+#: The group's delivery limit, and whether its dead-letter records contain the original record.
 QUEUE_FACTS: Final = Struct(">h?")
-#: Empty. On `AcquiredRecords`: the record may have killed its workers. On an `AcknowledgementBatch`
-#: that renews it: it now runs alone, so the loss of this worker counts against it.
+#: On `AcquiredRecords`, this tag says that the record is a suspect. On an `AcknowledgementBatch`
+#: that renews the record, it says that the record is now running alone. If the worker is then lost,
+#: that counts as a failed attempt of the record. The tag has no payload.
 SUSPECT: Final = 16_103
-#: An `AcknowledgementBatch` that releases records which have not failed: their delay, as `DELAY`.
+#: On an `AcknowledgementBatch` that releases records which have not failed. It holds the delay
+#: before their next delivery, in the format `DELAY`.
 POSTPONE: Final = 16_104
 DELAY: Final = Struct(">I")
 MAX_DELAY_MS: Final = 24 * 86_400_000
-#: An `AcknowledgementBatch` that releases records. Empty: delay them even if the group sets no delay.
+#: On an `AcknowledgementBatch` that releases records, with no payload. It asks to delay their
+#: redelivery even if the group has no delay configured.
 BACK_OFF: Final = 16_105
 BACK_OFF_MS: Final = 2_000
 BACK_OFF_MULTIPLIER: Final = 3
-#: An `AcknowledgementBatch`, or a `StateBatch` that waits for its dead letter: the class, message and
-#: traceback of an error in UTF-8, separated by NUL. It may be cut anywhere.
+#: On an `AcknowledgementBatch`, or on a `StateBatch` whose dead-letter record is not yet written.
+#: It holds an error's class, message and traceback in UTF-8, separated by NUL. The text may be
+#: truncated at any byte.
 ERROR: Final = 16_106
 MAX_ERROR_BYTES: Final = 8_192
-#: A `StateBatch`: the `excused`, `crashes` and `delay_bits` of a `StateRange`.
+#: On a `StateBatch`. It holds the fields `excused`, `crashes` and `delay_bits` of a `StateRange`
+#: (see `server/coordinators/share/ranges.py`).
 ATTEMPTS: Final = 16_107
-#: A partition in share state (write, snapshot, update, summary) and in DescribeShareGroupOffsets:
-#: `GivenUp` entries.
+#: On a partition in DescribeShareGroupOffsets, and in share state (write, snapshot, update and
+#: summary). It holds a list of `GivenUp` entries.
 GIVEN_UP: Final = 16_108
 GIVEN_UP_KEPT: Final = 100
-#: A partition in a worker's ShareFetch response: it has records that are due, but gave none. One byte,
-#: a `HeldBack`.
+#: On a partition in a worker's ShareFetch response, if records are due but none were returned. It
+#: holds the reason, a `HeldBack` in one byte.
 HELD_BACK: Final = 16_109
-#: The offsets of these groups say which dead letters were re-driven. Barnabas keeps them as long as
-#: their topic, or old letters would be sent again.
+#: The prefix of the consumer groups whose offsets record which dead-letter records have been
+#: re-driven (sent again). Barnabas keeps these offsets as long as their topic exists. If they
+#: expired, old dead-letter records would be sent again.
 REDRIVE_GROUP_PREFIX: Final = "barnabas-dlq."
 CAUSES: Final = ("rejected", "failed", "crashed", "deleted")
 _GIVEN_UP: Final = Struct(">qqqB?")
@@ -52,7 +63,7 @@ class HeldBack(IntEnum):
     """Why a partition gives a worker no records, although some are due."""
 
     NOT_READY = 0
-    """It passes in a moment: the partition's state is being loaded or stored, for example."""
+    """A brief condition. For example, the partition's state is being loaded or stored."""
     DELAYS = 1
     LOCKS = 2
     DEAD_LETTERS = 3
@@ -61,11 +72,15 @@ class HeldBack(IntEnum):
 
 
 class GivenUp(NamedTuple):
-    """Records that a share group will not deliver again, although no worker accepted them.
+    """A range of records that a share group won't deliver again, although none was accepted.
 
-    `timestamp` is when that was decided, in ms. `cause` is "rejected", "failed" (no attempt was left),
-    "crashed" (the last attempt lost its worker or its lock) or "deleted" (from the topic).
-    `dead_letter` says whether the records go to a dead letter topic.
+    `timestamp` is when the group gave up, in ms. `dead_letter` says whether the records go to a
+    dead-letter topic. `cause` is one of:
+
+    - "rejected": a worker rejected the records.
+    - "failed": no attempts were left.
+    - "crashed": the last attempt lost its worker or its lock.
+    - "deleted": the records were deleted from the topic.
     """
 
     timestamp: int
@@ -76,7 +91,7 @@ class GivenUp(NamedTuple):
 
 
 def encode_given_up(entries: Iterable[GivenUp]) -> bytes:
-    """The tag with the latest `GIVEN_UP_KEPT` different entries. Empty if there are none."""
+    """Encode the latest `GIVEN_UP_KEPT` distinct entries as a tag. Empty if there are none."""
     payload = b"".join(
         _GIVEN_UP.pack(*each[:3], CAUSES.index(each.cause), each.dead_letter)
         for each in sorted(set(entries))[-GIVEN_UP_KEPT:]
@@ -85,7 +100,7 @@ def encode_given_up(entries: Iterable[GivenUp]) -> bytes:
 
 
 def find_given_up(unknown_tags: bytes) -> list[GivenUp]:
-    """The entries among a message's tags, oldest first."""
+    """Decode the `GIVEN_UP` entries in a message's tags, oldest first."""
     payload = find_tag(unknown_tags, GIVEN_UP)
     if not payload or len(payload) % _GIVEN_UP.size:
         return []
@@ -97,6 +112,6 @@ def find_given_up(unknown_tags: bytes) -> list[GivenUp]:
 
 
 def find_numbers(unknown_tags: bytes, tag: int, layout: Struct) -> tuple[int, ...] | None:
-    """The numbers at the start of a tag's payload, or None."""
+    """Unpack the start of a tag's payload with `layout`. None if it is missing or too short."""
     payload = find_tag(unknown_tags, tag)
     return None if payload is None or len(payload) < layout.size else layout.unpack_from(payload)

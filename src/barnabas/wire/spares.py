@@ -7,18 +7,19 @@ from collections import deque
 from typing import Final
 
 MOST_LENT: Final = 16
-"""The most buffers that are tracked; an older one is freed with its last view."""
+"""The most buffers that are tracked. An older buffer is freed when its last view is released."""
 _TELLS: Final = sys.implementation.name == "cpython"
-"""Whether a bytearray refuses to change its size while there is a view of it."""
+"""Whether we can tell that a bytearray has views: on CPython, resizing it then fails."""
 
 
 class Spares:
-    """Keeps the memory of frames that were handed out, and reuses it once no view of it
-    is left. The C library would return such large blocks to the system, and mapping them again, page by
-    page, costs as much as receiving the data.
+    """Tracks the buffers of delivered frames, and reuses a buffer once no view of it is left.
 
-    It holds no more than was in use at the last `take`, and what came since. For one thread; the views
-    may be anywhere.
+    Without reuse, the C library would return such large blocks to the system. Mapping them again,
+    page by page, costs as much as receiving the data.
+
+    It holds only the buffers that were in use at the last `take`, and those added since. Use it
+    from one thread. The views may be held by any thread.
     """
 
     __slots__ = ("_lent",)
@@ -27,16 +28,19 @@ class Spares:
         self._lent: deque[bytearray] = deque(maxlen=MOST_LENT)
 
     def __len__(self) -> int:
-        """How many frames it holds the memory of."""
+        """The number of tracked buffers."""
         return len(self._lent)
 
     def lent(self, memory: bytearray) -> None:
-        """Track a non-empty buffer. Only views of it may have been handed out, not the buffer itself."""
+        """Track a non-empty buffer. Other code may hold views of it, but not the buffer itself."""
         if _TELLS:
             self._lent.append(memory)
 
     def take(self) -> bytearray | None:
-        """A buffer that has no views left, not cleared, or None. Other unused buffers are freed."""
+        """Return a buffer that has no views left, or None. Any other unused buffers are freed.
+
+        The buffer still has its old contents.
+        """
         found: bytearray | None = None
         for _ in range(len(self._lent)):
             memory = self._lent.popleft()
@@ -49,5 +53,5 @@ class Spares:
         return found
 
     def clear(self) -> None:
-        """Stop tracking all buffers. Each is freed with its last view."""
+        """Stop tracking all buffers. Each is freed when its last view is released."""
         self._lent.clear()

@@ -1,4 +1,4 @@
-"""Kafka's UUIDs: 16 raw bytes here, URL-safe base64 without padding (22 characters) as text."""
+"""Converts Kafka's UUIDs between 16 raw bytes and text (22 characters of URL-safe base64)."""
 
 from __future__ import annotations
 
@@ -27,14 +27,15 @@ def from_text(text: str) -> bytes:
         raw = urlsafe_b64decode(text + "==")
     except ValueError as error:
         raise ValueError(f"not a base64 UUID: {text!r}") from error
-    # b64decode drops foreign characters and the last character has four spare bits.
+    # Check by encoding it again. The decoder silently drops invalid characters, and ignores four
+    # bits of the last character.
     if len(raw) != 16 or urlsafe_b64encode(raw)[:22].decode("ascii") != text:
         raise ValueError(f"not a base64 UUID: {text!r}")
     return raw
 
 
 def to_hyphenated(uuid: bytes) -> str:
-    """The 36 characters of RFC 9562, version 4: 16 random bytes become a random UUID."""
+    """Format 16 random bytes as a version 4 UUID in the 36-character form of RFC 9562."""
     if len(uuid) != 16:
         raise ValueError(f"a UUID has 16 bytes, not {len(uuid)}")
     marked = bytearray(uuid)

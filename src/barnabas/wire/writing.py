@@ -1,7 +1,7 @@
-"""Compiles the writer of one message class in one version.
+"""Generates and compiles the function that encodes one message class in one version.
 
-The mirror of `reading`: one function per message, nested structs inlined, neighbouring fields of
-fixed size packed together with the length byte that follows them.
+It mirrors `reading.py`. Each message becomes one Python function, with nested structs inlined.
+Adjacent fixed-size fields are packed in one call, together with the length byte that follows them.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from barnabas.wire.message import EMPTY, NEVER, Field, Message
 from barnabas.wire.primitives import Buffer, read_uvarint, write_uvarint
 
 SMALL: Final = 9
-"""Arrays of scalars shorter than this use packers made in advance."""
+"""Arrays of scalars with fewer elements than this use precompiled `struct` packers."""
 
 GATHER_BYTES: Final = 4096
-"""Below this a copy is cheaper than one more buffer."""
+"""Records smaller than this are copied, which is cheaper than sending one more buffer."""
 
 
 def compile_writer(cls: type[Message], version: int) -> Callable[[Any, bytearray], None]:
-    """A function `write(message, out)` that appends the message to `out`."""
+    """Build the function `write(message, out)`, which appends the message to `out`."""
     writer: Callable[[Any, bytearray], None] = _compiled(cls, version, gather=False)
     return writer
 
@@ -32,7 +32,7 @@ def compile_writer(cls: type[Message], version: int) -> Callable[[Any, bytearray
 def compile_sliced_writer(
     cls: type[Message], version: int
 ) -> Callable[[Any, bytearray], Generator[None, None, None]]:
-    """Like `compile_writer`, but a generator, which pauses after every `SLICE` elements."""
+    """Like `compile_writer`, but `write` is a generator that yields every `SLICE` elements."""
     writer: Callable[[Any, bytearray], Generator[None, None, None]] = _compiled(
         cls, version, gather=False, sliced=True
     )
@@ -40,9 +40,10 @@ def compile_sliced_writer(
 
 
 def compile_gatherer(cls: type[Message], version: int) -> Callable[[Any, bytearray], list[Buffer]]:
-    """A function `write(message, out)` that returns `out` and what follows as a list of buffers.
+    """Build a function `write(message, out)` that returns the encoding as a list of buffers.
 
-    Records and buffers of `GATHER_BYTES` or more stand in the list themselves, not copied.
+    The first buffer is `out`. Records and buffers of `GATHER_BYTES` or more are put in the list
+    without being copied.
     """
     gatherer: Callable[[Any, bytearray], list[Buffer]] = _compiled(cls, version, gather=True)
     return gatherer
@@ -55,22 +56,25 @@ def _compiled(cls: type[Message], version: int, *, gather: bool, sliced: bool = 
 
 
 def unsupported(name: str, version: int) -> UnsupportedVersion:
-    """For a field that is set, or null, in a version that cannot say so."""
+    """The error for a field that is set, or null, in a version that can't represent that."""
     return UnsupportedVersion(f"{name} cannot be written in version {version}")
 
 
 def too_long(name: str, size: int) -> ValueError:
-    """For a string that does not fit."""
+    """The error for a string that is longer than the protocol allows."""
     return ValueError(f"{name}: a string of {size} bytes is longer than {MAX_STRING_BYTES}")
 
 
 def bad_uuid(name: str) -> ValueError:
-    """For a UUID that is not 16 bytes."""
+    """The error for a UUID that is not 16 bytes long."""
     return ValueError(f"{name}: a UUID has 16 bytes")
 
 
 def put_tags(out: bytearray, known: list[tuple[int, bytearray]], unknown: bytes) -> None:
-    """Append a section of tagged fields: `known` payloads and raw entries, by ascending tag."""
+    """Append a section of tagged fields, sorted by tag.
+
+    `known` has (tag, payload) pairs, and `unknown` has entries that are already encoded.
+    """
     entries: list[tuple[int, bytes | bytearray]] = []
     for tag, payload in known:
         entry = bytearray()
@@ -90,7 +94,10 @@ def put_tags(out: bytearray, known: list[tuple[int, bytearray]], unknown: bytes)
 
 
 class _Source:
-    """Builds the source text and the names it needs."""
+    """Builds the source code of one writer, and the global names that the code needs.
+
+    The methods that "write" something emit the code that will write it.
+    """
 
     def __init__(
         self, cls: type[Message], version: int, *, gather: bool, sliced: bool = False
@@ -126,10 +133,10 @@ class _Source:
             self.emit("return parts")
         return "\n".join(["def write(m, out):", *(self.lines or ["    pass"])]), self.names
 
-    # Small tools
+    # Helpers
 
     def name(self, stem: str) -> str:
-        """A fresh variable."""
+        """A new, unique variable name."""
         self.serial += 1
         return f"{stem}{self.serial}"
 
@@ -137,16 +144,16 @@ class _Source:
         self.lines.append("    " * self.depth + line)
 
     def constant(self, stem: str, value: Any) -> str:
-        """A name for `value` in the namespace of the function."""
+        """Make `value` available to the generated code as `stem`, and return that name."""
         self.names.setdefault(stem, value)
         return stem
 
     def fixed(self, code: str, expression: str) -> None:
-        """Pack `expression` as `code`, together with its neighbours."""
+        """Queue `expression` as a fixed-size field of format `code`, which `flush` will pack."""
         self.pending.append((code, expression))
 
     def packed(self, pending: list[tuple[str, str]]) -> str:
-        """The statement that appends `pending`."""
+        """The statement that packs the queued fields `pending` and appends them to the output."""
         if not pending:
             return "pass"
         codes = "".join(code for code, _ in pending)
@@ -156,13 +163,16 @@ class _Source:
         return f"{self.out} += {pack}({', '.join(expression for _, expression in pending)})"
 
     def flush(self) -> None:
-        """Emit the packing of what is pending."""
+        """Emit one call that packs all the queued fixed-size fields."""
         pending, self.pending = self.pending, []
         if pending:
             self.emit(self.packed(pending))
 
     def byte_or(self, condition: str, byte: str, otherwise: str) -> None:
-        """Append one byte with what is pending when `condition` holds, else do `otherwise`."""
+        """Emit a branch that packs `byte` together with the queued fields if `condition` holds.
+
+        The other branch packs only the queued fields, and then runs the statement `otherwise`.
+        """
         pending, self.pending = self.pending, []
         self.emit(f"if {condition}: {self.packed([*pending, ('B', byte)])}")
         self.emit("else:")
@@ -191,7 +201,7 @@ class _Source:
             self.tags(cls, var, [p for p in placed if p.where is Where.TAGGED])
 
     def differs(self, field: Field, value: str) -> str:
-        """The condition that a field is not at its default."""
+        """The expression that is true if a field's value differs from its default."""
         if field.default is None:
             return f"{value} is not None"
         if field.default is not EMPTY:
@@ -252,7 +262,8 @@ class _Source:
             self.struct(p.field.struct, var)
             return
         self.flush()
-        null = 0 if p.where is Where.TAGGED else 255  # see `reading`
+        # The marker for null is 0 in a tagged field, and -1 (255) elsewhere.
+        null = 0 if p.where is Where.TAGGED else 255
         self.emit(f"if {var} is None: {self.out}.append({null})")
         self.emit("else:")
         self.depth += 1
@@ -312,7 +323,7 @@ class _Source:
         self.loop(p, items, label)
 
     def scalars(self, p: Placed, items: str) -> None:
-        """Write an array of numbers: short ones with one packer for count and elements."""
+        """Write an array of numbers. A short one is packed in one call, together with its count."""
         self.flush()
         code, count = SCALARS[p.field.element][0], self.name("n")
         prefix, plus = ("B", " + 1") if p.compact else ("i", "")

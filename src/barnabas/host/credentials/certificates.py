@@ -1,4 +1,7 @@
-"""A private certificate authority, for `--secure` and for tests. Everything is PEM text."""
+"""Creates a private certificate authority (CA) and its certificates, for `--secure` and tests.
+
+All certificates and keys are passed as PEM text.
+"""
 
 from __future__ import annotations
 
@@ -22,20 +25,23 @@ class Identity:
 
 
 def make_authority(name: str, days: int = 3650) -> Identity:
-    """A self-signed CA."""
+    """Create a self-signed CA with the subject CN=`name`."""
     key = ec.generate_private_key(ec.SECP256R1())
     usage = x509.KeyUsage(True, False, False, False, False, True, True, False, False)
     builder = (
         _builder(name, key, days)
         .issuer_name(_name(name))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-        .add_extension(usage, critical=True)  # signs certificates and revocation lists
+        .add_extension(usage, critical=True)  # may sign certificates and revocation lists
     )
     return _identity(builder.sign(key, hashes.SHA256()), key)
 
 
 def issue(authority: Identity, name: str, hosts: Sequence[str] = (), days: int = 825) -> Identity:
-    """A certificate with the subject CN=`name`, for a client and for a server at `hosts`."""
+    """Issue a certificate with the subject CN=`name`, signed by `authority`.
+
+    It is valid both as a client certificate and as a server certificate for `hosts`.
+    """
     signer = serialization.load_pem_private_key(authority.key.encode(), None)
     assert isinstance(signer, ec.EllipticCurvePrivateKey)
     key = ec.generate_private_key(ec.SECP256R1())
@@ -71,7 +77,7 @@ def _builder(name: str, key: ec.EllipticCurvePrivateKey, days: int) -> x509.Cert
         .subject_name(_name(name))
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - timedelta(days=1))  # clocks differ
+        .not_valid_before(now - timedelta(days=1))  # allow for clock skew
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )

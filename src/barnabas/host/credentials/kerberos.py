@@ -8,12 +8,15 @@ from barnabas.extras import install_hint
 from barnabas.security.errors import LoginFailed
 from barnabas.security.settings import SaslSettings
 
-#: No security layer, and so no buffer size.
+#: The client's last message (RFC 4752). It selects no security layer, so the buffer size is 0.
 _NO_LAYER: Final = b"\x01\x00\x00\x00"
 
 
 class KerberosClient:
-    """One login to the service principal of a broker's host. `step` may wait for the KDC."""
+    """One Kerberos login to the service principal of a broker's host.
+
+    `step` may block while it contacts the key distribution centre (KDC).
+    """
 
     def __init__(self, settings: SaslSettings, host: str) -> None:
         self._settings = settings
@@ -22,7 +25,7 @@ class KerberosClient:
         self.done = False
 
     def step(self, challenge: bytes) -> bytes:
-        """The next token for the broker. Raises `LoginFailed`."""
+        """Process the broker's `challenge` and return the next token. Raises `LoginFailed`."""
         try:
             import gssapi
         except ImportError:

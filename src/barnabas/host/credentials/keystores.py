@@ -28,7 +28,8 @@ _CLIENT_AUTH: Final = {
     "required": ssl.CERT_REQUIRED,
 }
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
-#: The object identifiers of PBES1 (PKCS #5) and of the schemes of PKCS #12, in DER.
+#: Matches the DER object identifiers of the old key encryption schemes: PBES1 (PKCS #5) and those
+#: of PKCS #12.
 _OLD_SCHEME: Final = re.compile(
     rb"\x2a\x86\x48\x86\xf7\x0d\x01(\x05[\x01\x03\x04\x06\x0a\x0b]|\x0c\x01[\x01\x02\x05\x06])"
 )
@@ -36,19 +37,23 @@ _MISMATCHES: Final = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICAT
 
 
 def client_context(settings: TlsSettings) -> ssl.SSLContext:
-    """A context for outgoing connections; a new one once a file has changed.
+    """The TLS context for outgoing connections. Raises `SecurityConfigError`.
 
-    Raises `SecurityConfigError`.
+    Contexts are cached. A new one is built when one of the files in `settings` has changed.
     """
     return _context(settings, None, _stamps(settings))
 
 
 def server_context(settings: TlsSettings, client_auth: str) -> ssl.SSLContext:
-    """The same for a listener; `client_auth` is a value of `ssl.client.auth`."""
+    """The TLS context for a listener, cached like that of `client_context`.
+
+    `client_auth` is a value of `ssl.client.auth`. Raises `SecurityConfigError`.
+    """
     return _context(settings, client_auth, _stamps(settings))
 
 
 def _stamps(settings: TlsSettings) -> tuple[object, ...]:
+    """The inode, size and modification time of each file in `settings`, to detect changes."""
     stamps: list[object] = []
     for name in ("keystore", "key", "certificate", "truststore", "crl"):
         if path := getattr(settings, f"{name}_location"):
@@ -60,7 +65,7 @@ def _stamps(settings: TlsSettings) -> tuple[object, ...]:
 
 @lru_cache(32)
 def _context(settings: TlsSettings, client_auth: str | None, stamps: object) -> ssl.SSLContext:
-    del stamps  # part of the cache's key
+    del stamps  # only serves as part of the cache key
     if client_auth is None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = settings.verify and settings.check_hostname
@@ -69,7 +74,8 @@ def _context(settings: TlsSettings, client_auth: str | None, stamps: object) -> 
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.verify_mode = _CLIENT_AUTH[client_auth]
     context.options |= ssl.OP_NO_RENEGOTIATION
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # Java trusts any certificate of a store
+    # Java trusts every certificate in a trust store, not only root CAs.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     _restrict(context, settings)
     if context.verify_mode != ssl.CERT_NONE:
         _trust(context, settings, server=client_auth is not None)
@@ -86,7 +92,11 @@ def _context(settings: TlsSettings, client_auth: str | None, stamps: object) -> 
 
 
 def _load_identity(context: ssl.SSLContext, path: str, pem: str, password: str) -> None:
-    """OpenSSL 3 no longer decrypts keys under the old schemes that Java still reads."""
+    """Load the key and certificate chain from the file `path`, whose content is `pem`.
+
+    OpenSSL 3 can't decrypt keys that use the old schemes that Java still reads. For such a key, the
+    error explains how to convert it.
+    """
     try:
         context.load_cert_chain(path, password=password)
     except ssl.SSLError as error:
@@ -101,7 +111,10 @@ def _load_identity(context: ssl.SSLContext, path: str, pem: str, password: str) 
 
 
 def _restrict(context: ssl.SSLContext, settings: TlsSettings) -> None:
-    """Versions and cipher suites. OpenSSL's three suites of TLS 1.3 go together."""
+    """Limit `context` to the configured TLS versions and cipher suites.
+
+    OpenSSL's three TLS 1.3 suites can only be enabled or disabled together.
+    """
     names = re.findall(r"[^\s,]+", settings.protocols or "") or list(_VERSIONS)
     versions = {_VERSIONS[name] for name in names if name in _VERSIONS}
     suites = re.findall(r"[^\s,:]+", settings.cipher_suites or "")
@@ -167,7 +180,7 @@ def _trusted(data: bytes, password: str | None) -> str:
 
 
 def identity_pem(settings: TlsSettings) -> str | None:
-    """This side's certificate chain and key as PEM; None if it has none."""
+    """Our own certificate chain and private key as PEM, or None if `settings` names none."""
     if settings.keystore_location:
         with _reading("keystore", settings.keystore_location):
             return _keystore(_read(settings.keystore_location), settings)
@@ -198,7 +211,7 @@ def _keystore(data: bytes, settings: TlsSettings) -> str:
 
 
 def _pkcs12(data: bytes, password: str | None) -> tuple[str, str]:
-    """The key (or nothing) and the certificates, as PEM."""
+    """Read a PKCS12 store. Returns its key (empty if it has none) and certificates, as PEM."""
     from cryptography.hazmat.primitives.serialization import Encoding, pkcs12
 
     try:
@@ -224,10 +237,12 @@ def _decoded(data: bytes) -> str:
 
 
 def _pem(text: str) -> str:
-    """The PEM blocks of a text, with the line breaks that a properties file takes out."""
+    """Extract the PEM blocks of `text`, restoring line breaks that a properties file removed."""
     blocks = []
     for label, body in _PEM.findall(text.replace("\\r", "").replace("\\n", "\n")):
-        if ":" not in body:  # else it has the headers of OpenSSL's old encryption
+        # A colon means that the block has the headers of OpenSSL's old encryption, whose lines must
+        # be kept.
+        if ":" not in body:
             body = "\n" + "\n".join(re.findall(".{1,64}", "".join(body.split()))) + "\n"
         blocks.append(f"-----BEGIN {label}-----{body}-----END {label}-----\n")
     return "".join(blocks)
@@ -254,7 +269,7 @@ def _read(path: str) -> bytes:
 
 @contextmanager
 def _reading(what: str, path: str) -> Iterator[None]:
-    """Name the store in whatever goes wrong."""
+    """Turn errors in the block into a `SecurityConfigError` that names the store and its path."""
     try:
         yield
     except (OSError, ValueError) as error:
@@ -273,14 +288,17 @@ def _reading(what: str, path: str) -> Iterator[None]:
 
 @contextmanager
 def _private_file(text: str) -> Iterator[str]:
-    """A path to `text` for OpenSSL, which reads keys from files only. On Linux it is in memory."""
+    """Put `text` in a private temporary file, and yield its path.
+
+    OpenSSL reads keys only from files. On Linux the file exists only in memory.
+    """
     if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
         with os.fdopen(os.memfd_create("key"), "w") as file:
             file.write(text)
             file.flush()
             yield f"/proc/self/fd/{file.fileno()}"
         return
-    with tempfile.TemporaryDirectory() as folder:  # only its owner may enter
+    with tempfile.TemporaryDirectory() as folder:  # only the owner has access to it
         path = os.path.join(folder, "key.pem")
         with open(path, "w") as file:
             file.write(text)

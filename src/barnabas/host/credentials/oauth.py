@@ -1,4 +1,4 @@
-"""OAuth over HTTP: a client's access tokens, and the keys that a node checks them with."""
+"""OAuth over HTTP: fetches access tokens for clients, and validates tokens for nodes."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from barnabas.security.settings import SaslSettings, TlsSettings
 
 TIMEOUT_MS: Final = 8_000
 MAX_BYTES: Final = 1024 * 1024
-#: A token is renewed after this part of its life.
+#: A token is renewed after this fraction of its lifetime.
 RENEW_AFTER: Final = 0.8
-#: A renewal that got no answer is tried again after this time.
+#: If the provider can't be reached for a renewal, the next attempt is made after this delay.
 RETRY_MS: Final = 10_000
 MAX_CACHED: Final = 64
 _ALGORITHMS: Final = [
@@ -52,10 +52,10 @@ _tokens_lock: Final = threading.Lock()
 
 
 def access_token(settings: SaslSettings, now_ms: int) -> Token:
-    """A valid token, shared by all connections with these settings. Blocks.
+    """Return a valid token, which all connections with these settings share. May block.
 
-    While the provider does not answer, the last token is used until it ends.
-    Raises `LoginFailed` if the credentials are refused, and `OSError` if asking again may help.
+    While the provider is unreachable, the previous token is used until it expires. Raises
+    `LoginFailed` if the credentials are refused, and `OSError` if a retry may succeed.
     """
     token = _tokens.get(settings)
     if token is None or now_ms >= token.renew_ms:
@@ -82,13 +82,17 @@ def _new_token(settings: SaslSettings, now_ms: int) -> Token:
 
 
 def forget_token(settings: SaslSettings) -> None:
-    """A broker has refused the token: the next login gets a new one."""
+    """Drop the cached token after a broker has refused it, so the next login fetches a new one."""
     _tokens.pop(settings, None)
 
 
 def _call(settings: SaslSettings) -> tuple[str, int, Mapping[str, str]]:
-    """confluent-kafka's `oauth_cb(config) -> (token, expiry[, principal, extensions])`. The argument
-    is optional, a bare token will do, and the expiry may be in seconds or milliseconds."""
+    """Get a token from the user's callback. Returns the token, its expiry in ms and extensions.
+
+    The callback is confluent-kafka's `oauth_cb(config) -> (token, expiry[, principal,
+    extensions])`. It may also take no argument, or return just the token. The expiry may be in
+    seconds or milliseconds.
+    """
     callback: Any = settings.token_callback
     try:
         result = (
@@ -114,7 +118,11 @@ def _call(settings: SaslSettings) -> tuple[str, int, Mapping[str, str]]:
 
 
 def _ask(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, str]]:
-    """The client credentials grant (RFC 6749, 4.4), or the content of a file: URL."""
+    """Get a token from the token URL. Returns the token, its expiry in ms and no extensions.
+
+    An HTTP endpoint is sent the client credentials grant (RFC 6749, 4.4). For a `file:` URL, the
+    file's content is the token.
+    """
     url = settings.token_url or ""
     if url_path(url) is not None:
         data = _fetch(url, settings.token_tls)[1]
@@ -150,7 +158,7 @@ def _ask(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, st
 
 
 def _expiry_ms(token: str) -> int:
-    """The `exp` claim of a JWT; 0 for another kind of token."""
+    """The `exp` claim of a JWT, in milliseconds. Returns 0 for any other kind of token."""
     try:
         return int(_json_object(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] * 1000)
     except (LookupError, TypeError, ValueError, OverflowError):
@@ -168,7 +176,7 @@ def _json_object(data: bytes) -> dict[str, Any]:
 def _fetch(
     url: str, tls: TlsSettings, headers: Mapping[str, str] | None = None, body: bytes | None = None
 ) -> tuple[int, bytes]:
-    """Raises `OSError`."""
+    """Request an HTTP URL or read a `file:` URL. Returns status and body, or raises `OSError`."""
     if (path := url_path(url)) is not None:
         with open(path, "rb") as file:
             return 200, file.read(MAX_BYTES)
@@ -215,11 +223,12 @@ class JwtValidator:
         self._subject_claim = subject_claim
         self._skew_s = skew_s
         self._keys: dict[str | None, Any] = {}
-        #: A token fits none of the known keys: the provider may have a new one.
+        #: True if a token matched none of the known keys. The provider may have a new key, so a
+        #: `refresh` is due.
         self.stale = False
 
     def refresh(self) -> None:
-        """Fetch the keys. Blocks. Raises `OSError`, and keeps the old keys then."""
+        """Fetch the public keys. Blocks. On failure it raises `OSError` and keeps the old keys."""
         import jwt
 
         status, body = _fetch(self._url, self._tls)
@@ -250,7 +259,10 @@ class JwtValidator:
         return self._keys.get(key_id)
 
     def validate(self, token: str) -> tuple[str, int]:
-        """A token's subject and expiry (ms since the epoch). Raises `LoginFailed`."""
+        """Validate a token, and return its subject and expiry (ms since the epoch).
+
+        Raises `LoginFailed` if the token is not valid.
+        """
         import jwt
 
         try:
@@ -274,7 +286,8 @@ class JwtValidator:
             subject, end_ms = claims[self._subject_claim], int(float(claims["exp"]) * 1000)
         except (jwt.PyJWTError, TypeError, ValueError, OverflowError, RecursionError) as error:
             kind = type(error).__name__
-            self.stale |= isinstance(error, jwt.InvalidSignatureError)  # a key id may be reused
+            # The provider may have reused a key id for a new key.
+            self.stale |= isinstance(error, jwt.InvalidSignatureError)
             raise LoginFailed(f"the token is not valid: {_CAUSES.get(kind, kind)}") from None
         if not isinstance(subject, str) or not subject:
             raise LoginFailed(f"the token's claim {self._subject_claim} is not a name")

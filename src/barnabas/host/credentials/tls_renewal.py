@@ -1,7 +1,8 @@
 """Checks a listener's new key store and trust store before they replace those in use.
 
-The checks are Kafka's (KIP-226, KIP-978), plus the validity dates. Stores are reloaded when their files
-change, so one bad copy would otherwise lock out every client and every other node. All calls block.
+Stores are reloaded when their files change. Without these checks, one bad file would lock out every
+client and every other node. The checks are Kafka's (KIP-226, KIP-978), plus one of the
+certificate's validity dates. All calls block.
 """
 
 from __future__ import annotations
@@ -21,18 +22,18 @@ READ_ATTEMPTS = 5
 
 
 class Stores(NamedTuple):
-    """What the stores of a listener held when they were read."""
+    """A snapshot of a listener's key store and trust store."""
 
     settings: TlsSettings
     server: ssl.SSLContext
     client: ssl.SSLContext | None
-    """For connections to other nodes; None on a listener that nodes do not use."""
+    """The context for connecting to other nodes. None if nodes don't use this listener."""
     certificate: x509.Certificate | None
-    """None if only OpenSSL can parse it."""
+    """The listener's certificate. None if OpenSSL can parse it but `cryptography` can't."""
 
 
 def read_stores(settings: TlsSettings, client_auth: str, *, between_nodes: bool) -> Stores:
-    """What the stores held at one moment. Raises `SecurityConfigError`."""
+    """Read a consistent snapshot of a listener's stores. Raises `SecurityConfigError`."""
     for _ in range(READ_ATTEMPTS):
         server = server_context(settings, client_auth)
         certificate = None
@@ -41,7 +42,8 @@ def read_stores(settings: TlsSettings, client_auth: str, *, between_nodes: bool)
                 0
             ]
         client = client_context(settings) if between_nodes else None
-        # Else a file was replaced meanwhile: one certificate would be checked, and another served.
+        # The cache returns the same context only if no file was replaced meanwhile. Otherwise read
+        # again, or we would check one certificate and serve another.
         if server_context(settings, client_auth) is server:
             return Stores(settings, server, client, certificate)
     raise SecurityConfigError("The key store or the trust store keeps changing while it is read.")
@@ -67,7 +69,7 @@ def check_renewal(old: Stores, new: Stores, *, any_subject: bool, any_names: boo
                 "ssl.allow.san.changes=true, or restart."
             )
     if old.client is None or new.client is None or _handshake(old.client, old, before):
-        return  # nodes don't use it, or can't as it is
+        return  # nodes don't use this listener, or can't connect even with the old stores
     for client, server in ((old.client, new), (new.client, old), (new.client, new)):
         if problem := _handshake(client, server, server.certificate):
             raise SecurityConfigError(
@@ -91,7 +93,10 @@ def _names(certificate: x509.Certificate) -> set[str]:
 def _handshake(
     client: ssl.SSLContext, server: Stores, certificate: x509.Certificate | None
 ) -> str | None:
-    """Why an in-memory handshake fails, or None. It uses a host name from the certificate."""
+    """Try a TLS handshake in memory. Returns the reason if it fails, and None if it succeeds.
+
+    The client connects to one of the host names in `certificate`.
+    """
     host = min(_names(certificate) if certificate else (), default="localhost").replace("*", "a")
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:

@@ -1,8 +1,13 @@
-"""The calls on files that differ between Linux, macOS and Windows, each with one meaning.
+"""File system calls that behave the same on Linux, macOS and Windows.
 
-Code that needs a descriptor uses these in place of `os`. There `open` translates line ends and stops
-at a Ctrl-Z on Windows, `pread` and `fdatasync` are missing on some systems, and `fsync` leaves the
-data in the drive's cache on macOS. All of them raise `OSError`.
+Code that works with file descriptors uses these functions instead of those in `os`, which differ
+between systems:
+
+- On Windows, a file from `os.open` translates line endings and ends at a Ctrl-Z.
+- `pread` and `fdatasync` are missing on some systems.
+- On macOS, `fsync` leaves the data in the drive's cache.
+
+Every function here may raise `OSError`.
 """
 
 from __future__ import annotations
@@ -33,16 +38,19 @@ __all__ = [
 ]
 
 NO_WAIT: Final[int] = getattr(os, "O_NONBLOCK", 0)
-"""A flag of `open_descriptor`: do not wait for the writer of a named pipe."""
+"""A flag for `open_descriptor`: don't block until a named pipe has a writer."""
 
 SHARING_VIOLATION: Final = 32
-"""Windows' error for opening a file whose present user admits no writer."""
+"""The Windows error code for opening a file that another program has opened without sharing."""
 
 _T = TypeVar("_T")
 _HELD_PAUSES_S: Final = (0.002, 0.01, 0.03, 0.06, 0.1, 0.3, 0.5)
 _HELD_ERRORS: Final = (5, SHARING_VIOLATION, 33, 145)
-"""How Windows reports a file that is open elsewhere: access denied, a sharing or lock violation, and
-a directory that is not empty, because a deleted file stays in it until it is closed."""
+"""The Windows error codes that can mean that a file is open in another program.
+
+They are: access denied, sharing violation, lock violation, and directory not empty. The last occurs
+because a deleted file stays in its directory until it is closed.
+"""
 
 if sys.platform == "win32":
     from barnabas.host.files.windows import (
@@ -57,23 +65,29 @@ if sys.platform == "win32":
 else:
 
     def native_path(path: str | os.PathLike[str]) -> str:
-        """The form of `path` for the functions of `os`."""
+        """Convert `path` to the form that should be passed to the functions of `os`."""
         return os.fspath(path)
 
     def open_descriptor(path: str | os.PathLike[str], flags: int, mode: int = 0o666) -> int:
-        """`os.open` for bytes. The file can be renamed while it is open. Leave O_TRUNC out."""
+        """`os.open` in binary mode. The file can be renamed while open. Don't pass O_TRUNC."""
         return os.open(path, flags, mode)
 
     def pread(fd: int, n: int, position: int) -> bytes:
-        """Up to `n` bytes at `position`. On Windows, no other thread may use `fd` meanwhile."""
+        """Read up to `n` bytes at `position`.
+
+        On Windows, no other thread may use `fd` during the call.
+        """
         return os.pread(fd, n, position)
 
     def pwrite(fd: int, data: Buffer, position: int) -> int:
-        """Write at `position`, and return how many bytes. Threads: as for `pread`."""
+        """Write `data` at `position`, and return the number of bytes written.
+
+        On Windows, no other thread may use `fd` during the call.
+        """
         return os.pwrite(fd, data, position)
 
     def pwritev(fd: int, buffers: Sequence[Buffer], position: int) -> int:
-        """`pwrite` of several buffers, one behind the other."""
+        """Like `pwrite`, but writes several buffers consecutively."""
         return os.pwritev(fd, buffers, position)
 
     def sync_data(fd: int) -> None:
@@ -95,6 +109,7 @@ else:
             os.close(fd)
 
     def _sync_whole(fd: int) -> None:
+        """Sync data and metadata. On macOS, also flush the drive's cache."""
         if sys.platform == "darwin":
             import fcntl
 
@@ -111,8 +126,11 @@ else:
 def when_not_held(
     change: Callable[[], _T], path: str | os.PathLike[str], errors: Sequence[int] = _HELD_ERRORS
 ) -> _T:
-    """Run `change`, which opens, renames or deletes `path`. On Windows, try again for a second while
-    another program has the file open, as virus scanners do with each new one. Then raise EBUSY."""
+    """Run `change`, which opens, renames or deletes `path`, and return its result.
+
+    On Windows it is retried for one second while another program has the file open, as virus
+    scanners do with every new file. After that, `OSError` with EBUSY is raised.
+    """
     pauses = iter(_HELD_PAUSES_S)
     while True:
         try:
@@ -127,7 +145,7 @@ def when_not_held(
 
 
 def replace(source: str | os.PathLike[str], target: str | os.PathLike[str]) -> None:
-    """Rename `source` over `target` in one step; see `when_not_held`."""
+    """Atomically rename `source` to `target`, replacing it. Retries as `when_not_held` does."""
     when_not_held(lambda: os.replace(native_path(source), native_path(target)), source)
 
 

@@ -1,4 +1,4 @@
-"""The file systems of the machine."""
+"""The `ports.Disk` of a real machine: operations on paths and directories."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from barnabas.host.files.sync import GroupSync
 from barnabas.ports import WINDOWS_DEVICES, File
 
 FILE_MODE = 0o644
-"""What Kafka's JVM creates under the usual umask."""
+"""The permissions of new files. Kafka's files get the same under the usual umask."""
 FS_IOC_GETVERSION = 0x8008_7601
 
 
@@ -37,15 +37,19 @@ def _mode(path: str) -> int:
 
 
 def exists(path: str) -> bool:
-    """Like `os.path.exists`, which also says no when a disk fails or a folder may not be entered.
+    """Whether `path` exists. Raises `OSError` if that can't be determined.
 
-    This raises `OSError` then.
+    `os.path.exists` would return False when the disk fails or a directory is not accessible.
     """
     return _mode(path) != 0
 
 
 class HostDisk:
-    """The disk with the operating system's own rules; see `open_disk`. Any thread may call it."""
+    """The machine's file systems, with the operating system's own rules for open files.
+
+    Use `open_disk` to get one that follows the rules of `ports.Disk` on Windows too. Any thread may
+    call the methods.
+    """
 
     __slots__ = ("_group_sync", "_scratch")
 
@@ -67,7 +71,7 @@ class HostDisk:
         return HostFile(fd, path, self._scratch)
 
     def exists(self, path: str) -> bool:
-        """Whether a file or directory is there."""
+        """Whether a file or directory exists at `path`."""
         return exists(path)
 
     def is_dir(self, path: str) -> bool:
@@ -79,10 +83,10 @@ class HostDisk:
         return sorted(os.listdir(native_path(path)))
 
     def make_dirs(self, path: str) -> None:
-        """Create a directory and its parents; harmless when present.
+        """Create a directory and its parents. Does nothing if it exists.
 
-        Raises FileExistsError if the file system takes it for a directory whose name differs in case,
-        which belongs to another topic or store.
+        Raises `FileExistsError` if the file system ignores case and has a directory whose name
+        differs only in case. That directory belongs to another topic or store.
         """
         parent, name = os.path.split(path := native_path(path))
         try:
@@ -97,36 +101,36 @@ class HostDisk:
                     raise FileExistsError(errno.EEXIST, text, path) from None
 
     def rename(self, source: str, target: str) -> None:
-        """Atomic rename that replaces `target`; durable only after `sync_dir` of the parent."""
+        """Rename atomically, replacing `target`. Durable only after `sync_dir` of the parent."""
         replace(source, target)
 
     def unlink(self, path: str) -> None:
-        """Remove a file; harmless when absent."""
+        """Remove a file. Does nothing if it doesn't exist."""
         try:
             when_not_held(lambda: os.unlink(native_path(path)), path)
         except FileNotFoundError:
             return
 
     def remove_tree(self, path: str) -> None:
-        """Remove a directory and all below it; harmless when absent."""
-        import shutil  # with its archives, 4 ms of every start
+        """Remove a directory and everything in it. Does nothing if it doesn't exist."""
+        # Imported late: with its archive modules, it would add 4 ms to every start.
+        import shutil
 
         try:
             when_not_held(lambda: shutil.rmtree(native_path(path)), path)
         except FileNotFoundError:
-            if os.path.lexists(
-                native_path(path)
-            ):  # something inside vanished under us: finish the rest
+            if os.path.lexists(native_path(path)):
+                # A file inside was deleted concurrently. Remove the rest.
                 shutil.rmtree(native_path(path), ignore_errors=True)
 
     def sync_dir(self, path: str) -> None:
-        """fsync of the directory itself (names, not contents)."""
+        """Make the directory's entries durable. This does not sync the contents of its files."""
         sync_directory(path)
 
     def sync_files(self, files: Sequence[File]) -> None:
-        """Make the contents of all `files` (opened by this disk) durable; see `GroupSync`.
+        """Make the contents of `files` durable. They must have been opened by this disk.
 
-        Raises the first OSError after every file was tried; none of the failed ones can be
+        Raises the first `OSError`; see `GroupSync.sync`. A file whose sync failed can never be
         synced again.
         """
         if files:
@@ -145,16 +149,17 @@ class HostDisk:
         os.utime(native_path(path), ns=(when_ms * 1_000_000, when_ms * 1_000_000))
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Take the lock on `path` (created if absent); see `lock_file`."""
+        """Lock `path`, creating it if needed, and return the release function. See `lock_file`."""
         return lock_file(path)
 
     def file_id(self, path: str) -> tuple[int, int]:
-        """(device, inode) of a file: a copy has others, and a link has the same."""
+        """The (device, inode) of a file. A hard link has the same id, and a copy has another."""
         status = os.stat(native_path(path))
-        return status.st_dev, status.st_ino % 2**64  # those of ReFS have 128 bits
+        # ReFS has 128-bit file ids.
+        return status.st_dev, status.st_ino % 2**64
 
     def inode_generation(self, path: str) -> int:
-        """Differs between files that had the same inode; 0 if the file system does not say."""
+        """A number that distinguishes files that reuse an inode. 0 if the file system has none."""
         if sys.platform == "linux":
             import fcntl
 
@@ -163,9 +168,9 @@ class HostDisk:
         return 0
 
     def changed_ns(self, path: str) -> int:
-        """A file's ctime, which no copy of the file keeps; 0 if the disk has none."""
+        """A file's ctime in nanoseconds, which copying never preserves. 0 if there is none."""
         status = os.stat(native_path(path))
-        # On Windows it is the time of creation, which copying programs do keep.
+        # On Windows, ctime is the creation time, which copying tools do preserve.
         return 0 if sys.platform == "win32" else status.st_ctime_ns
 
     def usage(self, path: str) -> tuple[int, int]:
@@ -173,7 +178,7 @@ class HostDisk:
         return volume_size(path)
 
     def free_inodes(self, path: str) -> int:
-        """How many more files the volume with the directory `path` can hold; -1 without a limit."""
+        """How many more files fit on the volume of the directory `path`. -1 if unlimited."""
         if sys.platform == "win32":
             return -1
         descriptor = os.open(path, os.O_RDONLY)
@@ -189,7 +194,7 @@ class HostDisk:
 
 
 def open_disk(*, sync_threads: int = 4) -> HostDisk:
-    """`ports.Disk` of this machine. Close it after use."""
+    """Open this machine's `ports.Disk`. Close it after use."""
     disk = HostDisk(sync_threads=sync_threads)
     if sys.platform == "win32":
         from barnabas.host.files.reopening import ReopeningDisk

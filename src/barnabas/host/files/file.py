@@ -1,4 +1,4 @@
-"""One open file of the machine: positional reads and writes, sync."""
+"""The `ports.File` of a real machine: positional reads and writes, and syncs."""
 
 from __future__ import annotations
 
@@ -15,25 +15,36 @@ from barnabas.host.files.page_cache import is_warm, is_whole, whole_until
 from barnabas.ports import Buffer
 
 IOV_MAX: Final = 1024
-"""Buffers of one pwritev; Linux and macOS take no more (limits.h)."""
+"""The most buffers that one pwritev call accepts on Linux and macOS (limits.h)."""
 
 SCRATCH_BYTES: Final = 1 << 20
-"""A fresh 1 MiB bytearray costs 0.6 ms of page faults, a reused one nothing: measured 655 µs
-against 68 µs for a `pread_nowait` of 1 MiB, 7.4 against 5.8 for 64 KiB."""
+"""The size of the reusable buffers that `pread_nowait` reads into.
+
+A new 1 MiB bytearray costs 0.6 ms in page faults. Reuse cuts a `pread_nowait` of 1 MiB from 655 µs
+to 68 µs, and one of 64 KiB from 7.4 µs to 5.8 µs.
+"""
 
 ASKED_BYTES: Final = 8192
-"""Reads of at least this size first check the page cache. Smaller ones are nearly always at the
-tail of a log, which is cached."""
+"""`pread_nowait` checks the page cache before a read of at least this size.
+
+Smaller reads are nearly always at the end of a log, which is cached.
+"""
 
 SEEN_NS: Final = 20_000_000
 """How long a page-cache check stays valid, so that one check covers a dozen sequential reads."""
 
 _RWF_NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
-"""Missing also from a Python for Linux that was built against an old glibc, as conda-forge's is."""
+"""The flag for a read that fails instead of blocking, or None if Python lacks it.
+
+Even on Linux it is missing if Python was built against an old glibc, as conda-forge's is.
+"""
 
 
 class ScratchPool:
-    """Reused landing buffers for `pread_nowait`; a list's pop and append are atomic."""
+    """A pool of reusable read buffers for `pread_nowait`.
+
+    It needs no lock, because a list's `pop` and `append` are atomic.
+    """
 
     __slots__ = ("_free",)
 
@@ -41,27 +52,28 @@ class ScratchPool:
         self._free: list[memoryview] = []
 
     def take(self) -> memoryview:
-        """A buffer of SCRATCH_BYTES for the caller's exclusive use."""
+        """Take a buffer of `SCRATCH_BYTES` for the caller's exclusive use."""
         try:
             return self._free.pop()
         except IndexError:
             return memoryview(bytearray(SCRATCH_BYTES))
 
     def give(self, buffer: memoryview) -> None:
-        """Hand it back."""
+        """Return a buffer to the pool."""
         self._free.append(buffer)
 
 
 def read_start(path: str | os.PathLike[str], nbytes: int) -> bytes:
-    """At most the first `nbytes` of a file that a user has named. Raises `OSError`."""
+    """Read up to `nbytes` from the start of a file, expanding `~` in `path`. Raises `OSError`."""
     with open(os.path.expanduser(path), "rb") as file:
         return file.read(nbytes)
 
 
 class HostFile:
-    """`ports.File` over a file descriptor.
+    """The `ports.File` for an open file descriptor.
 
-    Close it only when no other thread is inside one of its methods: the kernel reuses numbers.
+    Close it only while no other thread is inside one of its methods. The kernel reuses descriptor
+    numbers, so that thread could end up using another file.
     """
 
     __slots__ = (
@@ -82,12 +94,12 @@ class HostFile:
         #: The start and end of the range last found in the page cache, and the time of that check.
         self._seen = (0, 0)
         self._seen_ns = 0
-        #: When to check ahead again after a check that found nothing.
+        #: After a look-ahead in `_see` found no further cached range, none is made until this time.
         self._look_on_ns = 0
 
     @property
     def path(self) -> str:
-        """The absolute path it was opened under."""
+        """The absolute path under which the file was opened."""
         return self._path
 
     def fileno(self) -> int:
@@ -111,9 +123,10 @@ class HostFile:
         return b"".join(parts)
 
     def pread_nowait(self, n: int, position: int) -> bytes | None:
-        """Like `pread`, but None when it would have to wait for the device, or would start read-ahead.
+        """Like `pread`, but returns None if the read would wait for the disk or start read-ahead.
 
-        Always None where the platform (macOS) or the file system (tmpfs) cannot tell.
+        It always returns None if the platform (macOS) or the file system (tmpfs) can't report
+        whether a read would wait.
         """
         if self._fd < 0:
             return None
@@ -134,8 +147,11 @@ class HostFile:
             self._scratch.give(scratch)
 
     def span_nowait(self, n: int, position: int) -> HostFileRegion | None:
-        """The same bytes for `Transport.sendfile`. Also None if the kernel can't confirm that
-        all are cached (before Linux 6.5), because sendfile would wait for the device."""
+        """Like `pread_nowait`, but returns a file region for `Transport.sendfile`.
+
+        Returns None unless the kernel confirms that every page is cached, because sendfile would
+        otherwise wait for the disk. Linux can confirm that from version 6.5.
+        """
         if self._fd < 0:
             return None
         first, end = self._seen
@@ -154,7 +170,11 @@ class HostFile:
             return None
 
     def _see(self, n: int, position: int) -> bool:
-        """Whether all these bytes are cached. For a sequential reader, also checks ahead."""
+        """Whether all `n` bytes at `position` are cached. If so, remember the range in `_seen`.
+
+        For a sequential reader it also checks the bytes that follow, so the next reads need no
+        check.
+        """
         size = self.size()
         end = position + n
         if end > size or not is_whole(self._fd, n, position, size):
@@ -184,7 +204,10 @@ class HostFile:
         return b"".join(parts)
 
     def _read_cached(self, into: memoryview, position: int) -> int | None:
-        """Bytes read into `into`; fewer only at the end of the file; None when a page is cold."""
+        """Read cached bytes into `into`, and return their number. None if a page is not cached.
+
+        The buffer is filled completely, except at the end of the file.
+        """
         assert _RWF_NOWAIT is not None
         try:
             got = os.preadv(self._fd, [into], position, _RWF_NOWAIT)
@@ -194,7 +217,8 @@ class HostFile:
             if error.errno in REFUSED:
                 return None
             raise
-        # A short read is the end of the file or the first cold page: the size tells which.
+        # A read is short at the end of the file, or at the first uncached page. The file's size
+        # shows which it was.
         if got == len(into) or position + got >= self.size():
             return got
         return None
@@ -212,7 +236,7 @@ class HostFile:
         return total
 
     def _write_rest(self, buffers: Sequence[Buffer], position: int, written: int) -> None:
-        """Finish after a short write, or with more than IOV_MAX buffers."""
+        """Write the bytes that remain after a short write, or beyond the first IOV_MAX buffers."""
         views = [memoryview(b) for b in buffers]
         first, offset = 0, written
         position += written
@@ -230,14 +254,15 @@ class HostFile:
             offset += count
 
     def truncate(self, size: int) -> None:
-        """Cut or zero-extend to `size`."""
+        """Shorten the file to `size`, or extend it with zeros."""
         self._seen = (0, 0)
         os.ftruncate(self._fd, size)
 
     def sync(self) -> None:
-        """fdatasync. After a failure every further call raises the same errno without syncing.
+        """Make the file's contents durable (fdatasync).
 
-        Linux marks the pages clean when it reports the error, so a retry would lie.
+        After a failure, every later call raises the same errno without syncing. Linux marks the
+        pages as clean when it reports the error, so a retry would falsely succeed.
         """
         self.check_not_failed()
         try:
@@ -254,7 +279,7 @@ class HostFile:
             raise OSError(self._failed.errno, "an earlier sync of this file failed", self._path)
 
     def close(self) -> None:
-        """Close; harmless twice."""
+        """Close the file. Idempotent."""
         fd, self._fd = self._fd, -1
         if fd >= 0:
             os.close(fd)

@@ -9,25 +9,34 @@ from typing import Final
 from barnabas.host.files.optional_calls import REFUSED
 
 SPANS_MAX: Final = 128
-"""A limit for the whole process, which `limit_spans` may lower. One Fetch may cover hundreds of
-partitions, and clients must never use up the descriptors that logs need."""
+"""The most spans (open file regions) in the whole process. `limit_spans` may lower it.
+
+Each span holds a file descriptor, and one Fetch may cover hundreds of partitions. Clients must
+never use up the descriptors that the logs need.
+"""
 
 _places = [None] * SPANS_MAX
-"""One is taken out for each span that is open; a list's pop and append are atomic."""
+"""The free slots for spans. Each open span takes one item out of this list.
+
+It needs no lock, because a list's `pop` and `append` are atomic.
+"""
 
 
 def limit_spans(count: int) -> None:
-    """Let spans take at most `count` descriptors. Call it before any is open."""
+    """Allow at most `count` spans to be open. Call it before any span is opened."""
     _places[:] = [None] * count
 
 
 class HostFileRegion:
-    """`ports.Span`: a range of a file. It owns a descriptor and closes it when done."""
+    """The `ports.Span` for a range of a real file.
+
+    It holds a duplicate of the file's descriptor, which is closed when the object is freed.
+    """
 
     __slots__ = ("_descriptor", "_n", "_position")
 
     def __init__(self, descriptor: int, n: int, position: int) -> None:
-        """Raises `OSError` when there are too many."""
+        """Raises `OSError` if too many spans are open, or if the process is out of descriptors."""
         self._descriptor = -1
         self._n = n
         self._position = position
@@ -50,7 +59,7 @@ class HostFileRegion:
         return self._n
 
     def read(self, start: int) -> bytes:
-        """The bytes from `start` to the end. Raises `EOFError` when the file has lost some."""
+        """Read from `start` to the span's end. Raises `EOFError` if the file was truncated."""
         data = os.pread(self._descriptor, self._n - start, self._position + start)
         if start + len(data) < self._n:
             raise EOFError(f"the file ends {self._n - start - len(data)} bytes too early")
@@ -68,7 +77,8 @@ class HostFileRegion:
                 sent += count
         except BlockingIOError:
             pass
-        except OSError as error:  # without sendfile the caller reads and writes the rest
+        except OSError as error:
+            # If sendfile is not available, the caller reads and writes the remaining bytes.
             if error.errno not in REFUSED:
                 raise
         return sent

@@ -1,4 +1,4 @@
-"""Locks on files that exclude other processes, Apache Kafka's JVM among them."""
+"""File locks that exclude other processes, including an Apache Kafka broker."""
 
 from __future__ import annotations
 
@@ -16,19 +16,26 @@ from barnabas.host.files.calls import open_descriptor
 from barnabas.host.files.optional_calls import REFUSED
 
 _OFD_SETLK: int | None = 37 if sys.platform == "linux" else None
-"""F_OFD_SETLK. macOS has it too, but lays out `struct flock` differently."""
+"""F_OFD_SETLK, the fcntl command for a lock that belongs to one open file, not to the process.
+
+macOS has the command too, but its `struct flock` has another layout.
+"""
 
 _held_by_process: set[tuple[int, int, int]] = set()
-"""(process, device, inode) of the plain POSIX locks that are held. Such a lock does not exclude its
-own process, and is lost when that closes any descriptor of the file. So it is not opened again."""
+"""The (process id, device, inode) of each file on which we hold a plain POSIX lock.
+
+Such a lock does not exclude the process that holds it. It is also lost when that process closes any
+descriptor of the file. So `lock_file` checks this set before it opens a file.
+"""
 _guard = threading.Lock()
 
 
 def lock_file(path: str, *, create: bool = True) -> Callable[[], None]:
     """Take the exclusive lock on `path`, and return the function that releases it.
 
-    It conflicts with Kafka's lock on `.lock` (FileChannel.tryLock), and with other calls in this
-    process. Raises BlockingIOError when someone else holds it, OSError for anything else.
+    The lock conflicts with Kafka's lock on `.lock` (FileChannel.tryLock), and with other calls in
+    this process. Raises `BlockingIOError` if the lock is already held, and `OSError` for any other
+    failure.
     """
     with _guard:
         with suppress(FileNotFoundError):
@@ -54,7 +61,7 @@ def lock_file(path: str, *, create: bool = True) -> Callable[[], None]:
 
 
 def is_locked(path: str) -> bool:
-    """Whether somebody holds the lock on a file. False if the file can't be opened."""
+    """Whether any process holds the lock on a file. False if the file can't be opened."""
     try:
         lock_file(path, create=False)()
     except OSError as error:
@@ -67,7 +74,7 @@ def _identity(status: os.stat_result) -> tuple[int, int, int]:
 
 
 def _set_lock(fd: int) -> Callable[[], None]:
-    """Returns what has to be called before `fd` is closed."""
+    """Lock the open file `fd`. Returns a function that must be called before `fd` is closed."""
     if sys.platform == "win32":
         from barnabas.host.files.windows import set_lock
 
@@ -81,7 +88,8 @@ def _set_lock(fd: int) -> Callable[[], None]:
         try:
             fcntl.fcntl(fd, _OFD_SETLK, whole_file)
         except OSError as error:
-            if error.errno == errno.EACCES or error.errno not in REFUSED:  # EACCES: it is held
+            # EACCES means that the lock is held, not that the call is unsupported.
+            if error.errno == errno.EACCES or error.errno not in REFUSED:
                 raise
         else:
             return lambda: None
@@ -93,8 +101,9 @@ def _set_lock(fd: int) -> Callable[[], None]:
 
 @contextmanager
 def folder_locked(folder: Path) -> Iterator[None]:
-    """Wait for the other processes that are in such a block for `folder`, and keep them out."""
-    if sys.platform == "win32":  # there, only files can be locked
+    """Hold an exclusive lock on `folder` for the block, waiting while another process has it."""
+    # Windows can lock only files.
+    if sys.platform == "win32":
         with ExitStack() as stack:
             while True:
                 with suppress(BlockingIOError):

@@ -1,4 +1,4 @@
-"""System calls that Barnabas uses where it can, and does without elsewhere."""
+"""Recognises that an optional system call is unavailable, so that callers can fall back."""
 
 import errno
 from typing import Final
@@ -6,4 +6,4 @@ from typing import Final
 REFUSED: Final = frozenset(
     {errno.ENOSYS, errno.EPERM, errno.EACCES, errno.EINVAL, errno.EOPNOTSUPP, errno.ENOTSUP}
 )
-"""How a sandbox, an old kernel or a file system refuses an optional system call."""
+"""The errno values with which a sandbox, an old kernel or a file system refuses a system call."""

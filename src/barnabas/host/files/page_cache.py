@@ -1,4 +1,4 @@
-"""Whether bytes of a file are in memory: cachestat(2), Linux 6.5."""
+"""Checks whether a range of a file is in the page cache, with cachestat(2) from Linux 6.5."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ import sys
 from typing import Final
 
 AHEAD_BYTES: Final = 16 << 20
-"""How far the kernel reads ahead of a sequential reader: twice read_ahead_kb, which is 128 KiB
-by default and 8 MiB on machines like those that we measure on."""
+"""How far we assume that the kernel reads ahead of a sequential reader.
+
+It reads twice `read_ahead_kb`. That setting is 128 KiB by default, and 8 MiB on our benchmark
+machines.
+"""
 
 PAGE: Final = mmap.PAGESIZE
 
-_CACHESTAT: Final = 451  # on every architecture
+_CACHESTAT: Final = 451  # the system call's number, which is the same on every architecture
 
 
 class _Range(ctypes.Structure):
@@ -30,15 +33,16 @@ class _Found(ctypes.Structure):
     )
 
 
-# Not `CDLL`, which lets other threads run meanwhile: this takes about a microsecond.
+# `PyDLL` keeps the GIL during the call, unlike `CDLL`. The call takes only about a microsecond.
 _syscall = ctypes.PyDLL(None).syscall if sys.platform == "linux" else None
 
 
 def is_warm(fd: int, n: int, position: int, size: int) -> bool:
-    """Whether reading these bytes of a file of `size` bytes causes no device I/O; True if unknown.
+    """Whether `n` bytes at `position` can be read without disk I/O. True if that is unknown.
 
-    Their first and last page must be cached, and so must the last page of the read-ahead. The
-    kernel starts read-ahead even with RWF_NOWAIT, which blocked the event loop for 2 to 6 ms.
+    `size` is the file's size. Only three pages are checked: the first and last of the range, and
+    the last that the kernel would read ahead. The kernel starts read-ahead even with RWF_NOWAIT,
+    which can block the event loop for 2 to 6 ms.
     """
     end = min(position + n, size)
     if end <= position:
@@ -51,7 +55,7 @@ def is_warm(fd: int, n: int, position: int, size: int) -> bool:
 
 
 def is_whole(fd: int, n: int, position: int, size: int) -> bool:
-    """The same, and every page of these bytes must be cached. False if unknown."""
+    """Like `is_warm`, but checks every page of the range. False if that is unknown."""
     end = position + n
     cached = _cached_pages(fd, n, position)
     return (
@@ -62,7 +66,10 @@ def is_whole(fd: int, n: int, position: int, size: int) -> bool:
 
 
 def whole_until(fd: int, position: int, size: int) -> int:
-    """How far from `position` the file satisfies `is_whole`; `position` if not far, or unknown."""
+    """Look ahead from `position`, and return the end of the range in which `is_whole` holds.
+
+    Returns `position` itself if any page that it checks is not cached, or if that is unknown.
+    """
     end = min(position + 2 * AHEAD_BYTES, size)
     if end <= position or not is_whole(fd, end - position, position, end):
         return position
@@ -74,7 +81,7 @@ def _is_cached(fd: int, position: int) -> bool:
 
 
 def _cached_pages(fd: int, n: int, position: int) -> int | None:
-    """None if the kernel can't report it."""
+    """The number of cached pages in a range, or None if the kernel can't report it."""
     if _syscall is None:
         return None
     found = _Found()

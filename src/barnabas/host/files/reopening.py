@@ -1,17 +1,20 @@
 """Lets open files be renamed and deleted on a disk that forbids it, as Windows does.
 
-The log relies on POSIX's rule that an open file stays usable whatever happens to its name: a fetch
-may be reading a segment while retention deletes it, or while its topic's directory is renamed. Windows
-renames no directory that holds an open file, replaces no open file, and keeps the name of a deleted
-one until it is closed. Apache Kafka takes its log directory offline for that.
+The log relies on the POSIX rule that an open file stays usable whatever happens to its name. For
+example, a fetch may be reading a segment while retention deletes it, or while its topic's directory
+is renamed. Windows refuses to rename a directory that contains an open file, and to replace an open
+file. It also keeps the name of a deleted file until the file is closed. Apache Kafka takes its log
+directory offline when that happens.
 
-`ReopeningDisk` knows every file that it has opened, and keeps one invariant: no name is changed while
-a file at or below it is open. It waits for the calls that use those files, closes them, changes the
-name, and opens each at its new name when it is next used. A sync through a new handle also covers what
-was written through the old one, since both systems cache by file.
+`ReopeningDisk` tracks every file that it has opened, and keeps one invariant: a path is never
+changed while a file at or below it is open. To change a path, it waits for the running calls on
+those files, closes the files, and makes the change. Each file is reopened under its new name when
+it is next used. A sync through the new handle also covers the writes through the old one, because
+both Windows and POSIX systems cache by file.
 
-A file that loses its name while it is in use lives on as an *orphan*: under a name that `list_dir`
-hides, until it is closed. Orphans that a crash leaves are deleted when they are next listed.
+A file that is deleted or replaced while in use becomes an *orphan*. It is kept under a name that
+`list_dir` hides, and is deleted when it is closed. Orphans that a crash leaves behind are deleted
+when their directory is next listed.
 """
 
 from __future__ import annotations
@@ -28,7 +31,10 @@ from typing import Final, cast
 from barnabas.ports import Buffer, Disk, File
 
 _ORPHAN: Final = re.compile(r"barnabas-orphan-\d+\.deleted")
-"""Kafka deletes such a file in a partition's directory, and ignores it in a log directory."""
+"""The name of an orphan.
+
+Kafka deletes a file with this name in a partition's directory, and ignores it in a log directory.
+"""
 _COPY_BYTES: Final = 1 << 20
 
 
@@ -37,24 +43,24 @@ def _key(path: str) -> str:
 
 
 class _Held:
-    """Something that keeps a file open: a `ReopeningFile` or a lock."""
+    """The base class of objects that keep a file open: `ReopeningFile` and `_Lock`."""
 
     def __init__(self, name: str) -> None:
         self.name = name
-        """The file's present path, in the form of `_key`."""
+        """The file's current path, normalised by `_key`."""
         self.busy = threading.RLock()
-        """Held during each call on the file, and while its name changes."""
+        """The lock that is held during each call on the file, and while its name changes."""
 
     def suspend(self) -> None:
         """Close the file, because its name is about to change."""
         raise NotImplementedError
 
     def resume(self) -> None:
-        """The change is over, and `name` is up to date."""
+        """Called after the attempt to change the name, when `name` is up to date."""
 
 
 class ReopeningFile(_Held):
-    """`ports.File` that follows its file from name to name. Calls on it run one at a time."""
+    """A `ports.File` that reopens itself after a rename. Calls on it run one at a time."""
 
     def __init__(self, disk: ReopeningDisk, path: str, file: File) -> None:
         super().__init__(_key(path))
@@ -71,7 +77,7 @@ class ReopeningFile(_Held):
             file.close()
 
     def opened(self) -> File:
-        """The real file. Call it with `busy` held."""
+        """Return the underlying file, reopening it if necessary. The caller must hold `busy`."""
         if self._closed:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self.path)
         if self._file is None:
@@ -89,10 +95,10 @@ class ReopeningFile(_Held):
             return self.opened().pread(n, position)
 
     def pread_nowait(self, n: int, position: int) -> None:
-        """Windows can't tell whether a read would wait for the device."""
+        """Always None, because Windows can't report whether a read would wait for the disk."""
 
     def span_nowait(self, n: int, position: int) -> None:
-        """A span would hold the file open out of this disk's sight."""
+        """Always None, because a span would keep the file open without the disk tracking it."""
 
     def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
         """See `ports.File`."""
@@ -125,7 +131,7 @@ class ReopeningFile(_Held):
 
 
 class _Lock(_Held):
-    """A lock is given up while its directory is renamed, and taken again at the new name."""
+    """A file lock that is released during a rename, and taken again under the new name."""
 
     def __init__(self, disk: Disk, path: str) -> None:
         super().__init__(_key(path))
@@ -142,12 +148,15 @@ class _Lock(_Held):
 
 
 class ReopeningDisk:
-    """`ports.Disk` with POSIX's rules for open files, over `inner`, which may have Windows'."""
+    """A `ports.Disk` that provides POSIX rules for open files, even if `inner` has Windows'."""
 
     def __init__(self, inner: Disk) -> None:
         self.inner = inner
         self._names = threading.RLock()
-        """Held while a file is opened or forgotten, or a name changes. Taken before any `busy`."""
+        """The lock that is held while a file is opened or forgotten, and while a name changes.
+
+        Lock order: take this lock before the `busy` lock of any file.
+        """
         self._held: dict[_Held, None] = {}
         self._orphan_numbers = count()
         self.reserved_names = inner.reserved_names
@@ -178,7 +187,7 @@ class ReopeningDisk:
         return release
 
     def forget(self, closed: _Held) -> None:
-        """A file was closed for good. If it was the last user of an orphan, that is deleted."""
+        """Stop tracking a file that its user has closed. Deletes an orphan that is now unused."""
         with self._names:
             if closed in self._held:
                 del self._held[closed]
@@ -191,7 +200,8 @@ class ReopeningDisk:
         for name in self.inner.list_dir(path):
             if _ORPHAN.fullmatch(name):
                 with self._names:
-                    # Without the directory's lock, the orphan may be in use by the lock's holder.
+                    # Delete orphans only if this disk holds a lock. Otherwise another process may
+                    # hold the directory's lock, and be using the orphan.
                     if any(isinstance(each, _Lock) for each in self._held):
                         self._delete_if_unused(f"{path}/{name}")
             else:
@@ -216,7 +226,8 @@ class ReopeningDisk:
                 self.inner.rename(source, target)
                 return
             if replaced := self._at(target):
-                # Moving the target away first would leave its name empty after a crash.
+                # The open target is copied, not moved. If it were moved, a crash before the rename
+                # would leave no file under its name.
                 self._copy_to_orphan(replaced)
             with self._suspended(self._at(source, below=True)) as moved:
                 self.inner.rename(source, target)
@@ -237,7 +248,8 @@ class ReopeningDisk:
             if self.inner.is_dir(path):
                 for name in dict.fromkeys(each.name for each in self._at(path, below=True)):
                     self.rename(name, self._new_orphan(beside=path))
-        self.inner.remove_tree(path)  # may take long, so other files can be opened meanwhile
+        # This may take long, so it runs outside `_names`, and other files can be opened meanwhile.
+        self.inner.remove_tree(path)
 
     def _at(self, path: str, *, below: bool = False) -> list[_Held]:
         name = _key(path)
@@ -278,5 +290,5 @@ class ReopeningDisk:
                 self.inner.unlink(orphan)
 
     def close(self) -> None:
-        """Close the disk below, which must have such a method."""
+        """Close `inner`, which must have a `close` method."""
         cast("ReopeningDisk", self.inner).close()

@@ -1,8 +1,8 @@
-"""Makes many files durable at once.
+"""Syncs many files together, faster than one after another.
 
-Each file gets a sync of its own, because only that reports its own errors and no others. syncfs(2)
-is up to twice as fast, but it reports the errors of any program on the volume, also old ones, and it
-waits for all that those programs have written.
+Each file gets its own sync call, because only that call reports exactly the errors of that file.
+syncfs(2) is up to twice as fast. However, it reports the errors of every program on the volume,
+including old errors, and it waits for everything that those programs have written.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ _SYNC_FILE_RANGE_WRITE: Final = 2
 
 
 def _load_start_writing() -> Callable[[int], object]:
-    """A function that hands a file's dirty pages to the device, and does not wait for them.
+    """Return a function that starts writing a file's dirty pages to disk, without waiting.
 
-    It is only a hint. It does nothing outside Linux, and the sync that follows reports its errors.
+    The call is only a hint, and does nothing outside Linux. Its errors are ignored, because the
+    sync that follows reports them.
     """
     libc = ctypes.CDLL(None) if sys.platform == "linux" else None
     function = getattr(libc, "sync_file_range", None)
@@ -37,7 +38,7 @@ def _load_start_writing() -> Callable[[int], object]:
 class GroupSync:
     """Syncs a set of files on several threads.
 
-    All files are on their way to the device before the first is waited for. So the device gets their
+    Write-back is started for all files before the first sync waits. The device therefore gets their
     writes together, and the file system commits their new sizes together.
     """
 
@@ -45,12 +46,16 @@ class GroupSync:
 
     def __init__(self, threads: int) -> None:
         self._threads = threads
-        # Made here, not when first needed: several threads may sync at once. It starts no thread.
+        # The pool is created here and not on demand, because several threads may call `sync`
+        # concurrently. Creating it starts no thread.
         self._pool = ThreadPoolExecutor(threads - 1, "barnabas-sync") if threads > 1 else None
         self._start_writing = _load_start_writing()
 
     def sync(self, files: Sequence[HostFile]) -> None:
-        """Make all `files` durable. Raises the first `OSError`, after every file has been tried."""
+        """Make all `files` durable. Raises the first `OSError`, after every file has been tried.
+
+        If an earlier sync of one of the files has failed, it raises immediately and syncs nothing.
+        """
         for file in files:
             file.check_not_failed()
         if len(files) == 1:
@@ -60,7 +65,8 @@ class GroupSync:
             self._start_writing(file.fileno())
         left, results = deque(files), SimpleQueue[BaseException | None]()
         if self._pool is not None:
-            with suppress(RuntimeError):  # the system can't start a thread, so this one does more
+            # If the system can't start a thread, the calling thread syncs more of the files.
+            with suppress(RuntimeError):
                 for _ in range(1, min(self._threads, len(files))):
                     self._pool.submit(_sync_each, left, results)
         _sync_each(left, results)
@@ -75,7 +81,7 @@ class GroupSync:
 
 
 def _sync_each(left: deque[HostFile], results: SimpleQueue[BaseException | None]) -> None:
-    """Take files until none is left, and give one result for each."""
+    """Sync files from `left` until it is empty, and put each outcome in `results`."""
     while True:
         try:
             file = left.popleft()

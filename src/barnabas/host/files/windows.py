@@ -1,4 +1,7 @@
-"""The calls of `calls.py` that Python's `os` lacks on Windows, or has with another meaning."""
+"""The Windows versions of the functions in `calls.py`.
+
+On Windows, Python's `os` lacks these calls or gives them a different meaning.
+"""
 
 from __future__ import annotations
 
@@ -20,22 +23,33 @@ from ctypes import wintypes  # noqa: E402
 _GENERIC_READ: Final = 0x8000_0000
 _GENERIC_WRITE: Final = 0x4000_0000
 _APPEND_ONLY: Final = 0x0012_0194
-"""FILE_GENERIC_WRITE without FILE_WRITE_DATA, and with FILE_READ_ATTRIBUTES. Windows then puts each
-write at the end in one step. Python's O_APPEND seeks first, so two writers overwrite each other."""
+"""The access rights for a file that is opened for appending.
+
+They are FILE_GENERIC_WRITE without FILE_WRITE_DATA, plus FILE_READ_ATTRIBUTES. Windows then appends
+each write atomically. Python's O_APPEND seeks first, so two writers can overwrite each other's
+data.
+"""
 _SHARE_ALL: Final = 7
-"""Others may read, write, rename and delete the file. `os.open` forbids the last two."""
+"""The share mode that lets other handles read, write, rename and delete the file.
+
+`os.open` does not allow renaming or deleting.
+"""
 _CREATE_NEW, _OPEN_EXISTING, _OPEN_ALWAYS = 1, 3, 4
 _ATTRIBUTE_NORMAL: Final = 0x80
 _BACKUP_SEMANTICS: Final = 0x0200_0000
-"""The flag without which a directory can't be opened."""
+"""The flag that `CreateFileW` needs to open a directory."""
 _INVALID_HANDLE: Final = wintypes.HANDLE(-1).value
 _ACCESS_DENIED: Final = 5
 _NOT_SUPPORTED: Final = (1, 50, 87)
 _OWNER_ONLY: Final = "D:P(A;;FA;;;OW)(A;;FA;;;SY)(A;;FA;;;BA)"
 """An access list that inherits nothing, and admits the owner, the system and administrators."""
 _LOCKED_BYTE: Final = 1 << 30
-"""A lock on Windows also keeps readers out, so it lies far behind the end of the empty file, where
-no program that copies the directory reads. Java's lock covers all bytes, and so conflicts with it."""
+"""The offset of the single byte that `set_lock` locks.
+
+A lock on Windows also blocks readers. The byte is therefore far beyond the end of the empty lock
+file, where a program that copies the directory never reads. Java locks all bytes, so its lock still
+conflicts with ours.
+"""
 
 
 class _SecurityAttributes(ctypes.Structure):
@@ -46,7 +60,8 @@ class _SecurityAttributes(ctypes.Structure):
     )
 
 
-# Private instances: argument types that are set on `ctypes.windll` would affect other libraries.
+# We load our own instance of the DLL. Setting argument types on the shared `ctypes.windll` would
+# affect other libraries.
 _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
 _kernel.CreateFileW.restype = wintypes.HANDLE
 _kernel.CreateFileW.argtypes = (
@@ -58,7 +73,10 @@ for _function in (_kernel.CloseHandle, _kernel.FlushFileBuffers, _kernel.LocalFr
 
 
 def native_path(path: str | os.PathLike[str]) -> str:
-    """The form that is not limited to 260 characters, which a topic's name alone nearly fills."""
+    """Convert `path` to an extended-length path, which may exceed 260 characters.
+
+    A topic's name alone can be nearly that long.
+    """
     full = os.path.abspath(path)
     if full.startswith(("\\\\?\\", "\\\\.\\")):
         return full
@@ -72,7 +90,10 @@ def _last_error(path: str | None = None) -> OSError:
 
 @contextmanager
 def _security(mode: int) -> Iterator[object]:
-    """The attributes for a new file. Windows has no modes, so a private one becomes an access list."""
+    """Yield the security attributes for a new file with the POSIX `mode`.
+
+    Windows has no modes. An owner-only mode becomes an access list, and any other mode yields None.
+    """
     if mode & 0o077:
         yield None
         return
@@ -146,7 +167,8 @@ def sync_directory(path: str | os.PathLike[str]) -> None:
     )
     if handle == _INVALID_HANDLE:
         error = _last_error(os.fspath(path))
-        # A flush needs the right to write files. In `C:\` a user may only make folders.
+        # Flushing a directory needs the right to create files in it. A user may lack that right: in
+        # `C:\`, users may create only folders.
         if error.winerror == _ACCESS_DENIED:
             return
         raise error
@@ -160,9 +182,9 @@ def sync_directory(path: str | os.PathLike[str]) -> None:
 
 
 def set_lock(fd: int, locked: bool) -> None:
-    """Take or release the file's lock. Raises `PermissionError` if it is held.
+    """Take or release the file's lock. Raises `PermissionError` if the lock is already held.
 
-    Windows may release a lock some time after its file was closed, so release it first.
+    Release the lock before closing the file. Otherwise Windows may release it only some time later.
     """
     change = _kernel.LockFile if locked else _kernel.UnlockFile
     if not change(wintypes.HANDLE(msvcrt.get_osfhandle(fd)), _LOCKED_BYTE, 0, 1, 0):

@@ -1,1 +1,8 @@
-"""TCP, TLS and HTTP on real sockets."""
+"""TCP, TLS and HTTP on real sockets.
+
+Begin with `network.py`, which implements `ports.Network`. `tls.py` adds TLS to one of its
+connections, and `proactor.py` works around problems of asyncio's event loop on Windows.
+
+For HTTP, `http.py` is a small blocking client. `http_server.py` serves ASGI applications with
+uvicorn, and `thread_server.py` is a server that needs only the standard library.
+"""

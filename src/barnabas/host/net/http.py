@@ -1,6 +1,7 @@
-"""One HTTP exchange, bounded in time and in bytes; for rare requests from a thread that may block.
+"""A blocking HTTP client for infrequent requests, with limits on time and response size.
 
-The standard library's client does the work: no pool, no redirects, no proxies, no cookies.
+It uses the standard library's `http.client`. It has no connection pool, and does not handle
+redirects, proxies or cookies.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ MAX_ERROR_CHARS = 300
 
 
 class HttpFailed(Exception):
-    """There is no response, or it can't be read."""
+    """No response arrived, or the response could not be read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +38,7 @@ class HttpRequest:
 
 @dataclass(frozen=True, slots=True)
 class HttpAnswer:
-    """What came back."""
+    """The status and body of an HTTP response."""
 
     status: int
     body: bytes
@@ -50,11 +51,11 @@ def exchange(
     max_bytes: int,
     context: ssl.SSLContext | None = None,
 ) -> HttpAnswer:
-    """Send one request on a connection of its own, and read the whole response.
+    """Send one request on a new connection, and read the whole response. Raises `HttpFailed`.
 
-    `timeout_ms` bounds it, also against a peer that sends a byte now and then; only the lookup of
-    the host's name takes what the resolver takes, and TLS may take as long once more. Raises
-    `HttpFailed`.
+    `timeout_ms` limits the whole exchange, even if the peer keeps sending an occasional byte. There
+    are two exceptions. The DNS lookup takes as long as the resolver needs, and the TLS handshake
+    may take another `timeout_ms`.
     """
     seconds = timeout_ms / 1000
     connection: HTTPConnection
@@ -101,6 +102,6 @@ def _trusting() -> ssl.SSLContext:
 
 
 def _cut(sock: socket.socket) -> None:
-    """Runs in the watchdog's thread, and wakes the thread that is blocked on this socket."""
+    """Shut down the socket, to wake the thread that is blocked on it. The watchdog calls this."""
     with suppress(OSError):
         sock.shutdown(socket.SHUT_RDWR)

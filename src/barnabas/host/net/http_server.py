@@ -31,7 +31,7 @@ class Tls(NamedTuple):
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """A listening socket. Raises `OSError`, whose text is only the reason."""
+    """Open a listening socket. Raises `OSError`, whose message omits the address."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
         return socket.create_server((host, port), family=family)
@@ -40,7 +40,10 @@ def listen(host: str, port: int) -> socket.socket:
 
 
 class HttpServer(uvicorn.Server):
-    """One port. The constructor raises `OSError` if the files of `tls` can't be used."""
+    """Serves an ASGI application on one socket.
+
+    The constructor raises `OSError` if the files in `tls` can't be used.
+    """
 
     def __init__(self, app: ASGIApp, tls: Tls | None = None) -> None:
         config = uvicorn.Config(
@@ -59,7 +62,8 @@ class HttpServer(uvicorn.Server):
         )
         if tls is not None:
             config.ssl_certfile, config.ssl_keyfile = tls.certificate_file, tls.key_file
-            config.ssl_keyfile_password = tls.key_password or "-"  # else OpenSSL prompts for one
+            # Without any password, OpenSSL would prompt for one.
+            config.ssl_keyfile_password = tls.key_password or "-"
             config.ssl_ca_certs = tls.ca_file
             if tls.require_client_certificate:
                 config.ssl_cert_reqs = ssl.CERT_REQUIRED
@@ -68,12 +72,12 @@ class HttpServer(uvicorn.Server):
 
     @contextmanager
     def capture_signals(self) -> Iterator[None]:
-        """The caller handles signals."""
+        """Keep uvicorn from installing signal handlers, because the caller handles signals."""
         yield
 
     @asynccontextmanager
     async def serving(self, listener: socket.socket) -> AsyncIterator[None]:
-        """Serve while the block runs."""
+        """Serve connections on `listener` until the `async with` block ends."""
         task = asyncio.create_task(self.serve([listener]))
         try:
             yield
@@ -83,10 +87,14 @@ class HttpServer(uvicorn.Server):
 
 
 class Guard:
-    """ASGI middleware that requires a login or, without `logins`, the server's own Host header.
+    """ASGI middleware that rejects unauthorised requests.
 
-    Without `logins` the server must listen on loopback only. `name` is its advertised host name.
-    A subclass adds its rules for web pages in `refusal`, and its error format in `error`.
+    With `logins`, each request needs a valid user name and password. Without `logins`, the server
+    must listen on loopback only, and the Host header must name the server itself. `name` is the
+    server's advertised host name.
+
+    A subclass can override `refusal` to add rules for web pages, and `error` to change the format
+    of errors.
     """
 
     challenge = 'Basic realm="Barnabas", charset="UTF-8"'
@@ -101,7 +109,7 @@ class Guard:
         await (self.refusal(scope, Headers(scope=scope)) or self._app)(scope, receive, send)
 
     def refusal(self, _scope: Scope, headers: Headers, /) -> Response | None:
-        """The response to a request that must not reach the application."""
+        """The error response for a request that must be rejected, or None to let it through."""
         if self._logins is None:
             own = is_own_host(headers.get("host", "localhost"), self._name)
             return None if own else self.error(403, self.wrong_host)
@@ -113,5 +121,5 @@ class Guard:
 
     @staticmethod
     def error(status: int, message: str) -> Response:
-        """An error in the application's format."""
+        """Build an error response in the application's format."""
         return JSONResponse({"error": message}, status)

@@ -1,22 +1,32 @@
-"""TCP streams over the event loop's own transports.
+"""The `ports.Network` of a real machine: TCP connections on the event loop's transports.
 
-None of these classes adds a Python frame per read or write. The loop calls the bound methods of
-the `StreamProtocol` directly (they are stored in the adapter's slots), and `StreamTransport.write`
-is the loop's transport's own bound method (but see `unlock_writes`).
+These classes add no Python call to a read or a write. The event loop calls the bound methods of the
+`StreamProtocol` directly, because `_Adapter` stores them in its slots. Likewise,
+`StreamTransport.write` is the bound method of the loop's transport, unless `unlock_writes` has
+replaced it.
 
-What callers must know, seen with strace and by trial on uvloop 0.23 and asyncio of Python 3.11:
-- each `write` is a system call of its own (about 3 µs) while the kernel takes the bytes: gather the
-  answers of one iteration and send them with one `writelines` (one writev on uvloop; asyncio 3.11
-  joins them first);
-- what the kernel does not take is kept by reference on uvloop: a bytearray or a view of one must
-  not change, and cannot be resized, until it has left;
-- `pause_writing` is called from inside `write`, when more than 64 KiB are kept so;
-- `get_buffer` gets a hint of 65,536 from uvloop and -1 from asyncio, and one read fills as much as
-  it gives: loopback bulk 1.0, 1.8, 1.9 GB/s with buffers of 64 KiB, 1 and 4 MiB on uvloop, 0.37,
-  0.48, 0.59 GB/s on asyncio, both ends in one thread. An empty buffer closes the connection;
-- a server that answers 150-byte requests with 46 bytes: 39,000 requests/s on one connection, one at
-  a time, 68,000 with five in flight, 77,000 on 20 connections x 5 (8 µs of CPU per request, most of
-  it the two system calls), the same with and without these classes.
+Callers must know the following, observed on uvloop 0.23 and on the asyncio of Python 3.11:
+
+- Each `write` is a separate system call (about 3 µs), as long as the kernel accepts the bytes.
+  Collect the responses of one loop iteration and send them with one `writelines`. uvloop makes that
+  one writev, and asyncio joins the buffers first.
+- uvloop keeps a reference to the bytes that the kernel did not accept. A bytearray, or a view of
+  one, must not be changed and can't be resized until it has been sent.
+- `pause_writing` is called from inside `write`, once more than 64 KiB are queued.
+- `get_buffer` gets a size hint of 65,536 from uvloop and -1 from asyncio. One read can fill the
+  whole buffer that it returns. Returning an empty buffer closes the connection.
+
+Larger read buffers are faster. This is the bulk throughput over loopback, with both ends in one
+thread:
+
+| buffer    64 KiB      1 MiB       4 MiB
+| uvloop    1.0 GB/s    1.8 GB/s    1.9 GB/s
+| asyncio   0.37 GB/s   0.48 GB/s   0.59 GB/s
+
+A server with 150-byte requests and 46-byte responses is equally fast with and without these
+classes. On one connection it handles 39,000 requests/s one at a time, and 68,000 with five in
+flight. On 20 connections with five in flight each, it handles 77,000. That costs 8 µs of CPU per
+request, mostly for the two system calls.
 """
 
 from __future__ import annotations
@@ -37,7 +47,7 @@ from barnabas.ports import Buffer, Span, StreamProtocol
 _IPV4_MAPPED = "::ffff:"
 _INT: Final = Struct("i")
 _ALWAYS_FITS: Final = 4096
-"""Bytes, into the receive buffer of a socket."""
+"""A number of bytes that fits into the receive buffer of any socket."""
 
 
 def _address(raw: Any) -> tuple[str, int]:
@@ -51,7 +61,10 @@ def _address(raw: Any) -> tuple[str, int]:
 
 
 class StreamTransport:
-    """`ports.Transport`: the bound methods of an asyncio transport plus two addresses."""
+    """The `ports.Transport` for an asyncio transport.
+
+    Most of its methods are that transport's own bound methods, so calling them costs nothing extra.
+    """
 
     __slots__ = (
         "_descriptor",
@@ -78,51 +91,65 @@ class StreamTransport:
         self.get_write_buffer_size: Callable[[], int] = transport.get_write_buffer_size
         self.peer = _address(transport.get_extra_info("peername"))
         self.local = _address(transport.get_extra_info("sockname"))
-        #: Open until `disarm`. -1 if all data must go through the transport.
+        #: The socket's file descriptor, for direct system calls. It is -1 after `disarm`, and if
+        #: all data must go through the transport.
         self._descriptor = -1
         sock = transport.get_extra_info("socket")
         if sock is not None and transport.get_extra_info("sslcontext") is None:
             self._descriptor = sock.fileno()
 
     def sendfile(self, span: Span) -> None:
-        """Queue bytes of a file with sendfile. What doesn't fit into the socket's buffer is read
-        and queued, as with `write`."""
+        """Send a file region with sendfile.
+
+        The part that doesn't fit into the socket's buffer is read from the file and queued with
+        `write`.
+        """
         try:
             sent = 0
             if self._descriptor >= 0 and not self.get_write_buffer_size():
                 sent = span.send(self._descriptor)
             if sent < len(span):
                 self.write(span.read(sent))
-        except (OSError, EOFError):  # the client is gone, or would take what follows for records
+        except (OSError, EOFError):
+            # Either the client has disconnected, or the file can't be read to the end of the span.
+            # In that case the client would mistake the following bytes for records.
             self.abort()
 
     def unlock_writes(self) -> None:
-        """From now on `write` releases the GIL, which uvloop's own does not."""
-        if self._descriptor >= 0 and sys.platform != "win32":  # there a socket is no file
+        """Make `write` release the GIL during the system call, which uvloop's `write` does not."""
+        # On Windows, `os.write` does not work on a socket.
+        if self._descriptor >= 0 and sys.platform != "win32":
             self.write = self._write_unlocked
 
     def _write_unlocked(self, data: Buffer) -> None:
         sent = 0
         if not (self._transport.is_closing() or self.get_write_buffer_size()):
-            with suppress(OSError):  # the transport finds that out, too, and acts on it
+            with suppress(OSError):  # the transport will get the same error below, and handle it
                 sent = os.write(self._descriptor, data)
         if sent < len(data):
             self._transport.write(memoryview(data)[sent:])
 
     def expect(self, n: int) -> None:
-        """Let the kernel wait for `n` bytes, or the end, before it wakes the loop (not through TLS)."""
-        if self._descriptor >= 0 and sys.platform != "win32":  # it lacks the option
+        """Make the kernel wake the event loop only when `n` bytes or an EOF have arrived.
+
+        This has no effect on a TLS transport.
+        """
+        # Windows lacks SO_RCVLOWAT.
+        if self._descriptor >= 0 and sys.platform != "win32":
             sock = self._transport.get_extra_info("socket")
-            with suppress(OSError):  # macOS: the client is gone
-                if (
-                    n > _ALWAYS_FITS
-                ):  # if the kernel doesn't grow its buffer, it would never wake the loop
+            with suppress(OSError):  # macOS raises if the client has disconnected
+                if n > _ALWAYS_FITS:
+                    # Stay well within the receive buffer. If the kernel did not grow the buffer to
+                    # hold `n` bytes, it would never wake the loop.
                     n = min(n, sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) // 4)
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, n)
 
     def unacknowledged(self) -> int:
-        """Bytes written but not yet acknowledged (Linux; elsewhere the bytes queued in the
-        loop)."""
+        """The number of written bytes that the peer has not acknowledged, as far as is known.
+
+        Only Linux reports the kernel's queue. Elsewhere, only the bytes queued in the event loop
+        count.
+        """
         waiting = self.get_write_buffer_size()
         if waiting or self._descriptor < 0 or sys.platform != "linux":
             return waiting
@@ -138,7 +165,7 @@ class StreamTransport:
         return int(queued)
 
     def disarm(self) -> None:
-        """The connection is lost: from now on nothing has an effect (uvloop would raise)."""
+        """Make all methods no-ops once the connection is lost, because uvloop's would raise."""
         self._descriptor = -1
         self.write = self.writelines = _ignore
         self.pause_reading = self.resume_reading = self.close = self.abort = _ignore
@@ -146,7 +173,7 @@ class StreamTransport:
 
 
 def _ignore(*_args: object) -> None:
-    """What a lost connection does."""
+    """The no-op that replaces the methods of a lost connection."""
 
 
 def _zero() -> int:
@@ -154,7 +181,10 @@ def _zero() -> int:
 
 
 class _Adapter(asyncio.BufferedProtocol):
-    """Makes a `StreamProtocol` an asyncio one: asyncio asks for the base class, not the shape."""
+    """Wraps a `StreamProtocol` in an `asyncio.BufferedProtocol`.
+
+    asyncio checks a protocol's base class, so having the right methods is not enough.
+    """
 
     __slots__ = (
         "_inner",
@@ -170,7 +200,8 @@ class _Adapter(asyncio.BufferedProtocol):
     def __init__(self, inner: StreamProtocol, unlocked: bool) -> None:
         self._inner = inner
         self._unlocked = unlocked
-        # Slots shadow the base's methods: the loop finds the inner bound methods right here.
+        # The slots shadow the base class's methods, so the event loop calls the methods of `inner`
+        # directly.
         bind: Any = self
         bind.get_buffer = inner.get_buffer
         bind.buffer_updated = inner.buffer_updated
@@ -179,7 +210,7 @@ class _Adapter(asyncio.BufferedProtocol):
         bind.resume_writing = inner.resume_writing
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports have the shape, not the base class
+        # uvloop's transports have the methods of `asyncio.Transport`, but don't inherit from it.
         plain = cast(asyncio.Transport, transport)
         self._transport = StreamTransport(plain)
         if self._unlocked:
@@ -207,7 +238,7 @@ class HostListener:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port it really listens on (port 0 resolved)."""
+        """The host and port that the socket is bound to. For port 0, the port that was assigned."""
         return self._address
 
     def close(self) -> None:
@@ -217,7 +248,7 @@ class HostListener:
 
 @contextmanager
 def _no_host_name() -> Iterator[None]:
-    """Python's error for an invalid host name (`a..b`) is not an `OSError`."""
+    """Turn Python's `UnicodeError` for an invalid host name, such as `a..b`, into an `OSError`."""
     try:
         yield
     except UnicodeError as error:
@@ -225,13 +256,14 @@ def _no_host_name() -> Iterator[None]:
 
 
 class HostNetwork:
-    """`ports.Network` over asyncio or uvloop.
+    """The `ports.Network` for an asyncio or uvloop event loop.
 
-    After `eof_received` the transport flushes what is queued and closes itself, unless that returns
-    true: then the protocol closes it. TCP_NODELAY is set by both loops.
+    After `eof_received`, the transport flushes its queue and closes itself. If `eof_received`
+    returns True, the protocol must close the transport instead. Both kinds of loop set TCP_NODELAY.
 
-    `background`: the loop works for another thread, which shall not wait for its writes. A write to a
-    node on the same machine may last as long as that node has the processor: a millisecond.
+    Set `background` if the loop runs in a background thread. Writes then release the GIL, so that
+    the application's thread doesn't wait for them. A write to a node on the same machine can last
+    as long as that node keeps the processor, about a millisecond.
     """
 
     __slots__ = ("_background", "_loop")
@@ -253,12 +285,13 @@ class HostNetwork:
     async def listen(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, backlog: int = 50
     ) -> HostListener:
-        """Accept connections on `host`:`port` (0 = any free port).
+        """Accept connections on `host`:`port`. Port 0 means any free port.
 
-        An empty host, and ::, is every address, IPv6 and IPv4 on one socket where the machine has
-        IPv6, as with Java.
-        A name means its first address, IPv4 before IPv6, as Java's InetSocketAddress takes it.
-        Raises OSError when the address is taken or unknown.
+        Hosts are interpreted as in Java. An empty host or `::` means every address, with IPv4 and
+        IPv6 on one socket if the machine has IPv6. A host name means its first address, with IPv4
+        preferred.
+
+        Raises `OSError` if the address is in use or unknown.
         """
         sock = await self._bind(host, port)
         try:
@@ -288,20 +321,24 @@ class HostNetwork:
                     errors.append(error)
                 else:
                     return
-            # A machine without IPv6 fails at such an address in a way that says nothing of the peer.
+            # Prefer "connection refused". On a machine without IPv6, the error for an IPv6 address
+            # says nothing about the peer.
             raise next((e for e in errors if isinstance(e, ConnectionRefusedError)), errors[0])
         except BaseException:
-            for adapter in made:  # uvloop closes the socket of a cancelled call without a callback
+            # If the call is cancelled, uvloop closes the socket without calling `connection_lost`.
+            for adapter in made:
                 adapter.disarm()
             raise
 
     async def _resolve(self, host: str, port: int, flags: int = 0) -> list[tuple[int, Any]]:
-        """The families and socket addresses of a host, IPv4 first as in Java. Raises `OSError`.
+        """Resolve `host` to (family, socket address) pairs, IPv4 first as in Java.
 
-        Names are looked up in a thread of our own. uvloop would start libuv's pool of threads, and a
-        process that is forked afterwards crashes at its exit, when libuv joins them.
+        Raises `OSError`. Names are looked up in a thread that we start ourselves. uvloop's lookup
+        would start libuv's thread pool, and a process forked after that crashes at exit, when libuv
+        tries to join those threads.
         """
-        plain = host.encode() if host.isascii() else host  # bytes need no IDNA tables (2 ms)
+        # Passing bytes avoids loading the IDNA tables, which takes 2 ms.
+        plain = host.encode() if host.isascii() else host
 
         def look_up(more: int = 0) -> list[tuple[int, Any]]:
             with _no_host_name():
@@ -322,7 +359,9 @@ class HostNetwork:
 
         try:
             threading.Thread(target=in_thread, name="barnabas-resolver", daemon=True).start()
-        except RuntimeError:  # the interpreter is ending, and a producer still delivers
+        except RuntimeError:
+            # No thread can start during interpreter shutdown, but a producer may still be
+            # delivering records.
             return look_up()
         return await asyncio.wrap_future(result, loop=self._loop)
 
@@ -337,8 +376,8 @@ class HostNetwork:
             name: Any = ("::", port)
         else:
             family, name = (await self._resolve(host or "0.0.0.0", port, socket.AI_PASSIVE))[0]
-        # The protocol must be named: asyncio sets TCP_NODELAY only where it sees IPPROTO_TCP, and
-        # accepted sockets take it from the listening one.
+        # The protocol must be explicit, because asyncio sets TCP_NODELAY only on sockets with
+        # IPPROTO_TCP. Accepted sockets inherit the protocol from the listening socket.
         sock = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         try:
             allow_rebinding(sock)
@@ -353,9 +392,10 @@ class HostNetwork:
 
 
 def allow_rebinding(sock: socket.socket) -> None:
-    """Let a server take its port again at once after a restart. Call it before `bind`.
+    """Let a server bind its port again immediately after a restart. Call it before `bind`.
 
-    Windows allows that anyway. There the same option would take the port from a running server.
+    Windows allows that by default. There, SO_REUSEADDR would let us take the port from a running
+    server.
     """
     if sys.platform != "win32":
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

@@ -1,12 +1,13 @@
-"""Mends four habits of asyncio's event loop for Windows that a server can't live with.
+"""Works around four problems of asyncio's Windows event loop that would break a server.
 
-- It closes a listening socket for good when one `accept` fails, which any client causes by resetting
-  its connection early.
-- It prints a traceback for a connection that is accepted in the turn in which its server closes.
-- It closes a connection with `shutdown`, which raises if the peer has reset it. That prints a
-  traceback, and the socket is never closed.
-- It reads ahead into a buffer of its own, and hands all of it to a `BufferedProtocol`, also after
-  that has paused reading or closed the connection.
+- asyncio closes a listening socket permanently when one `accept` fails. Any client can cause that
+  by resetting its connection early. `_Proactor` retries instead.
+- asyncio prints a traceback for a connection that is accepted in the same loop iteration in which
+  its server closes. `_Loop` closes such a connection quietly.
+- asyncio closes a connection with `shutdown`, which raises if the peer has reset it. That prints a
+  traceback, and the socket is never closed. `_QuietSocket` ignores the error.
+- asyncio reads ahead into its own buffer and passes all of it to a `BufferedProtocol`, even after
+  the protocol has paused reading or closed the connection. `Paced` holds those bytes back.
 """
 
 from __future__ import annotations
@@ -62,26 +63,30 @@ if sys.platform == "win32":
             return super()._make_socket_transport(sock, *args, **named)  # type: ignore[misc]
 
     def _report(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """asyncio waits for each `accept` in a task of its own too, whose error nobody retrieves."""
+        """The loop's exception handler: the default one, except that it ignores failed accepts.
+
+        asyncio also awaits each `accept` in an internal task, whose exception is never retrieved.
+        """
         if "accept_coro" not in repr(context.get("future")):
             loop.default_exception_handler(context)
 
     def new_loop() -> asyncio.AbstractEventLoop:
-        """A loop whose servers keep listening."""
+        """Create a Windows event loop whose servers keep listening after a failed `accept`."""
         loop = _Loop(_Proactor())
         loop.set_exception_handler(_report)
         if threading.current_thread() is threading.main_thread():
-            # The loop is woken through a socket. If that is full, the loop wakes anyway, but
-            # Python would print a traceback for a Ctrl-C that comes just then.
+            # A signal wakes the loop by writing to a socket. If that socket's buffer is full, the
+            # loop will wake anyway, so turn off the traceback that Python would print for a Ctrl-C.
             signal.set_wakeup_fd(signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
         return loop
 
 
 class Paced(asyncio.Protocol):
-    """Stands between the loop's transport and a `BufferedProtocol`, and is the latter's transport.
+    """Makes `pause_reading` take effect immediately for a `BufferedProtocol`.
 
-    It holds what has arrived while the protocol has paused reading. The loop's transport is paused
-    exactly while something is held, so that is never more than two of its reads.
+    It acts as the protocol of asyncio's transport, and as the transport of `inner`. Bytes that
+    arrive while `inner` has paused reading are held here. asyncio's transport is paused exactly
+    while bytes are held, so the held bytes never exceed two reads.
     """
 
     def __init__(self, inner: asyncio.BufferedProtocol) -> None:
@@ -95,20 +100,20 @@ class Paced(asyncio.Protocol):
         return getattr(self._transport, name)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """See `asyncio.Protocol`, as for the following methods."""
+        """Connect `inner`, with this object as its transport."""
         self._transport = cast(asyncio.Transport, transport)
         _quieten(getattr(transport, "_sock", None))
         self._inner.connection_made(cast(asyncio.Transport, self))
 
     def data_received(self, data: bytes) -> None:
-        """Hand over as much as the protocol takes."""
+        """Pass `inner` as many bytes as it accepts, and hold the rest."""
         self._held = memoryview(bytes(self._held) + data if self._held else data)
         self._feed()
         if self._held:
             self._transport.pause_reading()
 
     def _feed(self) -> None:
-        """An error of the protocol ends the connection, as it does on the other event loops."""
+        """Deliver held bytes. If `inner` raises, end the connection as other event loops do."""
         try:
             self._hand_over()
         except Exception as error:
@@ -120,16 +125,16 @@ class Paced(asyncio.Protocol):
             if not (size := min(len(space), len(self._held))):
                 raise RuntimeError("get_buffer() returned an empty buffer")
             space[:size] = self._held[:size]
-            del space  # the protocol may resize the memory behind it
+            del space  # release the view, because `inner` may resize its buffer
             self._held = self._held[size:]
             self._inner.buffer_updated(size)
 
     def pause_reading(self) -> None:
-        """The protocol wants no more bytes for now."""
+        """Stop delivering bytes to `inner`."""
         self._paused = True
 
     def resume_reading(self) -> None:
-        """The protocol wants bytes again. It gets none before this call has returned."""
+        """Deliver bytes to `inner` again, starting only after this call has returned."""
         self._paused = False
         if self._held:
             asyncio.get_running_loop().call_soon(self._catch_up)
@@ -140,17 +145,17 @@ class Paced(asyncio.Protocol):
             self._transport.resume_reading()
 
     def eof_received(self) -> bool | None:
-        """Nothing is held now, since a paused transport reports no end."""
+        """Pass the EOF on. No bytes are held now, because a paused transport reports no EOF."""
         return self._inner.eof_received()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The socket is gone."""
+        """Notify `inner` that the connection is closed."""
         self._inner.connection_lost(exc)
 
     def pause_writing(self) -> None:
-        """The transport's buffer is full."""
+        """Notify `inner` that the transport's write buffer is full."""
         self._inner.pause_writing()
 
     def resume_writing(self) -> None:
-        """The transport's buffer has drained."""
+        """Notify `inner` that the transport's write buffer has drained."""
         self._inner.resume_writing()

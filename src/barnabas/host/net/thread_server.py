@@ -1,4 +1,4 @@
-"""An HTTP server with a thread for each connection, for libraries that may not need an extra."""
+"""An HTTP server with a thread for each connection, for code that must work without extras."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TEXT: Final = "text/plain; charset=utf-8"
 
 
 class Handler(BaseHTTPRequestHandler):
-    """One request. A subclass has `do_GET`."""
+    """The base class of request handlers. A subclass defines `do_GET`."""
 
     server: ThreadServer
     timeout = 10
@@ -46,7 +46,10 @@ class Handler(BaseHTTPRequestHandler):
 
 
 class ThreadServer(ThreadingTCPServer):
-    """Serves at most `CONNECTIONS` at once. The constructor opens the port, or raises `OSError`."""
+    """An HTTP server that serves at most `CONNECTIONS` connections concurrently.
+
+    The constructor opens the port, or raises `OSError`.
+    """
 
     allow_reuse_address = sys.platform != "win32"  # see `network.allow_rebinding`
     daemon_threads = True
@@ -64,17 +67,17 @@ class ThreadServer(ThreadingTCPServer):
         threading.Thread(target=self.serve_forever, args=(0.2,), daemon=True).start()
 
     def close(self) -> None:
-        """Stop listening. A forked process has no thread to wait for, and closes only its socket."""
+        """Stop listening. A forked child has no serving thread, so it only closes the socket."""
         if os.getpid() == self._pid:
             self.shutdown()
         self.server_close()
 
     def secured(self, connection: socket.socket) -> socket.socket:
-        """A subclass may put a new connection behind TLS."""
+        """A hook with which a subclass can wrap a new connection in TLS."""
         return connection
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
-        """Whether another connection is accepted."""
+        """Accept a new connection only if fewer than `CONNECTIONS` are open."""
         del request, client_address
         return self._slots.acquire(blocking=False)
 
@@ -86,6 +89,6 @@ class ThreadServer(ThreadingTCPServer):
             self._slots.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A client that goes away is no error of the program."""
+        """Log a failed connection at DEBUG only. A client that disconnects is not our error."""
         del request
         self.log.debug("HTTP: the connection of %s failed", client_address, exc_info=True)

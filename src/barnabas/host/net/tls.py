@@ -1,7 +1,39 @@
-"""TLS between a plain transport and a `ports.StreamProtocol`.
+"""Adds TLS to a connection, as a layer between its transport and its `ports.StreamProtocol`.
 
-The event loop's own TLS is not used. It reports a connection only after the handshake,
-too late for connection limits, and it takes 256 KiB for each connection.
+The event loop's own TLS support is not used. It reports a connection only after the handshake,
+which is too late for connection limits. It also takes 256 KiB for each connection.
+
+| socket ─► _incoming ─► OpenSSL ─► inner.buffer_updated
+| socket ◄─ _outgoing ◄─ OpenSSL ◄─ write, writelines
+
+A `TlsStream` moves through four states, and never back:
+
+| state         fields                 entered when
+| new           `_tls` is None         the stream is created
+| handshaking   `_tls` is set          a client connects, or a server gets its first bytes
+| established   `_established`         the handshake completes
+| closed        `_closed`              `close`, `abort`, a TLS error or `connection_lost`
+
+Any state can go straight to closed. A server checks its first byte before it leaves "new". If that
+byte does not begin a TLS handshake, it sends an alert and fails, with a message about plaintext.
+After a TLS error, `_failure` holds the `TlsFailed` that `inner` will get in `connection_lost`.
+
+Two flags are independent of the state:
+
+- `_paused`: `inner` has paused reading. Received bytes stay in `_incoming` and in OpenSSL.
+- `_ended`: the peer has sent EOF or close_notify, and `inner` has not been notified yet.
+
+Each input event calls `_advance`. It continues the handshake, delivers decrypted bytes, sends
+OpenSSL's output, and finally reports a pending EOF. These rules hold:
+
+- `inner.connection_made` is called before the handshake, so connection limits count the connection
+  from its start.
+- Bytes that `inner` writes before the handshake completes wait in `_early`. Nothing from `inner` is
+  ever sent unencrypted.
+- `on_established` is called before `inner` gets any bytes, so the peer's identity is known before
+  its first request.
+- EOF is not reported while `_paused` is set, so `inner` first gets all the bytes that came before
+  it.
 """
 
 from __future__ import annotations
@@ -15,21 +47,22 @@ from typing import Final
 from barnabas.ports import Buffer, Span, StreamProtocol, Transport
 from barnabas.security.errors import TlsFailed
 
-#: OpenSSL's buffers keep their largest size, so it is fed this much at a time.
+#: The most bytes that are passed to OpenSSL at a time, because its buffers never shrink.
 CHUNK_BYTES: Final = 128 * 1024
 HANDSHAKE_CHUNK_BYTES: Final = 8 * 1024
 _HANDSHAKE_RECORD: Final = 0x16
-#: A fatal alert "unexpected message": tells a plaintext client that this port speaks TLS.
+#: The fatal TLS alert "unexpected message". It is sent to a plaintext client, to show that this
+#: port expects TLS.
 _ALERT: Final = bytes.fromhex("1503030002020a")
 _local: Final = threading.local()
 
 
 class TlsStream:
-    """A `StreamProtocol` towards the socket and a `Transport` towards `inner`.
+    """One TLS connection. It is the socket's `StreamProtocol`, and the `Transport` of `inner`.
 
-    `server_name` is the host that a client expects; None on a server. `on_established` gets the peer's
-    certificate (DER) before `inner` gets any bytes. A failure closes the socket, and `inner` gets a
-    `TlsFailed` in `connection_lost`.
+    `server_name` is the host name that a client expects in the certificate, or None on a server.
+    `on_established` is called with the peer's certificate (DER, or None) before `inner` gets any
+    bytes. A TLS error closes the socket, and `inner.connection_lost` gets a `TlsFailed`.
     """
 
     def __init__(
@@ -56,7 +89,7 @@ class TlsStream:
     # -- towards the socket ----------------------------------------------------------------------
 
     def connection_made(self, transport: Transport) -> None:
-        """Notify `inner` at once. A client starts the handshake."""
+        """Notify `inner` without waiting for the handshake. On a client, start the handshake."""
         self._raw = transport
         self.peer, self.local = transport.peer, transport.local
         self._inner.connection_made(self)
@@ -64,7 +97,10 @@ class TlsStream:
             self._advance()
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """Memory that all connections of a thread share: `buffer_updated` follows at once."""
+        """Return a read buffer that all connections of this thread share.
+
+        Sharing is safe because `buffer_updated` is called next, and copies the bytes out.
+        """
         del sizehint
         if not hasattr(_local, "scratch"):
             _local.scratch = memoryview(bytearray(CHUNK_BYTES))
@@ -72,7 +108,7 @@ class TlsStream:
         return scratch if self._established else scratch[:HANDSHAKE_CHUNK_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Decrypt what has arrived."""
+        """Pass the received bytes to OpenSSL, and deliver the decrypted bytes to `inner`."""
         if self._closed:
             return
         if self._tls is None and _local.scratch[0] != _HANDSHAKE_RECORD:
@@ -85,13 +121,13 @@ class TlsStream:
         self._advance()
 
     def eof_received(self) -> bool:
-        """`inner` gets the EOF after the bytes that it has not read yet."""
+        """Note the peer's EOF. `inner` is notified after it has read all earlier bytes."""
         self._ended = True
         self._advance()
         return not self._closed
 
     def connection_lost(self, error: BaseException | None) -> None:
-        """The socket is gone."""
+        """Notify `inner` that the socket is closed, with the TLS failure if there was one."""
         self._closed = True
         self._inner.connection_lost(self._failure or error)
 
@@ -139,10 +175,10 @@ class TlsStream:
                 pass
             except ssl.SSLZeroReturnError:
                 size = 0
-            del space  # its owner may want to resize it
+            del space  # release the view, because `inner` may resize its buffer
             if filled:
                 self._inner.buffer_updated(filled)
-            if not size:  # the peer's close_notify
+            if not size:  # the peer has sent close_notify
                 incoming.read()
                 self._ended = True
 
@@ -153,7 +189,7 @@ class TlsStream:
     def _fail(self, reason: str) -> None:
         if not self._closed:
             self._failure = TlsFailed(reason)
-            self._flush()  # the alert
+            self._flush()  # send OpenSSL's alert to the peer
             self._closed = True
             (self._raw.abort if self._raw.get_write_buffer_size() else self._raw.close)()
 
@@ -164,7 +200,7 @@ class TlsStream:
         self.writelines((data,))
 
     def writelines(self, buffers: Sequence[Buffer]) -> None:
-        """Encrypt and queue several buffers, small ones in one record."""
+        """Encrypt and queue several buffers. Small ones are joined, so they share TLS records."""
         if self._closed:
             return
         if self._tls is None or not self._established:
@@ -179,12 +215,13 @@ class TlsStream:
                     view = view[self._tls.write(view[:CHUNK_BYTES]) :]
                     if self._outgoing.pending >= CHUNK_BYTES:
                         self._flush()
-        except ssl.SSLError:  # after the peer's close_notify
+        except ssl.SSLError:
+            # OpenSSL may refuse writes after the peer's close_notify.
             self.abort()
         self._flush()
 
     def sendfile(self, span: Span) -> None:
-        """Read bytes of a file, since the kernel cannot encrypt them."""
+        """Read a file region and `write` it, because the kernel's sendfile can't encrypt."""
         try:
             self.write(span.read(0))
         except (OSError, EOFError):
@@ -196,7 +233,7 @@ class TlsStream:
         self._raw.pause_reading()
 
     def resume_reading(self) -> None:
-        """Deliver received bytes again, first those that OpenSSL holds."""
+        """Deliver received bytes again, starting with those that are buffered in OpenSSL."""
         self._paused = False
         self._raw.resume_reading()
         asyncio.get_running_loop().call_soon(self._resume)
@@ -206,18 +243,22 @@ class TlsStream:
             self._advance()
 
     def close(self) -> None:
-        """Flush what is queued, then close. Frames carry their size, so no close_notify is needed."""
+        """Flush what is queued, then close.
+
+        No close_notify is sent. Kafka's frames carry their size, so the peer can detect truncation
+        without it.
+        """
         self._flush()
         self._closed = True
         self._raw.close()
 
     def abort(self) -> None:
-        """Close now."""
+        """Close immediately, and drop what is queued."""
         self._closed = True
         self._raw.abort()
 
     def get_write_buffer_size(self) -> int:
-        """Encrypted bytes that the kernel has not taken."""
+        """The number of encrypted bytes that are queued and not yet passed to the kernel."""
         return self._raw.get_write_buffer_size()
 
     def unacknowledged(self) -> int:
@@ -225,10 +266,11 @@ class TlsStream:
         return self._raw.unacknowledged()
 
     def expect(self, n: int) -> None:
-        """Ignored: part of the `n` bytes may be in a record that has half arrived."""
+        """Do nothing. Some of the `n` bytes may already be in a partly received TLS record."""
 
 
 def _explain(error: ssl.SSLError, *, client: bool) -> str:
+    """Describe a TLS error for the user, with the likely fix where there is one."""
     reason = error.reason or "TLS error"
     if isinstance(error, ssl.SSLCertVerificationError):
         detail = error.verify_message.rstrip(".")

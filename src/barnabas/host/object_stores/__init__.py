@@ -1,4 +1,7 @@
-"""The real `ports.ObjectStore`s: a folder, and S3, Google Cloud Storage and Azure Blob Storage."""
+"""Implementations of `ports.ObjectStore`: a local folder, S3, Google Cloud Storage and Azure.
+
+Begin with `open_object_store`, which chooses between `folder.py` and `cloud.py` by URL.
+"""
 
 from __future__ import annotations
 
@@ -17,19 +20,26 @@ CLOUD_SCHEMES = ("s3", "s3a", "gs", "gcs", "az", "abfs", "abfss")
 def open_object_store(
     url: str, options: Mapping[str, str] | None = None, *, private: bool = False
 ) -> ObjectStore:
-    """The store at `url`: a path, `file:///path`, or `s3://`, `gs://` or `az://` with `bucket/prefix`.
+    """Open the object store at `url`. Nothing is read or written yet.
 
-    `options` are obstore's, such as `endpoint`, `region`, `access_key_id` and `secret_access_key`;
-    `assume_role_arn`, and `header.NAME` for a header of each write. See `aws` for S3's credentials.
-    In a `private` folder only the owner can read new files; otherwise the umask decides.
-    Nothing is read or written yet. Raises `ValueError` for a bad URL or option, or a missing extra.
+    `url` is a path, `file:///path`, or `s3://`, `gs://` or `az://` followed by `bucket/prefix`.
+
+    `options` are those of the obstore library, such as `endpoint`, `region`, `access_key_id` and
+    `secret_access_key`. In addition, `assume_role_arn` names an AWS role, and `header.NAME` adds a
+    header to each write. The module `aws` explains how S3's credentials are found.
+
+    If `private` is set, new files in a folder are readable only by their owner. Otherwise the umask
+    decides.
+
+    Raises `ValueError` for a bad URL or option, or a missing extra.
     """
     if not url:
         raise ValueError(
             "The location is empty. Give a folder or a URL such as s3://bucket/prefix."
         )
     path = url
-    if re.match(r"file://[A-Za-z]:[/\\]", url):  # as a program builds it from a path of Windows
+    # Programs build such a URL by prefixing a Windows path with `file://`.
+    if re.match(r"file://[A-Za-z]:[/\\]", url):
         path = url.removeprefix("file://")
     elif "://" in url:
         parts = urlsplit(url)
@@ -49,7 +59,7 @@ def open_object_store(
             )
         path = without_root(unquote(parts.path))
     elif re.match(r"~|[^/]*:", url) and not os.path.isabs(url):
-        # Such as s3:/bucket, host:/path, or a ~ that no shell saw.
+        # A likely mistake, such as s3:/bucket, host:/path, or a ~ that no shell has expanded.
         raise ValueError(
             f"{url} is neither a URL such as s3://bucket/prefix nor a plain path. "
             f"For a local folder of that name, write ./{url}."

@@ -1,8 +1,9 @@
-"""The credentials, region and endpoint of S3, for backups, tiers and sinks alike.
+"""Finds the credentials, region and endpoint of S3, for backups, tiered storage and sinks.
 
-Keys in the options come first. Then AWS's own chain applies: the environment, the profile in
-`~/.aws`, web identity, the container, the instance. Profiles and roles need botocore (the extra
-`s3`); without it, obstore goes through the rest of that chain.
+Keys in the store's options take priority. Otherwise AWS's usual credential chain applies: the
+environment, the profile in `~/.aws`, web identity, the container, and the instance. Profiles and
+roles need botocore (the extra `s3`). Without botocore, obstore tries the other sources in that
+chain.
 """
 
 from __future__ import annotations
@@ -22,20 +23,24 @@ from typing import Any, Final, TypeAlias
 from barnabas.extras import install_hint
 
 Provider: TypeAlias = Callable[[], dict[str, object]]
-"""Returns current keys as obstore takes them. Raises `OSError`."""
+"""A function that returns the current keys in obstore's format, or raises `OSError`."""
 _ROLE_ARGUMENTS: Final = {
     "assume_role_session_name": "RoleSessionName",
     "assume_role_external_id": "ExternalId",
 }
 _OWN_SOURCE: Final = re.compile("(?i)access_key|skip_signature|web_identity|container_|metadata_")
 _VALID: Final = timedelta(minutes=8)
-"""botocore renews keys at least ten minutes before they expire."""
+"""How long obstore may use the keys that it was given.
+
+This is safe because botocore renews keys at least ten minutes before they expire.
+"""
 
 
 def take_credentials(options: dict[str, str]) -> Provider | None:
-    """Complete `options` from the profile, and remove those that the returned provider uses.
+    """Build the credential provider for obstore. Returns None if obstore doesn't need one.
 
-    None if obstore needs no provider. Sends no request. Raises `ValueError`.
+    This modifies `options`. It adds the region and endpoint from the AWS profile, and removes the
+    options that the provider uses. It sends no request. Raises `ValueError`.
     """
     role = options.pop("assume_role_arn", None)
     arguments = {name: options.pop(own) for own, name in _ROLE_ARGUMENTS.items() if own in options}
@@ -84,6 +89,7 @@ def take_credentials(options: dict[str, str]) -> Provider | None:
 
 
 def _source(session: Any, role: str | None, arguments: dict[str, str]) -> Any:
+    """botocore's credentials for `session`, or those of `role` if one is to be assumed."""
     own = session.get_credentials()
     if own is None:
         raise OSError(errno.EACCES, "No AWS credentials are in the options, environment or profile")
@@ -95,7 +101,10 @@ def _source(session: Any, role: str | None, arguments: dict[str, str]) -> Any:
 
 
 def bucket_region(bucket: str, endpoint: str | None) -> str | None:
-    """The region that S3 names for a bucket, also in a refusal. None if it names none."""
+    """Ask S3 for a bucket's region. Returns None if that fails.
+
+    S3 names the region in a header even when it refuses the request.
+    """
     variables = (os.environ.get(f"AWS_ENDPOINT{end}") for end in ("_URL_S3", "_URL", ""))
     base = endpoint or next(filter(None, variables), "https://s3.amazonaws.com")
     try:

@@ -38,10 +38,13 @@ _ENDPOINT_VARIABLES = frozenset({"AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOI
 
 
 class CloudStore:
-    """`ports.ObjectStore` in a bucket. A failed request is retried `max_retries` times (5).
+    """The `ports.ObjectStore` for a cloud bucket.
 
-    Without keys in `options`, it looks in the environment and then asks the machine's cloud. If S3
-    says that the bucket is in another region, that call raises `Moved`, and later ones go there.
+    A failed request is retried `max_retries` times, 5 by default. If `options` has no keys,
+    credentials come from the environment, and then from the cloud that the machine runs in.
+
+    If S3 reports that the bucket is in another region, the call raises `Moved`. Later calls go to
+    the right region.
     """
 
     def __init__(self, url: str, options: Mapping[str, str]) -> None:
@@ -87,6 +90,7 @@ class CloudStore:
             self._writer = self._connect(default_headers=self._headers)
 
     def _moves_to_its_region(self, refusal: OSError) -> bool:
+        """If `refusal` is due to a wrong S3 region, switch to the right one and return True."""
         if not (
             self._url.startswith("s3")
             and refusal.errno == errno.EINVAL
@@ -116,11 +120,14 @@ class CloudStore:
         while len(first) <= PART_BYTES and (chunk := next(rest, None)) is not None:
             first += chunk
         with self._translated(key):
-            if len(first) <= PART_BYTES or self._headers:  # S3 refuses an ACL on a part
+            # With custom headers, upload in a single request. S3 refuses an ACL header on one part
+            # of a multipart upload.
+            if len(first) <= PART_BYTES or self._headers:
                 try:
                     self._writer.put(key, b"".join((first, *rest)), use_multipart=False)
                 except self._errors.GenericError as error:
-                    if "ETag Header missing" not in str(error):  # the store has taken the object
+                    # If only the response's ETag is missing, the object has been stored.
+                    if "ETag Header missing" not in str(error):
                         raise
             else:
                 parts = (bytes(chunk) for chunk in chain([first], rest))
@@ -160,9 +167,11 @@ class CloudStore:
 
     @contextmanager
     def _translated(self, key: str) -> Iterator[None]:
-        """Raise obstore's errors as the port's."""
+        """Convert obstore's errors in the block into the `OSError`s of `ports.ObjectStore`."""
         if self._provider is not None:
-            self._provider()  # inside obstore, its error would lose its cause
+            # Get the credentials first. If that failed inside obstore, the cause of the error would
+            # be lost.
+            self._provider()
         try:
             yield
         except (
@@ -178,7 +187,7 @@ class CloudStore:
 
 
 def _azure_connection() -> dict[str, str]:
-    """The options in the environment's connection string, which obstore does not read."""
+    """The options in `AZURE_STORAGE_CONNECTION_STRING`, which obstore doesn't read itself."""
     names = {
         "AccountName": "account_name",
         "AccountKey": "account_key",
@@ -195,14 +204,14 @@ def _info(meta: ObjectMeta) -> ObjectInfo:
 
 
 def _count(config: dict[str, str], name: str, default: int) -> int:
-    """Take a whole number out of `config`. Raises `ValueError`."""
+    """Remove the option `name` from `config`, and return it as an integer. Raises `ValueError`."""
     if not re.fullmatch("[0-9]{1,6}", text := config.pop(name, str(default))):
         raise ValueError(f"The store option {name} takes a whole number, such as {default}.")
     return int(text)
 
 
 def _pem(name: str, value: str) -> str:
-    """Certificates, given as PEM text or as a file's path. Raises `ValueError`."""
+    """The PEM text of a certificate option, whose value is PEM or a path. Raises `ValueError`."""
     with suppress(OSError, ValueError):
         if "-----BEGIN" in value or "-----BEGIN" in (value := Path(value).read_text("utf-8")):
             return value

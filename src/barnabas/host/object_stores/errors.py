@@ -1,6 +1,10 @@
-"""The errors of object stores: a refusal lasts, an outage may pass. Both repeat the store's reason.
+"""Converts obstore's errors to `OSError`s, and classifies them as permanent or temporary.
 
-obstore gives most failures one class, so the HTTP status and the cause are read from its text.
+A refusal, such as "access denied", is permanent. An outage is temporary, so the call can be
+retried. The error's message repeats the store's reason in both cases.
+
+obstore raises the same class for most failures, so the HTTP status and the cause are parsed from
+its message.
 """
 
 from __future__ import annotations
@@ -35,16 +39,19 @@ _PASSING: Final = re.compile(
 
 
 class Moved(OSError):
-    """The bucket is in another region. The same call on the same store goes there."""
+    """The bucket is in another region. The store has switched to it, so the call can be retried."""
 
 
 def is_outage(error: OSError) -> bool:
-    """Whether the same call may succeed later. EHOSTUNREACH says that the store did not answer."""
+    """Whether `error` is temporary, so that the same call may succeed later.
+
+    Among these errors, EHOSTUNREACH means that the store did not respond at all.
+    """
     return error.errno in _OUTAGES
 
 
 def translated(error: Exception, where: str) -> OSError:
-    """An error of obstore as the port's. `OSError` picks its subclass by the number."""
+    """Convert an obstore error to an `OSError`, whose errno determines its subclass."""
     text, reason = " ".join(str(error).split()), summary(error)
     number = _CLASSES.get(type(error).__name__, errno.EINVAL)
     if _PASSING.search(text):
@@ -59,7 +66,8 @@ def translated(error: Exception, where: str) -> OSError:
             f"The store's certificate is not trusted ({match[1]}). "
             "For a private CA, give the store option root_certificate=FILE."
         )
-    elif "AccessDenied" in text:  # a bulk deletion reports it for each key, with status 200
+    elif "AccessDenied" in text:
+        # A bulk deletion reports this error for each key, with HTTP status 200.
         number = errno.EACCES
     elif match := re.search("BareRedirect|builder error|InvalidContentType", text):
         number, reason = errno.EINVAL, f"{reason}. Check the endpoint, its scheme and the region."
@@ -70,7 +78,11 @@ def translated(error: Exception, where: str) -> OSError:
 
 
 def summary(error: Exception) -> str:
-    """obstore's message on one line. A URL's query and the rest of a body may hold a token."""
+    """Shorten obstore's message to one line.
+
+    Query strings of URLs and the other parts of an XML error body are removed, because they may
+    contain a token.
+    """
     text = " ".join(str(error).partition("Debug source:")[0].split())
     status = re.search(r"status code: (\d{3}[^:]*)", text)
     parts = re.findall("<(?:Code|Message|Details)>([^<]+)<", text)

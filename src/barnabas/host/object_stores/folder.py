@@ -1,7 +1,8 @@
-"""An object store in a folder. It needs no extra.
+"""An object store in a local folder. It needs no extra.
 
-An object is written to a temporary file, synced, and then given its name, so a crash leaves it whole
-or absent. Temporary files are in `.partial/`, which no key can name.
+An object is written to a temporary file, synced, and only then given its name. After a crash it is
+therefore either complete or absent. Temporary files are in `.partial/`, which is not a valid start
+of a key.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from barnabas.ports import Buffer, ObjectInfo
 
 PARTIAL = ".partial"
 ABANDONED_AFTER_S = 24 * 3600
-"""A temporary file that was not written for this long was left by a crash."""
+"""A temporary file that is unmodified for this long was left by a crash, and is deleted."""
 _ATTEMPTS = 10
 
 
 class FolderStore:
-    """`ports.ObjectStore` below one folder, which the first write creates."""
+    """The `ports.ObjectStore` for one folder. The first write creates the folder."""
 
     def __init__(self, path: str, *, private: bool = False) -> None:
         self._url = os.path.abspath(path)
@@ -77,7 +78,8 @@ class FolderStore:
         with contextlib.suppress(FileNotFoundError):
             when_not_held(lambda: os.unlink(path), path)
             sync_directory(os.path.dirname(path))
-        with contextlib.suppress(OSError):  # stops at the first folder that is not empty
+        # Remove parent folders that are now empty. `rmdir` fails at the first one that is not.
+        with contextlib.suppress(OSError):
             while (path := os.path.dirname(path)) != self._root:
                 os.rmdir(path)
 
@@ -117,6 +119,7 @@ class FolderStore:
                 os.unlink(temporary)
 
     def _partial_folder(self) -> str:
+        """The folder for temporary files. The first call also deletes abandoned files in it."""
         folder = os.path.join(self._root, PARTIAL)
         _make_folders(folder, self._mode)
         if not self._swept:
@@ -130,7 +133,10 @@ class FolderStore:
 
 
 def _drop_from_cache(descriptor: int) -> None:
-    """Objects are rarely read, and would push a broker's logs out of the page cache."""
+    """Evict a written object from the page cache.
+
+    Objects are rarely read, and would push a broker's logs out of the cache.
+    """
     if hasattr(os, "posix_fadvise"):
         with contextlib.suppress(OSError):
             os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)

@@ -1,4 +1,4 @@
-"""An object store that waits out an outage of another one."""
+"""A wrapper for an object store that retries calls during an outage."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from barnabas.ports import Buffer, ObjectInfo, ObjectStore
 T = TypeVar("T")
 
 FIRST_CONTACT_S: Final = 30
-"""The longest wait for a store that has never answered, whose address may be mistyped."""
+"""The longest wait for a store that has never responded, since its address may be mistyped."""
 _MAX_PAUSE_S: Final = 10
 
 
 class WaitingStore:
-    """`ports.ObjectStore` that repeats each call for up to `timeout_ms` of an outage.
+    """A `ports.ObjectStore` that retries each call of `store` for up to `timeout_ms` of an outage.
 
-    `report` is called once for each outage. A listing that is repeated may name objects twice, and
-    `put` holds all its chunks.
+    `report` is called with a message once for each outage. A listing that is retried may yield an
+    object twice. `put` keeps all its chunks in memory, so that it can send them again.
     """
 
     def __init__(self, store: ObjectStore, timeout_ms: int, report: Callable[[str], None]) -> None:
         self._store, self._timeout_s, self._report = store, timeout_ms / 1000, report
         self._reached = self._reported = False
         self.cancelled: Callable[[], object] = lambda: False
-        """Polled during a wait. Once it is true, the outage is raised."""
+        """A function that is polled between retries. If it returns true, the error is raised."""
 
     @property
     def url(self) -> str:
@@ -73,7 +73,11 @@ class WaitingStore:
                 return result
 
     def _wait(self, error: OSError, since: float | None) -> float:
-        """Pause, or raise `error`. Returns the time of the call's first failure."""
+        """Sleep before the next attempt, or raise `error` if the call should not be retried.
+
+        `since` is the time of the call's first failure, or None if this is the first. Returns the
+        value to pass next time.
+        """
         now = time.monotonic()
         since = now if since is None else since
         self._reached |= error.errno != errno.EHOSTUNREACH

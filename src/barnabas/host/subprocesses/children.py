@@ -1,4 +1,4 @@
-"""Child processes that end with their parent, and free ports for them."""
+"""Starts `barnabas` commands as child processes that stop when their parent dies."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LINE_BYTES = 1 << 20
 
 
 class Child:
-    """A running command, with those names of `asyncio.subprocess.Process` that a supervisor needs."""
+    """A running child, with the parts of `asyncio.subprocess.Process` that a supervisor needs."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
@@ -25,12 +25,14 @@ class Child:
 
     @property
     def returncode(self) -> int | None:
-        """None while it runs."""
+        """The child's exit status, or None while it is running."""
         return self._process.returncode
 
     def terminate(self) -> None:
-        """Ask it to stop cleanly. May raise `ProcessLookupError` if it has ended."""
-        if sys.platform == "win32":  # there `terminate` kills
+        """Ask the child to stop cleanly. May raise `ProcessLookupError` if it has exited."""
+        # On Windows, `terminate` would kill the child. Closing its input makes it stop cleanly (see
+        # `parents.watch_lifeline`).
+        if sys.platform == "win32":
             assert self._process.stdin is not None
             self._process.stdin.close()
         else:
@@ -38,9 +40,10 @@ class Child:
 
 
 async def start_child(arguments: Sequence[str], defaults: Mapping[str, str] | None = None) -> Child:
-    """Run this program with `arguments`, its output in pipes. `defaults` add to its environment.
+    """Run `barnabas` with `arguments` in a child process, with its output going to pipes.
 
-    A terminal's Ctrl-C reaches the parent alone. The child gets SIGTERM when the parent dies.
+    `defaults` are environment variables for the child, used where ours are unset or empty. Ctrl-C
+    in a terminal reaches only the parent. The child gets SIGTERM when the parent dies.
     """
     missing = {name: value for name, value in (defaults or {}).items() if not os.environ.get(name)}
     process = await asyncio.create_subprocess_exec(
@@ -56,7 +59,7 @@ async def start_child(arguments: Sequence[str], defaults: Mapping[str, str] | No
 
 
 def free_ports(count: int) -> list[int]:
-    """Different ports on which nothing listens at the moment."""
+    """Find `count` distinct loopback ports that are currently free."""
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
         for each in sockets:

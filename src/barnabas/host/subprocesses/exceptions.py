@@ -1,7 +1,8 @@
 """Pickles an exception so that it keeps its class and its message.
 
-The class decides whether a record is retried. Plain pickling calls the constructor with `args`, which
-fails or changes the message for most classes that have a constructor of their own.
+The class matters because it decides whether a record is retried. Plain unpickling calls the
+constructor with `args`. For most classes that define a constructor, that fails or changes the
+message.
 """
 
 from __future__ import annotations
@@ -12,7 +13,11 @@ from contextlib import suppress
 
 
 def pickle_error(error: BaseException, substitute: Callable[[str], BaseException]) -> bytes:
-    """A pickle that loads. It holds a `substitute` if the class cannot be imported."""
+    """Pickle `error` in a form that is known to unpickle.
+
+    If no form does, for example because the class can't be imported, `substitute(message)` is
+    pickled instead.
+    """
     text, inexact = _text(error), []
     for form in (error, _Parts(error)):
         with suppress(Exception):
@@ -33,7 +38,7 @@ def _text(error: BaseException) -> str | None:
 
 
 class _Parts:
-    """Loads as the exception, without a call of its own constructor."""
+    """A wrapper that unpickles as the exception, without calling the constructor of its class."""
 
     def __init__(self, error: BaseException) -> None:
         self._error = error

@@ -1,8 +1,9 @@
 """Lets a spawned process log through its parent.
 
-A spawned process has only the logging setup that its imports repeat. So it copies the parent's levels,
-and each logger that has handlers in the parent gets one here that sends its records there. Only the
-parent then writes to a log file, which keeps its rotation safe.
+A spawned process does not inherit the logging configuration. It has only what its imports set up
+again. So the child copies the parent's log levels. For each logger that has handlers in the parent,
+it also installs a handler that sends the records to the parent. Only the parent then writes to a
+log file, which keeps log rotation safe.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ from contextlib import suppress
 from typing import NamedTuple, TypeAlias
 
 _Destination: TypeAlias = tuple[str, str | None]
-"""A handler's class, and its file if it has one."""
+"""Identifies a handler across processes: the name of its class, and its file if it has one."""
 
 
 class LoggerSetup(NamedTuple):
-    """One logger of the parent."""
+    """The configuration of one logger in the parent."""
 
     name: str
     level: int
@@ -28,7 +29,7 @@ class LoggerSetup(NamedTuple):
 
 
 class Logged(NamedTuple):
-    """The attributes of a record, for the handlers of the parent's logger of this name."""
+    """A log record sent by a child. `logger` names the parent's logger whose handlers get it."""
 
     logger: str
     attributes: dict[str, object]
@@ -39,10 +40,11 @@ def _destination(handler: logging.Handler) -> _Destination:
 
 
 def logging_setup() -> list[LoggerSetup]:
-    """In the parent: the loggers that differ from a new one."""
+    """In the parent: describe every logger whose configuration is not the default."""
     found = []
     for logger in (logging.root, *list(logging.root.manager.loggerDict.values())):
-        if isinstance(logger, logging.Logger):  # others only stand for a part of a name
+        # The other entries are placeholders for prefixes of names.
+        if isinstance(logger, logging.Logger):
             real = (each for each in logger.handlers if not isinstance(each, logging.NullHandler))
             handlers = frozenset(map(_destination, real))
             if logger.level or handlers or not logger.propagate:
@@ -51,7 +53,7 @@ def logging_setup() -> list[LoggerSetup]:
 
 
 def handle(logged: Logged) -> None:
-    """In the parent: pass a child's record to the handlers that it is meant for."""
+    """In the parent: pass a child's log record to the handlers of the logger that it names."""
     record = logging.makeLogRecord(logged.attributes)
     for handler in logging.getLogger(logged.logger).handlers:
         try:
@@ -62,7 +64,7 @@ def handle(logged: Logged) -> None:
 
 
 def copy_levels(setup: list[LoggerSetup]) -> None:
-    """In the child: log what the parent would."""
+    """In the child: give each logger the level and propagation that it has in the parent."""
     for each in setup:
         logger = logging.getLogger(each.name)
         logger.setLevel(each.level)
@@ -70,9 +72,10 @@ def copy_levels(setup: list[LoggerSetup]) -> None:
 
 
 def forward(setup: list[LoggerSetup], send: Callable[[Logged], None]) -> None:
-    """In the child: `send` records to the parent's handlers, in place of this process's copies of them.
+    """In the child: replace our copies of the parent's handlers with handlers that call `send`.
 
-    Other handlers stay. Call it again after code that may have configured logging anew.
+    Handlers that the parent doesn't have are kept. Call this again after running code that may have
+    reconfigured logging.
     """
     for each in setup:
         if each.handlers:
@@ -92,10 +95,10 @@ class _Forwarder(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            if os.getpid() != self._pid:  # a fork has no connection to the parent
+            if os.getpid() != self._pid:  # a forked child has no connection to the parent
                 logging.StreamHandler().emit(record)
                 return
-            self.format(record)  # it sets `message`, and `exc_text` from the traceback
+            self.format(record)  # sets `message`, and `exc_text` from the traceback
             plain = vars(record) | {"msg": record.message, "args": None, "exc_info": None}
             self._send(Logged(self._logger, {name: _portable(v) for name, v in plain.items()}))
         except Exception:
@@ -103,7 +106,10 @@ class _Forwarder(logging.Handler):
 
 
 def _portable(value: object) -> object:
-    """`extra` may hold anything, such as a connection."""
+    """A copy of `value` if it can be pickled, otherwise its repr.
+
+    A log call's `extra` may contain anything, such as a connection.
+    """
     if value is None or type(value) in (str, int, float, bool):
         return value
     with suppress(Exception):

@@ -1,4 +1,4 @@
-"""How a child process is kept from its parent's Ctrl-C, and how it learns of its parent's end."""
+"""Shields a child process from its parent's Ctrl-C, and lets it detect the parent's death."""
 
 from __future__ import annotations
 
@@ -14,19 +14,27 @@ OWN_GROUP: Final[dict[str, Any]] = (
     if sys.platform == "win32"
     else {"start_new_session": True}
 )
-"""Arguments of `Popen`, with which a terminal's Ctrl-C reaches the parent alone."""
+"""Arguments for `Popen` that give the child its own process group.
+
+Ctrl-C in a terminal then reaches only the parent.
+"""
 
 LIFELINE: Final = "BARNABAS_LIFELINE"
-"""Set for a command whose standard input is a pipe that its parent holds open; see `watch_lifeline`."""
+"""The environment variable that tells a child that its standard input is a lifeline.
+
+A lifeline is a pipe that the parent keeps open, so EOF on it means "stop". See `watch_lifeline`.
+"""
 
 
 class Parent:
-    """The process that started this one, by the id that it passed."""
+    """The parent of this process, identified by the process id that it passed to us."""
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
         if sys.platform == "win32":
-            # There `getppid` never changes, and in a virtual environment it names a launcher.
+            # On Windows, `getppid` doesn't change when the parent dies, and in a virtual
+            # environment it returns the id of a launcher. So we watch a handle to the parent
+            # instead.
             import _winapi
 
             try:
@@ -35,7 +43,7 @@ class Parent:
                 self._handle = None
 
     def is_alive(self) -> bool:
-        """Whether it still runs."""
+        """Whether the parent is still running."""
         if sys.platform == "win32":
             import _winapi
 
@@ -44,7 +52,7 @@ class Parent:
         return os.getppid() == self._pid
 
     def die_together(self) -> None:
-        """Have this process killed when the parent's thread ends. Only Linux can do that."""
+        """Have the kernel kill this process when the thread that started it ends. Linux only."""
         if sys.platform == "linux":
             import ctypes
             import signal
@@ -53,10 +61,10 @@ class Parent:
 
 
 def take_input() -> int:
-    """Move standard input to a new descriptor, and put the null device in its place.
+    """Move standard input to a new descriptor and return it. The null device takes its place.
 
-    On Windows a read that waits on standard input also blocks each library that looks at it while it
-    is loaded, in any thread.
+    On Windows, a blocked read of standard input also blocks any thread that loads a library that
+    inspects standard input.
     """
     moved = os.dup(0)
     null = os.open(os.devnull, os.O_RDONLY)
@@ -68,7 +76,8 @@ def take_input() -> int:
 def watch_lifeline() -> None:
     """If `children.start_child` started this process, send it SIGTERM when its input ends.
 
-    So it stops cleanly when its parent dies. Windows has no other way to ask a process to stop.
+    The process therefore stops cleanly when its parent dies. On Windows, closing that input is also
+    the only way for the parent to request a clean stop.
     """
     if not os.environ.pop(LIFELINE, None):
         return
@@ -80,7 +89,8 @@ def watch_lifeline() -> None:
             os.read(pipe, 1)
         finally:
             if sys.platform == "win32":
-                signal.raise_signal(signal.SIGTERM)  # `os.kill` would end it without its handler
+                # On Windows, `os.kill` would end the process without running its handler.
+                signal.raise_signal(signal.SIGTERM)
             else:
                 os.kill(os.getpid(), signal.SIGTERM)
 

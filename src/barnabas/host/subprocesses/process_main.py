@@ -1,10 +1,16 @@
-"""The main function of a `ProcessPool` process: it gets a function, then chunks of arguments.
+"""The child's side of `processes.ProcessPool`: loads a function, and calls it for each argument.
 
-Each frame holds a pickle. It replies with a `Report` of the calls finished since the last one.
-An empty frame asks for that report now. Log records travel between the reports.
+The child has two sockets to its parent. The first carries frames, each of which holds a pickle:
 
-Each call needs a ticket, its number, from a second socket. The parent can read that socket too, so it
-can take calls back without the help of a busy or dead process, and knows exactly which have started.
+- The parent sends a `Program` with the function, and then chunks (lists) of arguments. An empty
+  frame asks for an immediate report.
+- The child sends a `Report` of the calls that have finished since the last report. The first report
+  says whether the function was loaded. Log records are sent between the reports.
+
+The second socket carries *tickets*. A ticket is the sequence number of a call, and the child may
+start a call only after it has read that ticket. The parent can read from the same end of this
+socket. It takes calls back by reading their tickets first, which works even if the child is busy or
+dead. It therefore knows exactly which calls have started.
 """
 
 from __future__ import annotations
@@ -34,12 +40,15 @@ TICKET = Struct(">I")
 TICKETS = 1 << 32
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 REPORT_S = 0.005
-"""Finished calls are reported together after this time, or when no ticket is left."""
+"""Finished calls are reported together once they add up to this time, or no ticket is left."""
 
 
 class Program(NamedTuple):
-    """The first frame. The function stays pickled until the initializer has run, because its module
-    may need that to be imported, as one with Django's models does."""
+    """The first message to the child: the function, the initializer and the logging setup.
+
+    The function stays pickled until the initializer has run, because importing its module may
+    depend on the initializer. A module with Django models is an example.
+    """
 
     loggers: list[logs.LoggerSetup]
     initializer: Callable[[], object] | None
@@ -47,7 +56,7 @@ class Program(NamedTuple):
 
 
 class Failed(NamedTuple):
-    """What a call raised: its number within the report, the exception pickled, its traceback."""
+    """A call that raised: its index in the report, the pickled exception, and the traceback."""
 
     at: int
     error: bytes
@@ -55,25 +64,28 @@ class Failed(NamedTuple):
 
 
 class Report(NamedTuple):
-    """Finished calls, in order."""
+    """The outcome of the next `calls` calls, in the order in which they were sent."""
 
     calls: int
     seconds: float
-    """Their total duration."""
+    """The total duration of these calls."""
     failed: list[Failed]
 
 
 class RemoteError(Exception):
-    """An exception that cannot be pickled, as text; or, as the cause of one that can, its
-    traceback in the other process."""
+    """An error from a pool's process, as text.
+
+    It replaces an exception that can't be pickled. It is also attached as the `__cause__` of an
+    exception from that process, to carry the traceback.
+    """
 
 
 class _Reporter:
-    """Collects finished calls. Either thread may send them."""
+    """Collects finished calls into reports. Both the main and the receiving thread use it."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection
-        self._lock = threading.RLock()  # formatting an error may log
+        self._lock = threading.RLock()  # reentrant, because formatting an error may log
         self._calls, self._seconds = 0, 0.0
         self._failed: list[Failed] = []
 
@@ -95,7 +107,8 @@ class _Reporter:
 
     def write(self, message: Report | logs.Logged) -> None:
         data = frame(pickle.dumps(message))
-        with self._lock, suppress(ConnectionError):  # `_receive` ends the process
+        # If the parent is gone, `_receive` ends the process.
+        with self._lock, suppress(ConnectionError):
             self._connection.sendall(data)
 
 
@@ -110,7 +123,10 @@ def _load(program: Program, reporter: _Reporter) -> Any:
 
 
 def serve(connection: socket.socket, tickets: socket.socket) -> None:
-    """Serve until the tickets end, then exit as any program does. If the parent dies, die at once."""
+    """Run calls until the parent closes the ticket socket, then exit normally.
+
+    If the parent dies, this process is killed immediately.
+    """
     _become_independent(connection, tickets)
     inbox: SimpleQueue[bytes] = SimpleQueue()
     reporter = _Reporter(connection)
@@ -125,7 +141,7 @@ def serve(connection: socket.socket, tickets: socket.socket) -> None:
     arguments = enumerate(chain.from_iterable(map(pickle.loads, iter(inbox.get, None))))
     for ticket in _tickets(tickets, reporter.send):
         number, argument = next(arguments)
-        while number % TICKETS != ticket:  # the parent took that call back
+        while number % TICKETS != ticket:  # skip calls that the parent took back
             number, argument = next(arguments)
         began = time.perf_counter()
         try:
@@ -134,21 +150,23 @@ def serve(connection: socket.socket, tickets: socket.socket) -> None:
             reporter.add(time.perf_counter() - began, error)
         else:
             reporter.add(time.perf_counter() - began)
-    # multiprocessing would first wait for the processes of executors that only this call shuts down.
+    # Run threading's exit handlers now, which shut down any executors that the function created.
+    # Otherwise multiprocessing would first wait for those executors' processes, which would never
+    # end.
     getattr(threading, "_shutdown", lambda: None)()
 
 
 def _become_independent(*sockets: socket.socket) -> None:
-    """Leave stop signals to the parent, and let the function start ordinary processes.
+    """Leave stop signals to the parent, and let the function start processes of its own.
 
-    In a session of its own, those do not get the signals for the parent's process group either, and
-    can be killed together with this one.
+    This process starts a new session. The processes that it starts therefore don't get signals
+    meant for the parent's process group either, and they can be killed together with this one.
     """
     multiprocessing.current_process().daemon = False
     for each in sockets:
         each.set_inheritable(False)
     for number in STOP_SIGNALS:
-        signal.signal(number, lambda *_: None)  # child processes would inherit SIG_IGN
+        signal.signal(number, lambda *_: None)  # not SIG_IGN, which child processes would inherit
     if hasattr(os, "setsid"):
         os.setsid()
         os.register_at_fork(after_in_child=partial(_after_fork, list(sockets)))
@@ -156,7 +174,8 @@ def _become_independent(*sockets: socket.socket) -> None:
 
 
 def _after_fork(sockets: list[socket.socket]) -> None:
-    if sockets:  # not in a fork of a fork
+    """In a fork of this process, restore the stop signals and close the sockets to the parent."""
+    if sockets:  # empty in a fork of a fork
         signal.signal(signal.SIGINT, signal.default_int_handler)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
     while sockets:
@@ -164,26 +183,31 @@ def _after_fork(sockets: list[socket.socket]) -> None:
 
 
 def kill_group(pid: int) -> None:
-    """Kill a pool's process and those that it has started."""
+    """Kill one of a pool's processes, and all processes that it has started."""
     if hasattr(os, "killpg"):
         with suppress(ProcessLookupError, PermissionError):
             os.killpg(pid, signal.SIGKILL)
 
 
 def _receive(connection: socket.socket, inbox: SimpleQueue[bytes], reporter: _Reporter) -> None:
-    """In a thread, so that the next chunk has arrived when this one ends."""
+    """Read the parent's frames into `inbox`, and kill this process when the connection ends.
+
+    This runs in a thread, so that the next chunk is ready when the current chunk is finished.
+    """
     try:
         for data in frames(connection.makefile("rb")):
             if data:
                 inbox.put(data)
             else:
                 reporter.send()
-    finally:  # a parent that dies with reports unread resets the connection
+    finally:
+        # Reading can also raise: a parent that dies with unread reports resets the connection.
         kill_group(os.getpid())
         os._exit(1)
 
 
 def _tickets(source: socket.socket, on_idle: Callable[[], None]) -> Iterator[int]:
+    """Yield tickets until the socket is closed. Calls `on_idle` before each wait."""
     source.setblocking(False)
     with DefaultSelector() as selector:
         selector.register(source, EVENT_READ)
@@ -202,6 +226,6 @@ def _tickets(source: socket.socket, on_idle: Callable[[], None]) -> Iterator[int
 def _failed(at: int, error: BaseException) -> Failed:
     try:
         trace = traceback.format_exception(error)
-    except Exception:  # from a custom __getattr__, for example
+    except Exception:  # for example, if the exception has a custom __getattr__
         trace = traceback.format_tb(error.__traceback__)
     return Failed(at, pickle_error(error, RemoteError), "".join(trace))

@@ -1,9 +1,22 @@
 """A process pool for an application's CPU-bound function.
 
-Arguments are sent in chunks, because a round trip often costs more than a call. Calls that wait behind
-a slow one are taken back for other processes. If a process dies (out of memory, a crashed extension)
-or exceeds the time limit, only the call that it was running fails, and a new process replaces it.
-A process that has had its limit of calls exits normally, and is replaced too.
+Arguments are sent in chunks, because a round trip to a process often costs more than a call.
+`process_main.py` is the child's side, and describes the messages.
+
+Each process (`_Worker`) is in one of these states:
+
+| starting   `ready` is false       it is loading the function
+| idle       `jobs` is empty        it can take a chunk
+| busy       `jobs` is not empty    it can take another chunk if calls are short
+| stalled    `is_stalled`           it has reported nothing between two checks
+| retiring   in `_retiring`         it has run `max_calls` calls, and exits normally
+
+When a process stalls in a slow call, its calls that have not started are taken back and given to
+other processes.
+
+A process may die (out of memory, a crashed extension), or be killed at the time limit. Only the
+call that it was running then fails. Its other calls are queued again, including any that had
+finished but were not yet reported. Dead and retired processes are replaced when there is work.
 """
 
 from __future__ import annotations
@@ -39,35 +52,38 @@ from barnabas.host.subprocesses.protocol import LENGTH, NotStarted
 from barnabas.ports import WorkerLost
 
 CHUNK_S = 0.010
-"""The target duration of a chunk: much longer than a round trip (0.2 ms), yet a small delay."""
+"""The target duration of a chunk. It is far above a round trip (0.2 ms), but adds little delay."""
 CHUNK_CALLS = 512
 CHUNK_BYTES = 1024 * 1024
 AHEAD = 2
-"""Chunks that a process has while calls are short: one at work, and one that waits for it."""
+"""How many chunks a process may hold while calls are short: one running and one queued."""
 JOIN_S = 1.0
 RETIRE_S = 30.0
-"""How long a process that has had its limit of calls may take to exit."""
+"""How long a process may take to exit after its last allowed call, before it is killed."""
 WATCH_S = 0.05
-"""How often busy processes are checked. One that reports nothing between two checks is stalled."""
+"""How often busy processes are checked. A process is stalled if it is silent between two checks."""
 BACKLOG_S = 0.1
-"""How much waiting work is enough to keep a process busy."""
+"""How many seconds of queued work are enough to keep a process busy."""
 Ended: TypeAlias = Callable[[Any, BaseException | None], None]
-"""Called on the loop with a job's token and None, or what the call raised: `WorkerLost` when its
-process has died, `TimeoutError` at the time limit."""
+"""The callback for a finished call. It runs on the event loop, with the job's token and an error.
+
+The error is None on success, and otherwise the exception that the call raised. It is `WorkerLost`
+if the process died, and `TimeoutError` if the call exceeded the time limit.
+"""
 
 
 class Job(NamedTuple):
-    """One call."""
+    """One call of the pool's function."""
 
     token: Any
     """Identifies the call to its submitter."""
     argument: object
     size: int
-    """Bytes, about."""
+    """The approximate size of the argument, in bytes."""
 
 
 class Pace:
-    """How many calls make a chunk. Pure."""
+    """Chooses the size of chunks from the measured duration of calls. Pure."""
 
     def __init__(self) -> None:
         self._seconds: float | None = None
@@ -81,8 +97,11 @@ class Pace:
 
     @property
     def ahead(self) -> int:
-        """How many chunks a process may hold. Slow calls get no queue, which could leave others
-        idle."""
+        """How many chunks a process may hold.
+
+        If calls are slow it is 1, because a chunk could otherwise wait there while other processes
+        are idle.
+        """
         return AHEAD if self._seconds is not None and self._seconds < CHUNK_S else 1
 
     @property
@@ -91,7 +110,10 @@ class Pace:
         return 0 if self._seconds is None else int(BACKLOG_S / max(self._seconds, 1e-9))
 
     def size(self, waiting: int, processes: int) -> int:
-        """Calls of the next chunk: a fair share of what waits, and no more than fit its time."""
+        """The number of calls for the next chunk.
+
+        It is one process's fair share of the `waiting` calls, but no more than fit into `CHUNK_S`.
+        """
         if self._seconds is None:
             return 1
         fit = int(CHUNK_S / max(self._seconds, 1e-9))
@@ -100,9 +122,14 @@ class Pace:
 
 
 class ProcessPool:
-    """Calls one function, which is pickled once for each process, as the arguments and what it
-    raises are. Used on the loop. Processes are spawned, so that no thread or lock of this one is in
-    them, when they are needed. Each calls `initializer` first, and takes at most `max_calls`."""
+    """Calls one function in up to `processes` child processes. Use it on the event loop only.
+
+    The function, its arguments and its exceptions are pickled. The function is sent to each process
+    once.
+
+    Processes are started on demand. They are spawned, not forked, so they inherit no threads or
+    locks. Each process first calls `initializer`, and runs at most `max_calls` calls.
+    """
 
     def __init__(
         self,
@@ -137,7 +164,7 @@ class ProcessPool:
         return self._most + flowing * self._pace.backlog
 
     async def open(self) -> None:
-        """Start a process and give it the function. Raises what is wrong with either."""
+        """Start the first process and load the function in it. Raises the error if either fails."""
         self._opened = self._loop.create_future()
         try:
             self._start()
@@ -151,7 +178,7 @@ class ProcessPool:
         self._next()
 
     def withdraw(self, tokens: Container[Any]) -> list[Any]:
-        """Take back those of these calls that have not started; returns their tokens."""
+        """Cancel the calls with these tokens that have not started, and return their tokens."""
         for worker in self._workers:
             if any(job.token in tokens for job in worker.jobs):
                 self._waiting.extendleft(reversed(worker.take_back()))
@@ -161,14 +188,17 @@ class ProcessPool:
         return found
 
     def kill_busy(self) -> None:
-        """Kill all processes but the idle ones. No more calls are reported."""
+        """Kill all processes except the idle ones. No further calls are reported."""
         idle = [one for one in self._workers if one.ready and not one.jobs]
         self._workers = [one for one in self._workers if one not in idle]
         self.close()
         self._workers = idle
 
     async def finish(self, may_wait: Callable[[], bool]) -> None:
-        """Let idle processes exit as programs do, while `may_wait()`. Kill all others."""
+        """Let idle processes exit normally, and kill all other processes.
+
+        An idle process that is still alive when `may_wait()` returns False is killed too.
+        """
         self.kill_busy()
         for worker in self._workers:
             worker.end_tickets()
@@ -215,6 +245,7 @@ class ProcessPool:
         worker.connecting = self._loop.create_task(worker.connect(self._loop, ours))
 
     def _next(self) -> None:
+        """Give waiting calls to processes that can take them, and start processes if needed."""
         while self._waiting:
             free = [one for one in self._workers if self._may_take(one)]
             if free:
@@ -249,12 +280,14 @@ class ProcessPool:
         return chunk
 
     def _watch(self) -> None:
-        """Take waiting calls from stalled processes, and enforce the time limit."""
+        """Take unstarted calls back from stalled processes, and enforce the time limit."""
         busy = [one for one in self._workers if one.jobs]
         self._timer = self._loop.call_later(WATCH_S, self._watch) if busy else None
         for worker in busy:
             worker.silent_checks += 1
-            if worker.overdue:  # since the last check, so a report would have been read by now
+            # It was overdue at the last check already, so a report sent in time would have been
+            # read by now.
+            if worker.overdue:
                 self.lost(worker, TimeoutError(f"the job exceeded timeout_ms={self._timeout_ms}"))
                 continue
             if worker.silent_checks == 2 and len(worker.jobs) > 1:
@@ -264,7 +297,7 @@ class ProcessPool:
         self._next()
 
     def is_ready(self, error: BaseException | None) -> None:
-        """A process has loaded the function, or failed to."""
+        """Called when a process has loaded the function, or has failed to with `error`."""
         if self._opened is not None and not self._opened.done():
             if error is None:
                 self._opened.set_result(None)
@@ -273,7 +306,7 @@ class ProcessPool:
         self._next()
 
     def has_ended(self, worker: _Worker, jobs: list[Job], report: Report) -> None:
-        """Report finished calls."""
+        """Pass the outcomes in a process's `report` to the `ended` callback."""
         if not worker.calls_left and not worker.jobs and worker in self._workers:
             self._workers.remove(worker)
             self._retiring[worker] = self._loop.call_later(RETIRE_S, self.lost, worker)
@@ -286,23 +319,25 @@ class ProcessPool:
         self._next()
 
     def lost(self, worker: _Worker, cause: Exception | None = None) -> None:
-        """A process has died, or is killed for `cause`."""
+        """Clean up after a process that has died, or that must be killed because of `cause`."""
         if (timer := self._retiring.pop(worker, None)) is not None:
             timer.cancel()
             worker.kill()
         if worker not in self._workers:
-            return  # the pool has ended it
+            return  # the pool itself has ended this process
         self._workers.remove(worker)
         self._waiting.extendleft(reversed(worker.take_back()))
         kill_group(worker.pid)
         worker.kill()
         text = f"the process of the handler has died with exit code {worker.process.exitcode}"
         if not worker.ready and worker.process.exitcode == -signal.SIGTERM:
-            self.is_ready(None)  # the service is being stopped, which is no fault of the function
+            self.is_ready(None)  # the service is being stopped, which is not the function's fault
         elif not worker.ready:
             if self._opened is not None and not self._opened.done():
                 self._opened.set_exception(WorkerLost(text))
-            elif self._waiting:  # report one call, rather than restart for ever in silence
+            elif self._waiting:
+                # Fail one call. Otherwise we would restart the process for ever without reporting
+                # anything.
                 self._ended(self._waiting.popleft().token, NotStarted(f"{text} as it started"))
         elif worker.jobs:
             *unreported, running = worker.jobs
@@ -313,14 +348,16 @@ class ProcessPool:
 
 @contextmanager
 def _sigint_blocked() -> Iterator[None]:
-    """A new process inherits the mask, so Ctrl-C cannot interrupt it before it has its handlers.
+    """Block SIGINT while a process is started.
 
-    SIGTERM stays unblocked, or processes that it starts during its imports could not be terminated.
+    The new process inherits the signal mask, so Ctrl-C can't interrupt it before it has installed
+    its handlers. SIGTERM stays unblocked. Otherwise any processes that it starts during its imports
+    could not be terminated.
     """
     if not hasattr(signal, "pthread_sigmask"):
         yield
         return
-    resource_tracker.ensure_running()  # starting it unblocks the signal
+    resource_tracker.ensure_running()  # start the tracker first, because that unblocks SIGINT
     before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
     try:
         yield
@@ -331,11 +368,11 @@ def _sigint_blocked() -> Iterator[None]:
 def _kill(process: BaseProcess) -> None:
     if process.pid is not None and process.is_alive():
         kill_group(process.pid)
-        process.kill()  # it may not have its own group yet
+        process.kill()  # it may not have its own process group yet
 
 
 class _Worker(asyncio.Protocol):
-    """One process and the connection to it."""
+    """One of the pool's processes, and the connection to it."""
 
     def __init__(
         self,
@@ -349,13 +386,14 @@ class _Worker(asyncio.Protocol):
         self._pool = pool
         self.process = process
         self.pid = cast(int, process.pid)
-        # At the program's end multiprocessing sends SIGTERM and waits, which would be for ever.
+        # Kill the process at exit. multiprocessing would send SIGTERM, which the process ignores,
+        # and then wait for ever.
         self._kill = Finalize(None, _kill, (process,), exitpriority=0)
         self._tickets, self._unused_tickets = tickets
         self._unused_tickets.setblocking(False)
         self._issued = 0
         self.since_ms = self.silent_checks = 0
-        """When it last made progress, and the pool's checks since then."""
+        """When the process last made progress, and how many of the pool's checks have run since."""
         self.overdue = False
         self._program = program
         self._transport: asyncio.WriteTransport | None = None
@@ -365,18 +403,18 @@ class _Worker(asyncio.Protocol):
         self.jobs: deque[Job] = deque()
         """Jobs sent to the process and not yet reported."""
         self.sizes: deque[int] = deque()
-        """The sizes of the chunks that they are from."""
+        """The size of each chunk that is not completely reported."""
 
     @property
     def is_stalled(self) -> bool:
-        """Whether it is in a slow call."""
+        """Whether the process is stuck in a slow call: it has been silent between two checks."""
         return bool(self.jobs) and self.silent_checks >= 2
 
     def _progressed(self) -> None:
         self.since_ms, self.silent_checks, self.overdue = monotonic_ms(), 0, False
 
     async def connect(self, loop: asyncio.AbstractEventLoop, ours: socket.socket) -> None:
-        """Take over our end of the connection."""
+        """Attach our end of the socket pair to the event loop."""
         if ours.family in (socket.AF_INET, socket.AF_INET6):  # platforms without Unix sockets
             await loop.create_connection(lambda: self, sock=ours)
         else:
@@ -384,7 +422,8 @@ class _Worker(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Send the pickled `Program`, before any call."""
-        self._transport = cast(asyncio.WriteTransport, transport)  # uvloop's is no subclass
+        # Uvloop's transport is not a subclass of `asyncio.WriteTransport`.
+        self._transport = cast(asyncio.WriteTransport, transport)
         self._send(self._program)
 
     def _send(self, data: bytes) -> None:
@@ -392,7 +431,7 @@ class _Worker(asyncio.Protocol):
             self._transport.writelines((LENGTH.pack(len(data)), data))
 
     def take(self, chunk: list[Job]) -> None:
-        """Queue a chunk in the process."""
+        """Send a chunk of calls to the process, with a ticket (permission to start) for each."""
         if not self.jobs:
             self._progressed()
         self.jobs.extend(chunk)
@@ -404,7 +443,10 @@ class _Worker(asyncio.Protocol):
         self._tickets.sendall(b"".join([TICKET.pack(each % TICKETS) for each in numbers]))
 
     def take_back(self) -> list[Job]:
-        """The calls that have not started, which now never will here."""
+        """Take back the calls that have not started, and return them.
+
+        Reading their tickets guarantees that this process will never run them.
+        """
         try:
             count = (
                 len(self._unused_tickets.recv((len(self.jobs) + 1) * TICKET.size)) // TICKET.size
@@ -418,11 +460,11 @@ class _Worker(asyncio.Protocol):
         return jobs[::-1]
 
     def end_tickets(self) -> None:
-        """Let the process exit."""
+        """Close the ticket socket, which makes the process exit normally."""
         self._tickets.shutdown(socket.SHUT_WR)
 
     def data_received(self, data: bytes) -> None:
-        """Parse the process's reports, which may arrive in pieces."""
+        """Parse the process's reports and log records. A frame may arrive in several parts."""
         received = self._received
         received += data
         while len(received) >= LENGTH.size:
@@ -473,5 +515,6 @@ def _error(failed: Failed) -> BaseException:
         error = RemoteError(f"{other!r} while an exception was unpickled")
     assert isinstance(error, BaseException)
     cause = RemoteError(f"in the process of the handler:\n{failed.trace}")
-    BaseException.__setattr__(error, "__cause__", cause)  # it may be a frozen dataclass
+    # Bypasses a frozen dataclass's __setattr__.
+    BaseException.__setattr__(error, "__cause__", cause)
     return error

@@ -1,6 +1,6 @@
-"""What parents and their child processes share: the command, frames and errors.
+"""Code that parents and child processes share: the command line, framing and errors.
 
-A frame is four bytes of length and then the data.
+A frame is a four-byte length followed by the data.
 """
 
 from __future__ import annotations
@@ -17,21 +17,24 @@ LENGTH: Final = Struct(">I")
 
 
 class NotStarted(WorkerLost):
-    """No process could be started for a call. It says nothing about the call."""
+    """No process could be started to run a call. The call itself is not at fault."""
 
 
 def module_command(module: str, *arguments: str) -> list[str]:
-    """Runs a module in this Python. `-P` keeps the working directory out of the import path."""
+    """The command line that runs `module` in this Python.
+
+    `-P` keeps the working directory out of the import path.
+    """
     return [sys.executable, "-P", "-m", module, *arguments]
 
 
 def frame(data: bytes) -> bytes:
-    """`data` with its length in front."""
+    """Prefix `data` with its length."""
     return LENGTH.pack(len(data)) + data
 
 
 def frames(stream: IO[bytes]) -> Iterator[bytes]:
-    """Each frame's data until the stream ends. A frame that is cut short is dropped."""
+    """Yield each frame's data until the stream ends. An incomplete last frame is dropped."""
     while len(head := stream.read(LENGTH.size)) == LENGTH.size:
         (size,) = LENGTH.unpack(head)
         if len(data := stream.read(size)) < size:

@@ -1,8 +1,10 @@
-"""The main function of a `Workers` process, which runs one streamed job after another.
+"""The child's side of `workers.Workers`: runs streamed jobs, one after another.
 
-It reads pickled jobs from stdin, which only the parent can write to, and writes pickled results to
-stdout. It exits at the end of its input, and at once if the parent dies, since the parent holds the
-lock of the directory that it writes to.
+It reads pickled jobs from stdin, which only the parent can write to. It writes pickled results to
+stdout, and exits when its input ends.
+
+If the parent dies, this process must exit immediately. Its jobs write to a directory whose lock
+only the parent holds.
 """
 
 from __future__ import annotations
@@ -22,23 +24,27 @@ from barnabas.host.subprocesses.protocol import frame, frames, portable
 
 ITEM, END, ERROR = b"i", b"e", b"x"
 NICENESS = 5
-"""Requests go first; compaction has time."""
+"""Lowers the process's priority, because requests are more urgent than compaction."""
 MAX_SLEEP_S = 1.0
 MIN_SLEEP_S = 0.01
 
 
 class WorkerBench:
-    """`ports.Bench` of a process of its own."""
+    """The `ports.Bench` (disk and rate limiter) for a job in a worker process."""
 
     def __init__(self, disk: HostDisk, bytes_per_second: float, parent: Parent) -> None:
         self.disk = disk
         self._rate = bytes_per_second
         self._parent = parent
         self._due = time.monotonic()
-        """When the I/O so far would be finished at the allowed rate."""
+        """The time at which the I/O counted so far would finish at the allowed rate."""
 
     def moved(self, nbytes: int) -> None:
-        """Sleep to keep to the rate. Slow periods earn at most a second of credit."""
+        """Count `nbytes` of I/O, and sleep if the job is ahead of its rate limit.
+
+        After a slow period, the job may catch up by at most one second's worth of bytes. This also
+        exits the process if the parent has died.
+        """
         if not self._parent.is_alive():
             os._exit(1)
         now = time.monotonic()
@@ -54,21 +60,22 @@ def main() -> None:
     parent = Parent(int(sys.argv[1]))
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent decides when to stop
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    parent.die_together()  # where that is not supported, `moved` checks
+    parent.die_together()  # where this is not supported, `moved` checks for the parent
     if not parent.is_alive():
         return
     if sys.platform != "win32":
-        with suppress(OSError):  # a sandbox may refuse it; the work has to be done nevertheless
+        # A sandbox may refuse this. The job must run anyway.
+        with suppress(OSError):
             os.nice(NICENESS)
     source = os.fdopen(os.dup(0), "rb")
     sink = os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)  # whatever prints must not be taken for results
+    os.dup2(2, 1)  # send stray output to stderr, so that it isn't parsed as results
     for message in frames(source):
         serve(message, sink, parent)
 
 
 def serve(message: bytes, sink: BinaryIO, parent: Parent) -> None:
-    """Do one job and write what it yields."""
+    """Run one job, and write each item that it yields, followed by its end or its error."""
     disk = open_disk(sync_threads=1)
     try:
         job: Callable[[WorkerBench], Iterator[object]]

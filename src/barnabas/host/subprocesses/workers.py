@@ -1,7 +1,8 @@
-"""Processes for streamed jobs (`ports.Executor.stream`): started when needed, ended when idle.
+"""Worker processes for streamed jobs (`ports.Executor.stream`).
 
-Such a job runs Python code for minutes; in a thread it would take the GIL from the event
-loop. Each process has a thread here that talks to it over pipes.
+A streamed job runs Python code for minutes. In a thread it would compete with the event loop for
+the GIL, so it gets a process. Processes are started on demand, and exit after `IDLE_S` without a
+job. For each process, a thread in the parent communicates with it over pipes.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from barnabas.host.subprocesses.worker_main import END, ITEM
 from barnabas.ports import WorkerLost
 
 IDLE_S = 20.0
-"""How long a process waits for another job."""
+"""How long an idle process is kept for another job."""
 JOIN_TIMEOUT_S = 5.0
 
 _Item: TypeAlias = Callable[[Any], None]
@@ -30,7 +31,7 @@ _Done: TypeAlias = Callable[[BaseException | None], None]
 
 
 class Workers:
-    """The processes of one executor. Used on the event loop."""
+    """The worker processes of one executor. Use it on the event loop only."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -104,7 +105,8 @@ class _Worker:
         self.killed = False
         self.timer: asyncio.TimerHandle | None = None
         self.process: subprocess.Popen[bytes] | None = None
-        # Daemon: a process stuck in a dead disk must not keep this one alive.
+        # A daemon thread, so that a worker that hangs on a dead disk doesn't keep this process
+        # alive.
         self.thread = threading.Thread(target=self._run, name="barnabas-worker", daemon=True)
         self.thread.start()
 
@@ -117,9 +119,10 @@ class _Worker:
         self._tasks.put(task)
 
     def kill(self) -> None:
-        """End the process; the job that it does is lost."""
+        """Kill the process. Its current job fails with `WorkerLost`."""
         self.killed = True
-        if self.process is not None:  # else the thread sees the flag once it has started it
+        # If the process has not started yet, `_start` sees `killed` and kills it.
+        if self.process is not None:
             self.process.kill()
 
     def close(self) -> None:
@@ -172,7 +175,7 @@ class _Worker:
 
     @staticmethod
     def _end(process: subprocess.Popen[bytes]) -> None:
-        """The process exits when its input is closed."""
+        """Close the pipes, which makes the process exit, and wait for it."""
         for pipe in (process.stdin, process.stdout):
             with suppress(OSError):  # closing flushes, and the process may be dead
                 if pipe is not None:

@@ -1,1 +1,4 @@
-"""The process and its machine: limits, memory, signals, systemd."""
+"""This process and its machine: resource limits, memory, signals, standard streams and systemd.
+
+`machine.py` implements `ports.Machine`. The other modules are independent helpers.
+"""

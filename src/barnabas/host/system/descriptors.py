@@ -1,4 +1,4 @@
-"""How many files this process may have open."""
+"""Reads and raises the limit on this process's open file descriptors."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from typing import Final
 _WINDOWS_DESCRIPTORS: Final = 8192
 """The fixed limit of Microsoft's C runtime. Sockets do not count towards it."""
 _MACOS_OPEN_MAX: Final = 10_240
-"""The hard limit of macOS is infinite, but some versions refuse a soft limit above this."""
+"""The soft limit to request where the hard limit is infinite, as on macOS.
+
+Some versions of macOS refuse a higher one.
+"""
 
 
 def descriptor_limits() -> tuple[int, int]:
-    """The present limit, and the highest that the process may set; -1 where there is none."""
+    """The current (soft) limit and the highest allowed (hard) limit. -1 means unlimited."""
     if sys.platform == "win32":
         return _WINDOWS_DESCRIPTORS, _WINDOWS_DESCRIPTORS
     import resource
@@ -24,7 +27,7 @@ def descriptor_limits() -> tuple[int, int]:
 
 
 def raise_descriptor_limit() -> int:
-    """Raise the limit as far as this process may, and return it; -1 if there is none."""
+    """Raise the soft limit as far as allowed, and return it. -1 means unlimited."""
     soft, hard = descriptor_limits()
     if sys.platform != "win32" and soft != hard:
         import resource

@@ -1,8 +1,8 @@
-"""SIGQUIT: dump what the process is doing, as a JVM does.
+"""Dumps what the process is doing on SIGQUIT, as a JVM does.
 
-First faulthandler writes the stacks of all threads to stderr, from the signal handler itself: that
-works even when the event loop is stuck in a call that never returns. When the loop turns it logs its
-tasks, and the program's own state.
+First, faulthandler writes the stacks of all threads to stderr. It does so inside the signal
+handler, which works even if the event loop is stuck in a call that never returns. Then, when the
+event loop next runs, it logs its tasks and the program's state.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from types import FrameType
 from typing import Any, Final, TypeAlias
 
 Line: TypeAlias = tuple[str, Mapping[str, object]]
-"""A subject and its details."""
+"""One log line of a dump: its message and its structured fields."""
 
 TASKS_MAX: Final = 200
 FRAMES_MAX: Final = 16
@@ -31,12 +31,18 @@ log = logging.getLogger("barnabas.dump")
 def dump_on_signal(
     loop: asyncio.AbstractEventLoop, more: Callable[[], Iterable[Line]]
 ) -> Iterator[None]:
-    """Within it, SIGQUIT dumps: threads, tasks, and the lines of `more`, which must be bounded."""
-    if sys.platform == "win32":  # it has no such signal
+    """Within the block, make SIGQUIT dump the threads, the tasks and the lines that `more` returns.
+
+    `more` must limit the number of its lines.
+    """
+    # Windows has no SIGQUIT.
+    if sys.platform == "win32":
         yield
         return
-    log.setLevel(logging.INFO)  # requested explicitly, so logged at any level
-    # In this order: faulthandler calls what was there before it, which wakes the loop.
+    # A dump is explicitly requested, so it is logged whatever the configured level.
+    log.setLevel(logging.INFO)
+    # The order matters. faulthandler chains to the handler installed before it, which wakes the
+    # event loop.
     loop.add_signal_handler(signal.SIGQUIT, dump, loop, more)
     faulthandler.register(signal.SIGQUIT, file=sys.__stderr__ or sys.stderr, chain=True)
     try:
@@ -58,7 +64,7 @@ def dump(loop: asyncio.AbstractEventLoop, more: Callable[[], Iterable[Line]]) ->
 
 
 def stack_of(coroutine: Any) -> str:
-    """Where a suspended coroutine waits, outermost first, as `file:line function` in one line."""
+    """The stack of a suspended coroutine on one line: `file:line function`, outermost first."""
     frames: list[str] = []
     while coroutine is not None and len(frames) < FRAMES_MAX:
         frame: FrameType | None = getattr(coroutine, "cr_frame", None) or getattr(

@@ -1,4 +1,4 @@
-"""How the process around a client ends: exit handlers, `os._exit` in a child, signal handlers."""
+"""Helps a client to clean up when its process ends, and to detect exit and signal handlers."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from typing import Any, Final, NoReturn
 
 _IMPORTED_IN: Final = os.getpid()
 _PF_FORKNOEXEC: Final = 0x40
-"""Linux's flag of a process that was forked and has not called exec."""
+"""Linux's flag for a process that was forked and has not called exec."""
 
 
 class ExitHook:
-    """Calls `callback` when the process ends, once `install` was called in that process.
+    """Calls `callback` when the process ends.
 
-    Workers of multiprocessing, Celery and RQ end with `os._exit`, which skips `atexit`. So in a forked
-    process, and only there, `os._exit` is wrapped.
+    It normally uses `atexit`. But workers of multiprocessing, Celery and RQ end with `os._exit`,
+    which skips `atexit`. So in a forked process, and only there, `install` wraps `os._exit` too.
     """
 
     def __init__(self, callback: Callable[[], None]) -> None:
@@ -30,7 +30,7 @@ class ExitHook:
         atexit.register(callback)
 
     def install(self) -> None:
-        """Have the callback run when this process ends."""
+        """Make sure that the callback runs when the current process ends, even if it is a fork."""
         if self._wrapped or not _is_forked():
             return
         self._wrapped, end = True, os._exit
@@ -56,13 +56,13 @@ def _is_forked() -> bool:
 
 
 def in_exit_handler() -> bool:
-    """Whether the caller runs in `atexit`, after the main program."""
+    """Whether the caller is running in an `atexit` handler, after the main program has ended."""
     main = threading.main_thread()
     return threading.current_thread() is main and not main.is_alive()
 
 
 def in_signal_handler() -> bool:
-    """Whether one of the installed signal handlers is among the caller's callers."""
+    """Whether the caller is running inside one of the installed signal handlers."""
     if threading.current_thread() is not threading.main_thread():
         return False
     handlers = {_code_of(signal.getsignal(number)) for number in signal.valid_signals()}
@@ -73,7 +73,7 @@ def in_signal_handler() -> bool:
 
 
 def raised_by_signal(error: BaseException) -> bool:
-    """Whether an exception that this thread has caught comes from a signal handler."""
+    """Whether an exception that this thread has caught was raised by a signal handler."""
     if threading.current_thread() is not threading.main_thread():
         return False
     handlers = [signal.getsignal(number) for number in signal.valid_signals()]
@@ -84,5 +84,5 @@ def raised_by_signal(error: BaseException) -> bool:
 
 
 def _code_of(handler: Any) -> object:
-    handler = getattr(handler, "func", handler)  # a `functools.partial`
+    handler = getattr(handler, "func", handler)  # unwrap a `functools.partial`
     return getattr(handler, "__code__", None)

@@ -1,4 +1,4 @@
-"""The operating system's limits on this process."""
+"""Reads the operating system's limits on this process, and budgets its file descriptors."""
 
 from __future__ import annotations
 
@@ -11,24 +11,28 @@ from barnabas.host.files.file_region import SPANS_MAX, limit_spans
 from barnabas.host.system.descriptors import raise_descriptor_limit
 
 FILES_FOR_LOGS_MAX = 16_384
-"""More open log files than this save nothing: a reopened one costs 30 µs."""
+"""The most log files that are kept open. More would save little: reopening one costs 30 µs."""
 FILES_FOR_THE_REST = 128
-"""Descriptors reserved for listeners, the loop, executor jobs, a worker process and refused
-connections; at most a quarter of the limit."""
+"""Descriptors reserved for other uses, up to a quarter of the limit.
+
+They are for listeners, the event loop, executor jobs, a worker process and connections that are
+being refused.
+"""
 
 
 class OpenFiles(NamedTuple):
-    """How the limit on open files is shared. `connections` None: there is no limit."""
+    """How many descriptors the logs and the connections may use. None means no limit."""
 
     logs: int
     connections: int | None
 
 
 def share_open_files() -> OpenFiles:
-    """Raise the limit on open files as far as this process may, and share it out.
+    """Raise the limit on open files as far as allowed, and divide it into fixed budgets.
 
-    It is one account, whose shares add up to the limit: connections, the logs' open files, the
-    descriptors that `sendfile` holds, and the rest. So clients can never take what the logs need.
+    There are budgets for connections, for the logs' open files, for the descriptors that `sendfile`
+    holds, and for everything else. They add up to the limit, so clients can never take descriptors
+    that the logs need.
     """
     soft = raise_descriptor_limit()
     if soft < 0:
@@ -44,10 +48,11 @@ def max_file_bytes() -> int | None:
 
 
 def max_memory_bytes(root: Path = Path("/")) -> int | None:
-    """The lowest memory limit of this process, its control group and that one's parents, if any."""
+    """The lowest memory limit of this process, its cgroup and the parent cgroups, or None."""
     limits = [_soft_limit("RLIMIT_AS"), _soft_limit("RLIMIT_DATA")]
     for path in _cgroup_files(root):
-        with suppress(OSError, ValueError):  # no such level in a container, or "max"
+        # The file may be missing in a container, or contain "max".
+        with suppress(OSError, ValueError):
             limits.append(int(path.read_bytes()))
     return min((each for each in limits if each and each < 1 << 60), default=None)
 

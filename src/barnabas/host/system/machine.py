@@ -15,14 +15,14 @@ _UNKNOWN = -1
 
 
 class HostMachine:
-    """`ports.Machine` over /proc. macOS and Windows report less."""
+    """The `ports.Machine` of this process. It reads /proc, so macOS and Windows report less."""
 
     __slots__ = ()
 
     compiled_kernels = COMPILED
 
     def usage(self) -> Usage:
-        """All that is known; about 0.1 ms, and 0.3 µs more for each open file."""
+        """The current resource usage. Takes about 0.1 ms, plus 0.3 µs for each open file."""
         virtual, resident = memory_in_use()
         threads, started_ms = _stat()
         read, written = _disk()
@@ -66,7 +66,7 @@ def _read(path: str) -> str:
 
 
 def memory_in_use() -> tuple[int, int]:
-    """(virtual, resident) bytes. On macOS the latter is the most that there has been."""
+    """The process's (virtual, resident) bytes. On macOS, the resident size is the peak so far."""
     if sys.platform == "win32":
         return _memory_on_windows()
     pages = _read("/proc/self/statm").split()
@@ -96,8 +96,8 @@ if sys.platform == "win32":
 
 
 def _stat() -> tuple[int, int]:
-    """(threads, start in milliseconds since the epoch)."""
-    # The name of the program, in parentheses, may hold blanks and parentheses.
+    """The process's number of threads, and its start time in milliseconds since the epoch."""
+    # Split after the last ")", because the program's name may contain spaces and parentheses.
     fields = _read("/proc/self/stat").rpartition(")")[2].split()
     booted = [line for line in _read("/proc/stat").splitlines() if line.startswith("btime ")]
     if not fields or not booted:
@@ -111,13 +111,13 @@ def _stat() -> tuple[int, int]:
 def _open_files() -> int:
     for folder in () if sys.platform == "win32" else ("/proc/self/fd", "/dev/fd"):
         try:
-            return len(os.listdir(folder)) - 1  # the listing itself uses one
+            return len(os.listdir(folder)) - 1  # the listing itself uses one descriptor
         except OSError:
             continue
     return _UNKNOWN
 
 
 def _disk() -> tuple[int, int]:
-    """(read, written) bytes of block devices."""
+    """The bytes that this process has (read from, written to) block devices."""
     counts = dict(line.split(": ", 1) for line in _read("/proc/self/io").splitlines())
     return int(counts.get("read_bytes", _UNKNOWN)), int(counts.get("write_bytes", _UNKNOWN))

@@ -1,4 +1,9 @@
-"""Tuning of CPython's memory management for a process that serves."""
+"""Tunes CPython's garbage collector and the C allocator for a server process.
+
+The aim is short pauses of the event loop. A server calls `grow` before its imports, and `settle`
+when it has started. `keep` and `relax_gc` do nothing before `settle`, so a node that is embedded in
+another program leaves that program's collector alone.
+"""
 
 from __future__ import annotations
 
@@ -9,31 +14,48 @@ from collections.abc import Callable
 from typing import Final
 
 YOUNG_OBJECTS = 3_000
-"""Allocations between collections of the youngest generation. The default of 700 collects
-several times per loop iteration and finds nothing, since requests leave no cycles."""
+"""The number of allocations between collections of the youngest generation.
+
+With the default of 700, the collector runs several times per loop iteration. It finds nothing,
+because requests leave no reference cycles.
+"""
 
 YOUNG_PASSES: Final = 2
-"""Young collections between those of the middle generation. With 20, requests with very long
-lists make such a collection pause the loop for about 10 ms."""
+"""The number of young collections between collections of the middle generation.
+
+With 20, requests with very long lists make a middle collection pause the event loop for about 10
+ms.
+"""
 
 OLD_PASSES: Final = 500
-"""Middle collections between full ones, which cover everything created since `settle`."""
+"""The number of middle collections between full ones, which scan all objects since `settle`."""
 
 MUCH: Final = 2_000_000
-"""The threshold during a burst of short-lived objects: more than the largest request creates.
-Scanning half a million objects takes 50 ms."""
+"""Replaces `YOUNG_OBJECTS` during a burst of short-lived objects (see `relax_gc`).
+
+It is more than the largest request creates. Scanning half a million objects would take 50 ms.
+"""
 
 LARGE_BYTES: Final = 4 << 20
-"""Blocks of this size or more return to the system when freed. glibc's own threshold grows to 32
-MiB, and a node would then keep twice the size of its largest requests."""
+"""Memory blocks of at least this size are returned to the system when they are freed.
+
+glibc's default threshold grows to 32 MiB. A node would then retain twice the size of its largest
+requests.
+"""
 
 KEPT_BYTES: Final = 16 << 20
-"""Free memory that is kept at the end of the heap. Returning 3 MB after each large request and
-allocating it again costs the loop more than a millisecond."""
+"""How much free memory is kept at the end of the heap, and not returned to the system.
+
+Returning 3 MB after each large request and allocating it again costs the event loop more than a
+millisecond.
+"""
 
 SWITCH_SECONDS: Final = 0.0005
-"""How long another thread (checking compressed records, cleaning a log) may hold the GIL while
-the loop waits. The default of 5 ms is ten times what an event takes."""
+"""How long another thread may hold the GIL while the event loop waits for it.
+
+Such threads check compressed records or clean a log. The default of 5 ms is ten times as long as
+handling an event takes.
+"""
 
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
@@ -42,16 +64,20 @@ _settled = False
 
 
 def grow() -> None:
-    """Call before the modules of a server are imported: nearly all that is made until `settle` lives
-    as long as the process, and to scan it repeatedly takes a tenth of the start."""
+    """Turn off garbage collection until `settle`. Call it before importing the server's modules.
+
+    Nearly all objects created during start-up last as long as the process. Scanning them repeatedly
+    would take a tenth of the start-up time.
+    """
     gc.disable()
 
 
 def settle() -> None:
-    """Call once all objects that live as long as the process exist.
+    """End start-up: freeze all existing objects, and apply this module's settings.
 
-    Later collections skip them, which saves pauses of tens of milliseconds. The few cycles that are
-    already garbage are kept too, since finding them would delay the first client.
+    Call it once all objects that last as long as the process exist. Later collections skip them,
+    which avoids pauses of tens of milliseconds. The few cycles that are already garbage are kept
+    too, because finding them would delay the first client.
     """
     global _settled
     _return_large_memory()
@@ -63,20 +89,22 @@ def settle() -> None:
 
 
 def keep() -> None:
-    """Exclude all current objects from later collections, in constant time. Only after `settle`;
-    cycles that are already garbage stay in memory."""
+    """Exclude all existing objects from later collections, in constant time.
+
+    Cycles that are already garbage stay in memory. Does nothing before `settle`.
+    """
     if _settled:
         gc.freeze()
 
 
 def relax_gc(begins: bool) -> None:
-    """Start or end a burst of short-lived objects."""
+    """Put off collections when a burst of short-lived objects `begins`, or else resume them."""
     if _settled:
         gc.set_threshold(MUCH if begins else YOUNG_OBJECTS, YOUNG_PASSES, OLD_PASSES)
 
 
 def resize_clear(data: bytearray, size: int) -> None:
-    """`ports.Machine.resize` for any Python."""
+    """A portable version of `ports.Machine.resize`, which fills new bytes with zeros."""
     if size < len(data):
         del data[size:]
     else:
@@ -96,7 +124,7 @@ resize: Final = _resizer()
 
 
 def _return_large_memory() -> None:
-    """Where the C library is glibc; others have no such bounds."""
+    """Set glibc's thresholds for returning memory to the system. Other C libraries lack them."""
     set_option = getattr(ctypes.CDLL(None), "mallopt", None) if sys.platform == "linux" else None
     if set_option is not None:
         set_option(_M_MMAP_THRESHOLD, LARGE_BYTES)

@@ -15,7 +15,7 @@ WATCHDOG: Final = "WATCHDOG_USEC"
 
 
 class ServiceManager:
-    """Sends to NOTIFY_SOCKET; does nothing without one."""
+    """Sends status messages to systemd's NOTIFY_SOCKET. Does nothing if that variable is unset."""
 
     def __init__(self, environment: Mapping[str, str], loop: asyncio.AbstractEventLoop) -> None:
         address = environment.get(ADDRESS, "")
@@ -33,7 +33,7 @@ class ServiceManager:
             self._turn()
 
     def stopping(self) -> None:
-        """The service stops."""
+        """Report that the service is stopping, and stop pinging the watchdog."""
         if self._timer is not None:
             self._timer.cancel()
         self._tell("STOPPING=1")

@@ -1,4 +1,4 @@
-"""The features that this operating system can't have (docs/platforms.md)."""
+"""The features that are unavailable on some operating systems (see docs/platforms.md)."""
 
 from __future__ import annotations
 
@@ -21,5 +21,5 @@ _NOT_ON_WINDOWS: Final[dict[Feature, str]] = {
 
 
 def why_unavailable(feature: Feature) -> str | None:
-    """A message for the user, or None if the feature works here."""
+    """A message for the user if `feature` is unavailable on this system, otherwise None."""
     return _NOT_ON_WINDOWS[feature] if sys.platform == "win32" else None

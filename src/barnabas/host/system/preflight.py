@@ -1,6 +1,6 @@
-"""Inspects disks, clock and limits of this machine for `barnabas doctor`.
+"""Inspects this machine's disks, clock and limits for `barnabas doctor`.
 
-One small file is written in each folder that is looked at, and removed.
+To time syncs, it writes one small file in each directory that it inspects, and then removes it.
 """
 
 from __future__ import annotations
@@ -25,38 +25,45 @@ _UNSYNCHRONISED = 0x40
 
 
 class DiskFacts(NamedTuple):
-    """One log directory. `exists` is false where `path` is the nearest parent that is there."""
+    """What was found out about one log directory.
+
+    If `directory` doesn't exist yet, `exists` is false and `path` is its nearest existing parent.
+    """
 
     directory: str
     path: str
     exists: bool
     kind: str
-    """File system, as /proc/mounts names it; empty when unknown."""
+    """The file system's type, as in /proc/mounts. Empty if unknown."""
     device: int
     total: int
     usable: int
     writable: bool
     in_use: bool
-    """Another process holds the lock."""
+    """Whether another process holds the directory's lock."""
     sync_ms: tuple[float, ...] = ()
-    """Durations of small synced writes."""
+    """The duration of each small synced write of the test."""
     newest_ms: int = 0
-    """Last change of a file of ours, wall clock; 0 without one."""
+    """When `meta.properties` was last modified, in ms since the epoch. 0 if it is missing."""
     failure: str = ""
 
 
 class ClockFacts(NamedTuple):
-    """`drift_ms`: how much the wall clock moved more than the monotonic one in `span_ms`."""
+    """What was found out about the clock.
+
+    `drift_ms` is how much further the wall clock advanced than the monotonic clock during
+    `span_ms`.
+    """
 
     wall_ms: int
     drift_ms: float
     span_ms: float
     synchronised: bool | None
-    """The kernel's synchronization state; None if unknown."""
+    """Whether the kernel considers the clock synchronised. None if unknown."""
 
 
 class LimitFacts(NamedTuple):
-    """-1 for what is unlimited or unknown."""
+    """The resource limits of this process. -1 means unlimited or unknown."""
 
     open_files: int
     memory_bytes: int
@@ -64,7 +71,7 @@ class LimitFacts(NamedTuple):
 
 
 def look_at_disk(directory: str) -> DiskFacts:
-    """One log directory; where there is none yet, the folder in which it would be made."""
+    """Inspect a log directory or, if it doesn't exist yet, its nearest existing parent."""
     path = directory
     while not os.path.isdir(path) and os.path.dirname(path) != path:
         if os.path.exists(path):
@@ -100,7 +107,7 @@ def _failed(directory: str, failure: str) -> DiskFacts:
 
 
 def file_system(path: str) -> str:
-    """The kind of the file system that holds `path`; empty where /proc does not say."""
+    """The type of the file system that holds `path`. Empty if /proc doesn't show it."""
     found = ("", "")
     real = os.path.realpath(path)
     try:
@@ -143,7 +150,7 @@ def _time_syncs(folder: str) -> tuple[float, ...]:
 
 
 def look_at_clock() -> ClockFacts:
-    """Compare both clocks over a short time, and read the kernel's NTP state."""
+    """Compare the wall and monotonic clocks over a short time, and read the kernel's NTP state."""
     wall, steady = time.time_ns(), time.monotonic_ns()
     time.sleep(CLOCK_SPAN_S)
     passed = time.monotonic_ns() - steady
@@ -158,7 +165,7 @@ def _synchronised() -> bool | None:
     adjtimex = getattr(ctypes.CDLL(None), "adjtimex", None) if sys.platform == "linux" else None
     if adjtimex is None:
         return None
-    # struct timex: `modes` 0 asks only; `status` is the sixth member.
+    # A zeroed struct timex. `modes` 0 means read only, and `status` is the sixth member.
     words = (ctypes.c_long * 64)()
     if adjtimex(ctypes.byref(words)) < 0:
         return None
@@ -168,7 +175,10 @@ def _synchronised() -> bool | None:
 
 
 def look_at_limits() -> LimitFacts:
-    """Open files (the hard limit, which a node takes), memory of the control group, cores."""
+    """Read the limit on open files, the cgroup's memory limit and the number of cores.
+
+    For open files it is the hard limit, because a node raises its soft limit to that.
+    """
     return LimitFacts(descriptor_limits()[1], _memory_limit(), os.cpu_count() or -1)
 
 
@@ -181,7 +191,10 @@ def _memory_limit() -> int:
 
 
 def cannot_listen(host: str | None, port: int) -> str:
-    """Why a port cannot be opened here now (None: on every address); empty when it can."""
+    """Try to listen on a port. Returns the reason if that fails, otherwise an empty string.
+
+    A `host` of None means every address.
+    """
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         family, _, _, _, address = min(found, key=lambda each: each[0] != socket.AF_INET)
@@ -195,7 +208,7 @@ def cannot_listen(host: str | None, port: int) -> str:
 
 
 def resolves(host: str) -> bool:
-    """Whether a name has an address here."""
+    """Whether the host name can be resolved on this machine."""
     try:
         return bool(socket.getaddrinfo(host, None, type=socket.SOCK_STREAM))
     except OSError:

@@ -1,4 +1,4 @@
-"""Commands that a message suggests, in the words of this system's shell: sh, or PowerShell."""
+"""Builds the commands that messages suggest, in this system's shell syntax: sh or PowerShell."""
 
 from __future__ import annotations
 
@@ -15,5 +15,5 @@ def set_variable(name: str, value: object) -> str:
 
 
 def kill_command(pid: int) -> str:
-    """The command that ends a process at once."""
+    """The command that kills a process immediately."""
     return f"taskkill /F /PID {pid}" if sys.platform == "win32" else f"kill -9 {pid}"

@@ -13,8 +13,11 @@ from concurrent.futures import Future
 
 
 def use_utf8() -> None:
-    """Write UTF-8 to pipes and files. On Windows, Python would use a code page that lacks most
-    characters. It already writes Unicode to a console."""
+    """Make standard output and error write UTF-8 to pipes and files.
+
+    On Windows, Python would use a code page that lacks most characters. It already writes Unicode
+    to a console.
+    """
     if sys.platform == "win32":
         for stream in (sys.stdout, sys.stderr):
             if isinstance(stream, io.TextIOWrapper):
@@ -22,7 +25,7 @@ def use_utf8() -> None:
 
 
 def is_closed_pipe(error: BaseException) -> bool:
-    """Whether a write failed because the reader has gone. Windows reports that as EINVAL."""
+    """Whether a write failed because the reader closed the pipe. Windows reports EINVAL."""
     if sys.platform == "win32" and isinstance(error, OSError) and error.errno == errno.EINVAL:
         return error.winerror is None and error.filename is None
     return isinstance(error, BrokenPipeError)
@@ -31,8 +34,8 @@ def is_closed_pipe(error: BaseException) -> bool:
 class Input:
     """Reads a file, pipe or terminal without blocking the event loop.
 
-    The loop watches pipes and terminals, because a thread that waits for one can't be interrupted. On
-    Windows it can't watch them, so there a daemon thread does each read.
+    Pipes and terminals are polled by the event loop, because a thread that blocks on one can't be
+    interrupted. On Windows the loop can't poll them, so a daemon thread does each read.
     """
 
     def __init__(self, fd: int) -> None:
@@ -41,7 +44,7 @@ class Input:
         self._pending: Future[bytes] | None = None
 
     async def read(self, most: int) -> bytes:
-        """Some bytes; none at the end. A call that is cancelled loses nothing."""
+        """Read up to `most` bytes. Returns b"" at EOF. Cancelling the call loses no input."""
         if self._may_wait and sys.platform == "win32":
             await asyncio.wait([asyncio.wrap_future(self._begin(most))])
             return self._finish()
@@ -49,7 +52,7 @@ class Input:
         return os.read(self._fd, most)
 
     def read_within(self, most: int, seconds: float) -> bytes | None:
-        """`read` for a thread without a loop. None if nothing came in time."""
+        """A blocking `read`, for a thread without an event loop. Returns None after `seconds`."""
         if sys.platform == "win32":
             try:
                 self._begin(most).exception(seconds)
@@ -80,7 +83,7 @@ class Input:
         return done.result()
 
     async def _readable(self) -> bool:
-        """Wait for input. False when the loop can't watch this kind of file (/dev/null)."""
+        """Wait for input. Returns False if the loop can't poll the file, as with /dev/null."""
         loop = asyncio.get_running_loop()
         ready: asyncio.Future[None] = loop.create_future()
         try:

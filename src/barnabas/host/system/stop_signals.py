@@ -1,7 +1,10 @@
-"""Lets running work finish before SIGTERM or Ctrl-C takes effect.
+"""Defers SIGTERM and Ctrl-C, so that running work can finish first.
 
-This applies only while the signal has its usual action. A handler that the program installs, earlier
-or later, is left alone.
+Code runs its work in a `with sigterm.calling(stop)` or `with sigint.calling(stop)` block. During
+such a block, the signal calls `stop` instead of ending the program. Blocks may overlap.
+
+A signal is deferred only if it has its default handler. A handler that the program installs, before
+or during a block, is left alone.
 """
 
 from __future__ import annotations
@@ -23,7 +26,10 @@ THREADS_EXIT_S = 5.0
 
 
 class Deferral:
-    """Defers one signal for the blocks in the main thread that have asked for it."""
+    """Defers one signal while any `calling` block is running in the main thread.
+
+    `is_usual(handler)` says whether a handler is the signal's default, and so may be replaced.
+    """
 
     def __init__(self, number: signal.Signals, is_usual: Callable[[object], bool]) -> None:
         self._number = number
@@ -35,12 +41,15 @@ class Deferral:
 
     @property
     def is_active(self) -> bool:
-        """Whether this is the main thread, and a block is still running in it."""
+        """Whether the caller is on the main thread, and a `calling` block is running there."""
         return bool(self._stops) and threading.current_thread() is threading.main_thread()
 
     @contextmanager
     def calling(self, stop: Callable[[], None]) -> Iterator[None]:
-        """Within the block, the signal calls `stop`. Its usual effect is then up to the caller."""
+        """Within the block, make the signal call `stop` instead of taking its default action.
+
+        The caller must carry out that action afterwards, for example with `deliver`.
+        """
         if threading.current_thread() is not threading.main_thread():
             yield
             return
@@ -57,14 +66,14 @@ class Deferral:
                 self._reset()
 
     def restore(self) -> bool:
-        """Give the signal its usual action again. False if it was not deferred."""
+        """Restore the signal's default handler. Returns False if our handler was not installed."""
         is_ours = signal.getsignal(self._number) == self._on_signal
         if is_ours:
             signal.signal(self._number, self._usual)
         return is_ours
 
     def deliver(self) -> None:
-        """Send the signal again, after the last block."""
+        """Raise the deferred signal again. Call it after the last block has ended."""
         signal.raise_signal(self._number)
 
     def _reset(self) -> None:
@@ -75,12 +84,14 @@ class Deferral:
         self._received = self.is_active
         for stop in self._stops:
             stop()
-        if not self._stops and self.restore():  # a library had saved this handler, and put it back
+        # No block is running, so a library must have saved this handler and later reinstalled it.
+        # Take the default action.
+        if not self._stops and self.restore():
             self.deliver()
 
 
 class Termination(Deferral):
-    """A deferred SIGTERM still ends the whole program, as its usual action would have."""
+    """Defers SIGTERM. The signal still ends the whole program, including its other threads."""
 
     def __init__(self) -> None:
         super().__init__(signal.SIGTERM, lambda handler: handler is signal.SIG_DFL)
@@ -89,7 +100,10 @@ class Termination(Deferral):
 
     @contextmanager
     def calling(self, stop: Callable[[], None]) -> Iterator[None]:
-        """A block in another thread is stopped too, if the main thread defers the signal."""
+        """Like `Deferral.calling`, but it also works outside the main thread.
+
+        There, `stop` is called only if a block in the main thread is deferring the signal.
+        """
         ended = Latch()
         if threading.current_thread() is not threading.main_thread():
             self._in_threads[ended] = stop
@@ -99,14 +113,15 @@ class Termination(Deferral):
             finally:
                 ended.set()
                 if self._in_threads.pop(ended, None) is None and self._received:
-                    # Not a daemon, so that the program waits for blocks in daemon threads.
+                    # Not a daemon, so that the program also waits for blocks that run in daemon
+                    # threads.
                     waiter = threading.Thread(target=self._await_threads, daemon=False)
                     waiter.start()
                     threading.Thread(target=_ensure_exit, args=(waiter,), daemon=True).start()
 
     def _await_threads(self) -> None:
         for ended, stop in self._in_threads.copy().items():
-            stop()  # it may have begun after the signal
+            stop()  # the block may have begun after the signal
             ended.wait()
 
     def _on_signal(self, *_: object) -> None:
@@ -116,7 +131,10 @@ class Termination(Deferral):
 
 
 def _ensure_exit(waiter: threading.Thread) -> None:
-    """Python would wait for ever for a thread that serves health checks, for example."""
+    """Force an exit if threads are still running `THREADS_EXIT_S` after the main thread ended.
+
+    Python would otherwise wait for ever for a thread that serves health checks, for example.
+    """
     waiter.join()
     threading.main_thread().join()
     time.sleep(THREADS_EXIT_S)
@@ -129,7 +147,7 @@ def _ensure_exit(waiter: threading.Thread) -> None:
 
 
 def _interrupts(handler: object) -> bool:
-    """Whether it is Python's handler of Ctrl-C, or that of `asyncio.run`."""
+    """Whether `handler` is a default handler for Ctrl-C: Python's, or that of `asyncio.run`."""
     owner = getattr(getattr(handler, "func", None), "__self__", None)
     return handler is signal.default_int_handler or isinstance(owner, asyncio.Runner)
 
