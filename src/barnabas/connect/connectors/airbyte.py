@@ -1,4 +1,8 @@
-"""Any Airbyte source that runs as a program."""
+"""A source connector that runs any Airbyte source as a child process.
+
+The program's STATE messages become Connect's offsets. `programs.py` runs the program, and describes
+when a state is stored.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +22,17 @@ _RECORD: Final = re.compile(rb'"type"\s*:\s*"RECORD"')
 
 
 class AirbyteSource(ProgramSource):
-    """Streams are read incrementally where the source can. At least once.
+    """Runs an Airbyte source program, and writes its records to topics. Delivery is at least once.
 
-    The rules of `SingerSource` apply. A run that reports an error has failed, whatever its exit
-    status. A config that the program changes, such as a renewed token, is not stored.
+    A stream is read incrementally if the program supports that, and otherwise in full on every run.
+    The rules of `SingerSource` apply here too.
+
+    A run that reports an error counts as failed, whatever its exit status. If the program changes
+    its own config, for example to renew a token, the change is not stored.
     """
 
     def start(self) -> None:
-        """Take the stored states, and ask the source for its streams."""
+        """Load the stored states, and run the program's `discover` command to list its streams."""
         self._states = {
             position_key(partition): self.stored_state(partition, offset)
             for partition, offset in self.context.offsets()
@@ -75,12 +82,16 @@ class AirbyteSource(ProgramSource):
         }
 
     def launch(self) -> Program:
-        """See `ProgramSource`. A stream without a cursor starts again from its beginning."""
+        """Start the program's `read` command with the latest states.
+
+        A stream that is not incremental gets no stream state, so it is read from its beginning.
+        """
         whole = {
             _named(s["stream"]) for s in self._catalog["streams"] if s["sync_mode"] != "incremental"
         }
         states = list(self._states.values())
-        # A source that has moved on to states by stream never replaces its legacy state.
+        # A program that has switched to STREAM or GLOBAL states never updates its old legacy state.
+        # The legacy state is therefore used only if there is no other.
         if typed := [s for s in states if s.get("type") in ("STREAM", "GLOBAL")]:
             state = [s for s in typed if self._stream_of(s) not in whole] or None
         else:
@@ -93,14 +104,21 @@ class AirbyteSource(ProgramSource):
         return self._in_catalog(_named(state["stream"]["stream_descriptor"]))
 
     def _in_catalog(self, stream: Stream) -> Stream:
-        """Some sources name a namespace only in their catalog, or only in their messages."""
+        """Return the stream of the catalog that a message refers to.
+
+        Some sources give a namespace only in their catalog, or only in their messages. A stream
+        therefore also matches by its name alone, if that name is unique.
+        """
         if stream in self.key_fields:
             return stream
         alike = [each for each in self.key_fields if each.name == stream.name]
         return alike[0] if len(alike) == 1 else stream
 
     def handle(self, message: dict[str, Any]) -> Record | Batch | None:
-        """See `ProgramSource`."""
+        """Turn a RECORD message into a record, and a STATE message into an offset.
+
+        An error message marks the run as failed. The program's warnings go to the log.
+        """
         kind = message["type"]
         if kind == "RECORD":
             record = message["record"]
@@ -122,7 +140,11 @@ class AirbyteSource(ProgramSource):
         return None
 
     def unreadable(self, line: bytes) -> None:
-        """Airbyte's protocol counts plain text as a log line, but a record may be stuck to it."""
+        """Handle a line of output that is not a valid message.
+
+        Airbyte's protocol treats plain text as log output. A line that may contain a damaged record
+        is reported as a bad record instead.
+        """
         if line.startswith(b"{") or _RECORD.search(line):
             super().unreadable(line)
         elif self.program is not None:

@@ -1,4 +1,9 @@
-"""Records as Arrow tables, for Parquet and the warehouses. Needs pyarrow."""
+"""Converts records to Arrow tables, for Parquet files and the warehouse sinks. Needs pyarrow.
+
+Three kinds of type appear here: Connect's `Schema`, Arrow's types, and `exact.types.Type`, which
+describes the values that a column can store unchanged. Values are checked against a `Type` before
+Arrow gets them. The parameter `java` asks for the output that Java's sinks produce.
+"""
 
 from __future__ import annotations
 
@@ -60,24 +65,29 @@ _INTEGERS: Final = {
     for kind in [types.integer(bits, unsigned=unsigned)]
 }
 _FOREVER: Final = 2**63 - 1
-"""With `DATE_INFINITY`, and negated, how DuckDB writes infinity in Arrow and Parquet."""
+"""The timestamp by which DuckDB represents infinity in Arrow and Parquet.
+
+Dates use `DATE_INFINITY` instead. Minus infinity is the negated value in both cases.
+"""
 DATES: Final = types.dates(1 - DATE_INFINITY, DATE_INFINITY - 1)
 TIMESTAMPS: Final = types.timestamps(-106_751_990, 106_751_990)
-"""The whole days that 64 bits of microseconds hold."""
+"""The range of timestamps: all complete days that fit in 64 bits of microseconds."""
 Report = Callable[[Record, Exception], None]
 
 
 def arrow_type(schema: Schema, *, java: bool = False) -> Any:
-    """The Arrow type of a Connect schema. Every field may be null.
+    """Return the Arrow type for a Connect schema. Every field is nullable.
 
-    Java's sinks go through Avro, which has neither small integers nor Debezium's types.
+    With `java`, the type matches Java's sinks. They convert through Avro, which has neither small
+    integers nor Debezium's types.
     """
     inner, named = partial(arrow_type, java=java), _JAVA_LOGICAL if java else _LOGICAL
     if schema.name == DECIMAL_NAME:
         scale = max(logical.scale_of(schema), 0)
         usual, most = (64, 76) if java else (38, 38)
         if scale > usual and "connect.decimal.precision" not in schema.parameters:
-            return pa.string()  # an unbounded NUMERIC; as a decimal it could not even hold 1
+            # This is an unbounded NUMERIC. A decimal with such a scale could not even hold 1.
+            return pa.string()
         precision = int(schema.parameters.get("connect.decimal.precision", usual))
         return _decimal(min(max(precision, scale, 1), most), min(scale, most))
     if schema.name in named:
@@ -96,9 +106,10 @@ def _decimal(precision: int | None, scale: int | None) -> Any:
 
 
 def with_required(field: Any, schema: Schema | None, stored: Type | None = None) -> Any:
-    """An Arrow field that forbids null, at each level, where `schema` does.
+    """Return a copy of an Arrow field that forbids null wherever `schema` does, at every depth.
 
-    With the `stored` type of an existing column, what is optional or missing there stays optional.
+    `stored` is the type of the column, if it already exists. Parts that are optional or missing in
+    that column stay optional.
     """
     if schema is None:
         return field
@@ -121,7 +132,10 @@ def with_required(field: Any, schema: Schema | None, stored: Type | None = None)
 
 
 def type_of_arrow(arrow: Any, *, infinite: bool) -> Type:
-    """What a column of this Arrow type holds. `infinite` says whether its readers know infinity."""
+    """Return the `Type` that describes which values a column of an Arrow type can hold.
+
+    `infinite` says whether the column's readers understand infinite dates and timestamps.
+    """
     test = pa.types
 
     def inner(field: Any) -> Type:
@@ -169,7 +183,10 @@ def _ticks(unit_us: int) -> Convert:
 
 @lru_cache(maxsize=4096)
 def _form(kind: Type) -> tuple[Any, Convert | None]:
-    """The Arrow type that carries checked values of `kind`, and what Arrow must get for one."""
+    """Return the Arrow type for values of `kind`, and a function that prepares a value for Arrow.
+
+    The function is None if Arrow takes the values as they are.
+    """
     if kind.kind == "struct":
         forms = [(name, *_form(each)) for name, each in kind.fields]
         fixes = [(name, _unless_null(fix)) for name, _, fix in forms if fix]
@@ -211,12 +228,12 @@ def _scalar_form(kind: Type) -> tuple[Any, Convert | None]:
 
 
 def arrow_of(kind: Type) -> Any:
-    """The Arrow type of `to_array`."""
+    """Return the Arrow type of the arrays that `to_array` builds for `kind`."""
     return _form(kind)[0]
 
 
 def to_array(values: Sequence[Any], kind: Type) -> Any:
-    """Values that `exact.values` has converted for `kind`, as an array."""
+    """Build an Arrow array from values that `exact.values` has already converted for `kind`."""
     arrow, fix = _form(kind)
     return pa.array(
         values if fix is None else [None if v is None else fix(v) for v in values], arrow
@@ -231,11 +248,14 @@ def to_table(
     *,
     java: bool = False,
 ) -> tuple[Any, list[Record]]:
-    """Records with one value schema as a table for Parquet, and the records that are in it.
+    """Convert records that share a value schema to an Arrow table for Parquet.
 
-    `existing` has the Arrow types of columns that earlier records made. They stay as they are, so
-    the outcome does not depend on how records are divided into tables. A record with a value that
-    does not fit its column is reported. A value that is no struct or map goes to the column `value`.
+    Returns the table and the records that are in it. A record with a value that does not fit its
+    column is passed to `report` and left out. A value that is not a struct or a map goes to the
+    column `value`.
+
+    `existing` has the Arrow types of the columns that earlier records created. These types are
+    kept, so the result does not depend on how the records are divided into tables.
     """
     schema = records[0].value_schema
     is_row = schema is None or schema.type == "struct"
@@ -267,7 +287,8 @@ def to_table(
     arrays = {name: to_array(values, kinds[name]) for name, values in columns.items()}
     table = pa.table({n: a.cast(arrows[n]) if n in arrows else a for n, a in arrays.items()})
     if java and schemas:
-        with suppress(ValueError):  # a tombstone's row has nulls in required fields
+        # The cast fails for a tombstone, whose row has nulls in required fields.
+        with suppress(ValueError):
             table = table.cast(
                 pa.schema(with_required(f, schemas.get(f.name)) for f in table.schema)
             )
@@ -275,9 +296,11 @@ def to_table(
 
 
 def _new_columns(row: Mapping[str, Any], kinds: Mapping[str, Type]) -> dict[str, Type]:
-    """A file can't be widened later, and JSON writes 10.0 as 10, so a number gets a double.
+    """Choose a type for each field of `row` that has no column yet.
 
-    A field that is named as an id has no fractions, and may need all 64 bits.
+    A number gets a double if that holds it exactly, because JSON writes 10.0 as 10 and a file's
+    column can't be widened later. An integer field whose name marks it as an id is the exception:
+    ids have no fractions, and may need all 64 bits.
     """
     new = {}
     for name, value in row.items():
@@ -311,7 +334,10 @@ def _one_by_one(
     report: Report,
     adjustments: Adjustments,
 ) -> tuple[list[Record], list[Any]]:
-    """The records that fit, and their rows. Only those add columns to `kinds`."""
+    """Convert the rows one at a time, and report the records that don't fit.
+
+    Returns the other records and their rows. Only those records add columns to `kinds`.
+    """
     kept, made = [], []
     for record, row in zip(records, rows, strict=True):
         try:
@@ -337,8 +363,11 @@ def _one_by_one(
 def _fitted(
     name: str, schema: Schema | None, kind: Type, value: Any, adjustments: Adjustments
 ) -> Any:
-    """A column that was guessed from its first value is no reason to change a later one, so only
-    adjustments that name the field apply to it."""
+    """Convert a value for its column, with `value.adjustments` if it does not fit.
+
+    Without a schema, the column's type was guessed from its first value. A guess is no reason to
+    change later values, so then only adjustments that name the field apply.
+    """
     with suppress(*MISFITS):
         return converter(schema, kind)(value)
     try:
@@ -353,7 +382,7 @@ def _fitted(
 
 
 def parquet_bytes(table: Any, codec: str, *, java: bool = False) -> bytes:
-    """A Parquet file. With `java`, its lists have the layout of Java's writer."""
+    """Encode a table as a Parquet file. With `java`, lists are laid out as Java's writer does."""
     sink = pa.BufferOutputStream()
     write = require("pyarrow.parquet", "parquet").write_table
     write(table, sink, compression=codec, store_schema=not java)

@@ -1,4 +1,7 @@
-"""Typed CSV columns. Only the columns that `csv.types` names are converted; nothing is guessed."""
+"""Converts the cells of CSV files to typed values, for the folder source.
+
+Only the columns that `csv.types` names are converted. Types are never guessed.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,10 @@ _GROUPED: Final = re.compile(r"[-+]?[1-9]\d{0,2}([., '’\xa0\u202f])(\d{2,3}\1)
 
 
 def parse_types(items: Sequence[str]) -> dict[str, Schema]:
-    """The schemas in `id:int64,price:decimal(2)`. Raises `ValueError`."""
+    """Parse `csv.types`, such as `id:int64,price:decimal(2)`, into a schema for each column.
+
+    Raises `ValueError` for an invalid entry.
+    """
     types = {}
     for item in items:
         name, _, kind = (part.strip() for part in item.rpartition(":"))
@@ -52,7 +58,7 @@ def parse_types(items: Sequence[str]) -> dict[str, Schema]:
 
 
 def time_zone(name: str) -> ZoneInfo:
-    """Raises `ValueError`."""
+    """Return the time zone with this name. Raises `ValueError` if there is none."""
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
@@ -60,13 +66,16 @@ def time_zone(name: str) -> ZoneInfo:
 
 
 class CellReader:
-    """Converts the cells of one file. Its functions raise `DataError`."""
+    """Builds the functions that convert the cells of one CSV file.
+
+    The functions raise `DataError` for a cell that is not valid for its type.
+    """
 
     def __init__(self, config: Config, separator: str) -> None:
         self._config, self._separator = config, separator
 
     def of(self, schema: Schema) -> Callable[[str], Any]:
-        """The function for cells of this type."""
+        """Return the function that converts a cell's text to a value of `schema`."""
         if schema.name == DECIMAL_NAME:
             scale = logical.scale_of(schema)
             return lambda text: logical.scaled(logical.unscaled(self._number(text), scale), scale)
@@ -91,7 +100,8 @@ class CellReader:
         exact = self._number(text)
         if math.isinf(number := float(exact)) or (exact and not number):
             raise DataError("it is outside the range of float64")
-        # C and Java print a double with up to 17 digits, and NumPy with 19.
+        # C and Java print a double with up to 17 digits, and NumPy with 19. Such a long number is
+        # accepted if it is just the printed form of a double.
         digits = len(exact.as_tuple().digits) if len(text) > 15 else 0
         if digits > 15 and exact not in (Decimal(repr(number)), Decimal(f"{number:.{digits}g}")):
             raise DataError("float64 would lose digits of it; use the type decimal(PLACES)")
@@ -111,7 +121,11 @@ class CellReader:
         return Decimal(plain)
 
     def _decimal_mark(self, text: str) -> str:
-        """A file that is separated by commas has decimal points; elsewhere 1.234 can be either."""
+        """Infer the decimal separator of a number. Raises `DataError` if it is ambiguous.
+
+        In a comma-separated file, 1.234 has a decimal point. In other files the dot could also
+        separate thousands.
+        """
         if _AMBIGUOUS.fullmatch(text) and not (self._separator == "," and "." in text):
             raise DataError("it may have decimals or thousands; set csv.decimal.separator")
         last = "," if text.rfind(",") > text.rfind(".") else "."

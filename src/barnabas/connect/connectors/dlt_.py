@@ -29,7 +29,11 @@ def _dlt() -> Any:
 
 
 def _destination(config: Config, context: Context) -> Any:
-    """dlt imports a destination whose name has dots, so the name is looked up here."""
+    """Build the dlt destination that the config describes. Raises `ConfigError`.
+
+    The name is looked up here among dlt's built-in destinations, because dlt itself would import a
+    name with dots as Python code.
+    """
     destinations, name = _dlt().destinations, config["destination"]
     known = [each for each in destinations.__all__ if each != "destination"]
     if name not in known:
@@ -54,15 +58,22 @@ def _destination(config: Config, context: Context) -> Any:
 
 
 class DltSink(WarehouseSink):
-    """At least once. dlt creates the tables, adds columns and normalises names.
+    """Loads topics into a destination of dlt, such as BigQuery. Delivery is at least once.
 
-    Its telemetry and its detection of timestamps in text are off. Values are checked against the
-    columns that dlt has recorded, so your own changes to its tables are not seen. A fraction for an
-    integer column goes to the extra column `NAME__v_double`.
+    dlt creates the tables, adds columns and normalises names. Its telemetry is turned off, and so
+    is its detection of timestamps in text.
 
-    These are bad records: NaN, a time outside the years 1 to 9999, a large value that change
-    capture left out, a field `_deleted` with `delete.enabled`, and a key with other fields than the
-    table's. So is `user_id` once `userId` has taken that column: rename one with `ReplaceField`.
+    Values are checked against the columns that dlt has recorded, so the sink does not see changes
+    that you make to the tables yourself. A fractional number for an integer column goes to the
+    extra column `NAME__v_double`.
+
+    A record is a bad record if it has NaN, a time outside the years 1 to 9999, or a placeholder for
+    a large value that change capture left out. So is a record whose key has different fields from
+    the table's key, or that has a field `_deleted` while `delete.enabled` is set.
+
+    dlt gives fields such as `userId` and `user_id` the same column. The field that arrives first
+    keeps it, and records with the other field are bad records. Rename one of them with
+    `ReplaceField`.
     """
 
     settings = (
@@ -71,9 +82,13 @@ class DltSink(WarehouseSink):
             "destination.credentials",
             "password",
             None,
-            "A connection string; if unset, dlt looks in the worker's environment.",
+            "The destination's connection string. If unset, dlt looks in the worker's environment.",
         ),
-        Setting("destination.bucket.url", default=None, doc="For the destination filesystem."),
+        Setting(
+            "destination.bucket.url",
+            default=None,
+            doc="The bucket or folder to write to, if the destination is filesystem.",
+        ),
         Setting("dataset", default="kafka", doc="The dataset or schema of the tables."),
         *table_settings(linger_ms=60_000),
     )
@@ -82,12 +97,16 @@ class DltSink(WarehouseSink):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """The destination must be one of dlt's own."""
+        """Check that the destination is built into dlt, and that its settings are allowed."""
         super().validate(config, context)
         _destination(config, context)
 
     def start(self) -> None:
-        """The pipeline's working folder is temporary: Kafka has what was not loaded."""
+        """Create the dlt pipeline, and fetch its state from the destination.
+
+        The pipeline's working folder is temporary. Records that were not loaded are read from Kafka
+        again.
+        """
         self._folder = tempfile.TemporaryDirectory(prefix="barnabas-dlt-")
         name = re.sub(r"\W", "_", self.context.name, flags=re.ASCII)[:40].lower()
         self._name = f"connect_{name}_{self.context.task_id}"
@@ -101,27 +120,27 @@ class DltSink(WarehouseSink):
             self._pipeline.sync_destination()
 
     def change_policy(self) -> ChangePolicy:
-        """dlt can't empty a table in the middle of a load."""
+        """Return a policy without TRUNCATE: dlt can't empty a table during a load."""
         return replace(super().change_policy(), can_truncate=False)
 
     def _plain_name(self, topic: str) -> str:
         return re.sub(r"\W", "_", self.table_of(topic), flags=re.ASCII)
 
     def table_id(self, topic: str) -> str:
-        """As dlt normalises it."""
+        """Return the name of a topic's table as dlt normalises it."""
         return str(self._pipeline.naming.normalize_table_identifier(self._plain_name(topic)))
 
     def _schema(self) -> Any:
         known = self._pipeline.schemas
         schema = known[self._name].clone() if self._name in known else _dlt().Schema(self._name)
-        schema.remove_type_detection("iso_timestamp")  # text stays text
+        schema.remove_type_detection("iso_timestamp")  # text that looks like a time stays text
         return schema
 
     def write(self, batches: Sequence[Batch]) -> None:
-        """One load for all tables, which has the last row of each key.
+        """Write all tables in one load. For upserts, only each key's last row is loaded.
 
-        dlt learns columns only from rows that it loads. So the load ends early where a row that
-        adds a column would be replaced.
+        dlt learns about a column only from the rows that it loads. If a row that adds a column is
+        about to be replaced by a later one, the rows so far are therefore loaded first.
         """
         columns = DltColumns(
             self._schema(), self.adjustments, [DELETED] if self.config["delete.enabled"] else []
@@ -135,7 +154,7 @@ class DltSink(WarehouseSink):
                     self._load(tables, columns)
                     tables, founders = {}, set()
                 rows = tables.setdefault(table, {})
-                rows.pop(identity, None)  # keep the order, from which dlt infers types
+                rows.pop(identity, None)  # reinsert last: dlt infers types in row order
                 rows[identity] = row
                 if columns.grew:
                     founders.add((table, identity))
@@ -153,7 +172,11 @@ class DltSink(WarehouseSink):
                 self._pipeline.run(resources, schema=self._schema()).raise_on_failed_jobs()
 
     def _rows(self, table: str, batch: Batch, columns: DltColumns) -> Iterator[tuple[Row, object]]:
-        """Each checked row, and what it shares with the rows that it replaces."""
+        """Yield each valid row with its identity, and report the invalid rows.
+
+        A row replaces earlier rows with the same identity. That is the key for upserts, and a
+        unique object for inserts.
+        """
         schemas, upsert = self.rules.schemas(batch), self.rules.mode == "upsert"
         for row in self.rules.rows(batch, self.context.report):
             try:
@@ -192,7 +215,11 @@ def _explained() -> Iterator[None]:
 
 
 def _failure(error: BaseException) -> Exception:
-    """`Unavailable` restarts the task, and with it the pipeline's half-done load."""
+    """Translate a failure of dlt to `Unavailable` if it is transient, or else to `ConnectError`.
+
+    `Unavailable` restarts the task, which discards the pipeline's unfinished load and begins it
+    again.
+    """
     cause: BaseException | None = error
     names = set()
     while cause is not None:

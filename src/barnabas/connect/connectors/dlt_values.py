@@ -1,8 +1,11 @@
-"""Checks rows against the columns that dlt has made, because dlt itself coerces what it can.
+"""Checks rows against the columns that dlt has created, before dlt can silently coerce a value.
 
-dlt flattens objects into columns and puts lists into tables of their own. This follows a value to
-its column in the same way. dlt also gives `userId` and `user_id` one name, so each column belongs
-to the first field that reaches it. That is recorded in dlt's schema, which is stored with the data.
+dlt flattens objects into columns, and puts lists into separate nested tables. This module finds
+each value's column by the same rules.
+
+dlt also gives `userId` and `user_id` the same column name. Each column is therefore owned by the
+first field that maps to it, and other fields are refused. The owners are recorded in dlt's schema,
+which dlt stores with the data.
 """
 
 from __future__ import annotations
@@ -21,9 +24,12 @@ from barnabas.connect.temporal import DAY_US, Date, Time, Timestamp
 from barnabas.wire.logical_types import VARIABLE_DECIMAL
 
 _FIRST_MARK, _LAST_MARK = "\uf026", "\uf02f"
-"""dlt marks types by these private characters at the start of a text."""
+"""The range of private-use characters that dlt puts at the start of a string to mark a type."""
 _OWNERS: Final = "x-barnabas-fields"
-"""A hint of a root table: the path of the field behind each column and nested table."""
+"""The name of the table hint that records which field owns each column and nested table.
+
+It is set on top-level tables.
+"""
 _DECIMAL: Final = Type("decimal", precision=38, scale=9)
 _TYPES: Final = {
     "bool": types.BOOLEAN,
@@ -40,10 +46,10 @@ _NAMES: Final = {kind.kind: name for name, kind in _TYPES.items()} | {"float32":
 
 
 class DltColumns:
-    """The types of the columns of one dlt schema, and of those that accepted rows will add."""
+    """Tracks the column types of one dlt schema, including the columns that accepted rows will add."""
 
     def __init__(self, schema: Any, adjustments: Adjustments, reserved: Sequence[str] = ()) -> None:
-        """No field may have one of the `reserved` columns."""
+        """`reserved` lists column names that no field of a record may use."""
         self._adjustments, self._reserved = adjustments, reserved
         self._name = lru_cache(4096)(schema.naming.normalize_path)
         self._path = lru_cache(4096)(schema.naming.shorten_fragments)
@@ -65,11 +71,11 @@ class DltColumns:
             table: dict(found.get(_OWNERS, {})) for table, found in schema.tables.items()
         }
         self.grew = False
-        """Whether the row that was accepted last adds a column."""
+        """Whether the last row that `checked` accepted adds a column."""
         self.table_name = schema.naming.normalize_table_identifier
 
     def hints(self, table: str) -> dict[str, Any]:
-        """The types that dlt would not infer from the values: bytes, and the digits of decimals."""
+        """Return hints for the column types that dlt would not infer: bytes and decimals."""
         hints: dict[str, Any] = {}
         for (own, name), kind in self._kinds.items():
             if own == table and kind.kind == "bytes":
@@ -80,7 +86,7 @@ class DltColumns:
         return hints
 
     def table_hints(self, table: str) -> dict[str, Any]:
-        """What dlt must store with the table for the next `DltColumns`."""
+        """Return the table hint with the columns' owners, which dlt stores for the next load."""
         return {_OWNERS: dict(self._owners.get(table, {}))}
 
     def checked(
@@ -90,7 +96,10 @@ class DltColumns:
         schemas: Mapping[str, Schema | None],
         key: Sequence[str],
     ) -> dict[str, Any]:
-        """A row with values that dlt stores as they are. Raises `DataError`, and then adds no column."""
+        """Return the row with its values converted so that dlt stores them unchanged.
+
+        Raises `DataError` if that is not possible. A refused row adds no column.
+        """
         self._new: dict[tuple[str, str], Type] = {}
         self._claims: dict[str, list[str]] = {}
         self._known_owners = self._owners.setdefault(table, {})
@@ -110,7 +119,10 @@ class DltColumns:
         return made
 
     def _check_key(self, table: str, key: Mapping[str, Any]) -> None:
-        """dlt would fail the whole load for a row that leaves a column of the key null."""
+        """Raise `DataError` unless the row fills exactly the key columns of the table.
+
+        dlt would fail the entire load for one row that leaves a key column null.
+        """
         known = self._keys.get(table) or set(key)
         if known != key.keys():
             raise MismatchError(
@@ -141,7 +153,11 @@ class DltColumns:
         value: Any,
         seen: set[str],
     ) -> Any:
-        """`path` has dlt's names within `table`, and `field` the record's own from its top."""
+        """Check and convert a value, and recursively the values nested in it.
+
+        `path` is the value's path within `table`, in dlt's normalised names. `field` is its path
+        from the top of the record, in the record's names.
+        """
         inner = schema and schema.values
         if isinstance(value, dict) and not (schema and schema.name == VARIABLE_DECIMAL):
             kinds = schema.by_name if schema else {}
@@ -161,7 +177,8 @@ class DltColumns:
             self._claim(child, field)
             return [self._walk(child, _item_path(v), field, inner, v, set()) for v in value]
         column = self._path(*(path or ("value",)))
-        if path:  # also for a null, which would replace the other field's value
+        # A null claims the column too, because it would replace the other field's value.
+        if path:
             self._claim(f"{table}.{column}", field)
         if value is None:
             return None
@@ -180,14 +197,14 @@ class DltColumns:
             made = converter(schema, kind)(value)
         except MISFITS:
             if kind.kind == "integer" and type(value) is float and abs(value) < 2**53:
-                variant = table, self._path(column, "v_double")  # where dlt puts it
+                variant = table, self._path(column, "v_double")  # dlt's extra column for fractions
                 if variant not in self._kinds:
                     self._new[variant] = _TYPES["double"]
                 return value
             made = self._adjustments.fit(field, schema, kind, value, key=field in self._key)
-        if (
-            made == b""
-        ):  # dlt loses the type of empty bytes, but reads text as base64 into its column
+        if made == b"":
+            # dlt loses the type of empty bytes. It decodes text for a binary column as base64, so
+            # an empty string stores the right value.
             if table != self._root:
                 raise DataError(f"dlt can't store the empty bytes in the list of {column!r}")
             return ""
@@ -197,7 +214,8 @@ class DltColumns:
 
     def _first_type(self, table: str, schema: Schema | None, value: Any) -> Type:
         need = types.type_of_schema(schema) if schema else types.type_of_value(value)
-        if need.zoned and not need.name:  # Debezium's text of an instant stays text
+        # Debezium's ZonedTimestamp is text, and stays text.
+        if need.zoned and not need.name:
             return types.TEXT
         kind = _TYPES[_NAMES.get(need.kind, "text")]
         if need.kind != "decimal":

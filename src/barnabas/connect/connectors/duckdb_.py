@@ -1,4 +1,11 @@
-"""Writes topics to the tables of a DuckDB file. Rows and offsets share a transaction."""
+"""A sink that writes topics to the tables of a DuckDB file, exactly once.
+
+Rows and their Kafka offsets are written in the same transaction. The offsets are kept in the table
+`_connect_offsets`, and a task resumes from them in preference to its consumer group's offsets.
+
+Before each write, the task checks that the stored offsets are still those that it last saw. If
+another task has moved them, it raises `Superseded` and resumes from the new ones.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +39,10 @@ OFFSETS_TABLE: Final = "_connect_offsets"
 
 @contextmanager
 def _opened(config: Config, context: Context) -> Iterator[Any]:
-    """DuckDB locks the file against other processes, so it is open only while writing."""
+    """Open the database for one operation, and create or upgrade the table of offsets.
+
+    DuckDB locks the file against other processes, so the sink does not keep it open between writes.
+    """
     duckdb, path = require("duckdb", "duckdb"), context.path(config["database"])
     try:
         with duckdb.connect(str(path)) as db:
@@ -61,14 +71,14 @@ def _store(db: Any, connector: str, name: TopicPartition, at: Position | None) -
 
 
 class DuckDbSink(WarehouseSink):
-    """Creates tables and adds columns as records need them. It has one task.
+    """Writes topics to the tables of a DuckDB file. It runs one task.
 
-    A key that is not a struct needs one name in `pk.fields`. An integer column that the sink made
-    becomes DOUBLE when a fraction arrives.
+    It creates tables and adds columns as records need them. An integer column that the sink created
+    becomes DOUBLE when a fractional number arrives. If the record's key is not a struct,
+    `pk.fields` must give one column name for it.
 
     A table with a UNIQUE constraint, a foreign key or a collation is upserted row by row, which is
-    slow. DuckDB can't suspend foreign keys, so
-    `foreign.keys.drop=true` removes them.
+    slow. DuckDB can't suspend foreign keys, but `foreign.keys.drop=true` removes them.
     """
 
     settings = (
@@ -78,14 +88,15 @@ class DuckDbSink(WarehouseSink):
             "foreign.keys.drop",
             "boolean",
             False,
-            "Remove the foreign keys from and to the sink's tables for good. DuckDB can't suspend them.",
+            "Permanently remove the foreign keys from and to the sink's tables. DuckDB can't "
+            "suspend them.",
         ),
         ON_RESTORE,
     )
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """The libraries and the file's folder must be there."""
+        """Check that DuckDB and pyarrow are installed, and that the file's folder exists."""
         super().validate(config, context)
         require("duckdb", "duckdb")
         require("pyarrow", "duckdb")
@@ -95,7 +106,7 @@ class DuckDbSink(WarehouseSink):
 
     @classmethod
     def task_configs(cls, config: Config, context: Context) -> Sequence[Mapping[str, str]]:
-        """A file has one writer."""
+        """Run a single task, because a DuckDB file can have only one writer."""
         del config, context
         return [{}]
 
@@ -103,7 +114,7 @@ class DuckDbSink(WarehouseSink):
     def alter_offsets(
         cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
     ) -> bool:
-        """Remove the offsets from the database, so that the consumer group's apply."""
+        """Remove the offsets from the database, so that the consumer group's offsets apply."""
         with _opened(config, context) as db:
             db.begin()
             for name, _ in offsets:
@@ -112,11 +123,11 @@ class DuckDbSink(WarehouseSink):
         return True
 
     def start(self) -> None:
-        """See `Connector`."""
+        """Start with no known offsets. `open` reads them from the database."""
         self._stored: dict[TopicPartition, int] = {}
 
     def table_id(self, topic: str) -> str:
-        """DuckDB ignores case."""
+        """Return the table's name in lower case, because DuckDB ignores case."""
         return self.table_of(topic).lower()
 
     def _positions(self, db: Any) -> dict[TopicPartition, Position]:
@@ -126,7 +137,7 @@ class DuckDbSink(WarehouseSink):
         return {(row[0], row[2]): Position(*row[1:]) for row in rows}
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
-        """Go on where the database says."""
+        """Return the offsets stored in the database, so that the task resumes from them."""
         context, config, stored = self.context, self.config, {}
         with _opened(config, context) as db:
             db.begin()
@@ -141,7 +152,10 @@ class DuckDbSink(WarehouseSink):
         return stored
 
     def write(self, batches: Sequence[Batch]) -> None:
-        """One transaction for all tables, unless a table must be changed or a row is refused."""
+        """Write the batches and their offsets, normally in one transaction for all tables.
+
+        More transactions are needed if a table must be altered or DuckDB refuses a row.
+        """
         from barnabas.connect.connectors.duckdb_tables import DuckDbTables
 
         context, end = self.context, next_offsets(batches)

@@ -1,4 +1,4 @@
-"""The tables of an open DuckDB file as a `Target`."""
+"""Describes, alters and writes the tables of an open DuckDB file, for the DuckDB sink."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ duckdb: Any = require("duckdb", "duckdb")
 _BITS: Final = {"TINYINT": 8, "SMALLINT": 16, "INTEGER": 32, "BIGINT": 64, "HUGEINT": 128}
 _STAMPS: Final = TIMESTAMPS.but(special=True)
 _LONGEST_US: Final = 2**63 // 1000
-"""Arrow's intervals count nanoseconds."""
+"""The longest interval in microseconds. Arrow counts intervals in 64 bits of nanoseconds."""
 _TYPES: Final = {
     **{name: types.integer(bits) for name, bits in _BITS.items()},
     **{f"U{name}": types.integer(bits, unsigned=True) for name, bits in _BITS.items()},
@@ -70,12 +70,12 @@ _OF_TABLE: Final = f"lower(table_name) = lower(?) AND {_OF_SCHEMA}"
 
 
 def quoted(name: str) -> str:
-    """Any text as an SQL identifier."""
+    """Quote any text as an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
 
 
 def _type(kind: Any) -> Type:
-    """From DuckDB's own description of a type."""
+    """Convert one of DuckDB's type objects to a `Type`."""
     found = _TYPES.get(str(kind), Type("other", scale=6 if "TIME" in str(kind) else None))
     if kind.id in ("decimal", "enum", "struct", "list", "array", "map"):
         parts = dict(kind.children)
@@ -96,7 +96,7 @@ def _type(kind: Any) -> Type:
 
 
 def _spelled(kind: Type) -> str:
-    """The type of a new column for values of `kind`."""
+    """Return the SQL type of a new column for values of `kind`."""
     if kind.kind == "integer":
         return next(name for name, bits in _BITS.items() if (kind.high or 0) < 2 ** (bits - 1))
     if kind.kind == "decimal" and (decimal := types.decimal_38(kind)):
@@ -113,19 +113,22 @@ def _spelled(kind: Type) -> str:
 
 
 class DuckDbTables(Transactions):
-    """Nobody else can change the file while it is open, so each table is described once."""
+    """Implements `exact.tables.Target` for an open DuckDB file.
+
+    No other process can change the file while it is open, so table descriptions are cached.
+    """
 
     case_sensitive = False
 
     def __init__(
         self, db: Any, context: SinkContext, orphans: Orphans, store: Callable[[Offsets], None]
     ) -> None:
-        """`store` writes offsets in the open transaction."""
+        """`store` is a function that writes offsets within the current transaction."""
         super().__init__(context, orphans)
         self._db, self._store = db, store
         self._tables: dict[str, Table | None] = {}
         self.stored_offsets: Offsets = {}
-        """What the transactions so far have stored."""
+        """The offsets that this object's transactions have committed so far."""
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
@@ -134,12 +137,12 @@ class DuckDbTables(Transactions):
             yield
             self._db.commit()
         except BaseException:
-            with suppress(duckdb.Error):  # a failed commit has ended it
+            with suppress(duckdb.Error):  # a failed commit has already rolled back
                 self._db.rollback()
             raise
 
     def describe(self, table: str) -> Table | None:
-        """See `Target`."""
+        """Return the table's columns, or None if the table does not exist."""
         if table not in self._tables:
             query = (
                 "SELECT column_name, comment, column_default IS NOT NULL, is_nullable "
@@ -162,7 +165,7 @@ class DuckDbTables(Transactions):
         return self._tables[table]
 
     def _created(self, table: str) -> str:
-        """The statements that made a table and its indexes."""
+        """Return the CREATE statements of a table and its indexes."""
         query = (
             f"SELECT sql FROM duckdb_tables() WHERE {_OF_TABLE} "
             f"UNION ALL SELECT sql FROM duckdb_indexes() WHERE {_OF_TABLE}"
@@ -170,9 +173,10 @@ class DuckDbTables(Transactions):
         return " ".join(row[0] or "" for row in self._db.execute(query, [table, table]).fetchall())
 
     def drop_foreign_keys(self, tables: set[str]) -> None:
-        """Remove the keys from and to `tables`, which are in lower case.
+        """Remove the foreign keys from and to `tables`, whose names must be in lower case.
 
-        DuckDB can't drop a constraint, so their tables are copied, and so are those that refer to them.
+        DuckDB can't drop a constraint. Each table that has such a key is therefore dropped and
+        rebuilt from a copy, and so is every table that refers to a rebuilt one.
         """
         query = (
             "SELECT lower(table_name), lower(referenced_table), constraint_text "
@@ -184,7 +188,8 @@ class DuckDbTables(Transactions):
         for name in TopologicalSorter(parents).static_order():
             dropped = [text for c, p, text in keys if c == name and tables & {c, p}]
             if dropped or copied.keys() & parents.get(name, ()):
-                # DuckDB 1 has no text for a key to the table itself, so a copy always loses that.
+                # DuckDB 1 has no SQL text for a foreign key from a table to itself, so rebuilding a
+                # table always loses such a key.
                 copied[name] = dropped or [text for c, _, text in keys if c == name and not text]
         created = {name: self._created(name) + self._comments(name) for name in copied}
         with self._transaction():
@@ -207,7 +212,7 @@ class DuckDbTables(Transactions):
                 self._db.execute(created[name])
 
     def _comments(self, table: str) -> str:
-        """The statements that made the comments of a table and its columns."""
+        """Return the statements that restore the comments of a table and its columns."""
         query = (
             f"SELECT NULL, comment FROM duckdb_tables() WHERE {_OF_TABLE} "
             f"UNION ALL SELECT column_name, comment FROM duckdb_columns() WHERE {_OF_TABLE}"
@@ -221,15 +226,19 @@ class DuckDbTables(Transactions):
         return statements
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """See `Target`."""
+        """Return the type of the column that would be created for values of `kind`."""
         del key
         return _type(self._db.sqltype(_spelled(kind)))
 
     def java_type(self, schema: Schema | None, value: Any, *, key: bool) -> Type | None:
-        """Java has no such sink."""
+        """Return None: there is no Java sink for DuckDB whose types would have to be matched."""
 
     def alter(self, table: str, alteration: Alteration) -> None:
-        """DuckDB can't commit a table that was altered after rows were deleted from it."""
+        """Create a table, or add and widen its columns, in a separate transaction.
+
+        Pending changes are committed first. DuckDB can't commit a transaction that alters a table
+        after deleting rows from it.
+        """
         self.commit()
         known, name = self.describe(table), quoted(table)
         new = [f"{quoted(column.name)} {column.type}" for column in alteration.added]
@@ -253,7 +262,10 @@ class DuckDbTables(Transactions):
         self._tables.clear()
 
     def _widen(self, table: str, old: Column, new: Column) -> None:
-        """A number goes by its digits, so that 0.1 stays 0.1."""
+        """Change a column's type, unless that would change a stored value.
+
+        Numbers are cast through their text, so that 0.1 stays 0.1.
+        """
         name, via = quoted(old.name), "::VARCHAR" if old.type.kind in types.NUMBERS else ""
         back = f"TRY_CAST(TRY_CAST({name}{via} AS {new.type}){via} AS {old.type})"
         if self._db.execute(
@@ -265,14 +277,18 @@ class DuckDbTables(Transactions):
         )
 
     def transact(self, changes: Sequence[Change], offsets: Offsets) -> None:
-        """See `Transactions`."""
+        """Apply the changes and store the offsets in one transaction.
+
+        Raises `DataError`, and stores nothing, if DuckDB refuses a row.
+        """
         tables: dict[str, list[Change]] = {}
         for change in changes:
             tables.setdefault(change.table, []).append(change)
         try:
             with self._transaction():
                 for table, own in tables.items():
-                    # Such rows affect each other, so no change may be skipped or moved.
+                    # With these constraints, rows with different keys affect each other. Each
+                    # change is then applied separately and in order.
                     in_order = own[-1].action != "insert" and re.search(
                         "UNIQUE|REFERENCES|COLLATE", self._created(table)
                     )
@@ -296,7 +312,7 @@ class DuckDbTables(Transactions):
         self.stored_offsets = {**self.stored_offsets, **offsets}
 
     def _run(self, table: Table, columns: Mapping[str, Sequence[object]], statement: str) -> int:
-        """Run a statement in which "connect rows" has these columns. Returns its count of rows."""
+        """Run a statement that reads `columns` from the view "connect rows". Return its row count."""
         arrays = {
             name: to_array(values, table.by_name[name].type) for name, values in columns.items()
         }
@@ -309,7 +325,11 @@ class DuckDbTables(Transactions):
         return {row[0] for row in self._db.execute(query).fetchall()}
 
     def _in_place(self, name: str, table: Table, net: Net, same: str) -> Net:
-        """A row that a foreign key refers to can't be deleted and inserted, so it is updated."""
+        """Turn the upserts of existing rows into updates.
+
+        An upsert normally deletes the row and inserts it again. DuckDB refuses that for a row that
+        a foreign key refers to.
+        """
         keys = keys_of(net, net.rows)
         arrays = {n: to_array(values, table.by_name[n].type) for n, values in keys.items()}
         self._db.register("connect rows", pa.table(arrays | {"connect at": range(len(net.rows))}))
@@ -360,7 +380,10 @@ def _grouped(
 
 
 def _is_generated(name: str, kind: Any, created: str) -> bool:
-    """The catalog shows a generated column's expression as its default."""
+    """Return whether the table's CREATE statement declares the column as generated.
+
+    The catalog can't say, because it shows a generated column's expression as a default.
+    """
     return any(
         f"{before}{each} {kind} GENERATED ALWAYS" in created
         for each in (name, quoted(name))

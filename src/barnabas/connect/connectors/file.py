@@ -32,8 +32,10 @@ def _check_file(config: Config, context: Context) -> None:
 
 
 class FileSource(Source):
-    """Follows one file. Its offset is the byte position after the last complete line, with a digest
-    that tells the file from one that has taken its place.
+    """Reads the lines of one file, and follows the file as it grows.
+
+    The offset is the byte position after the last complete line. It includes a digest of sampled
+    content, by which the source notices that the file was replaced.
 
     A file that was truncated or replaced is read from its start, with a warning. Unlike in Java, a
     UTF-8 byte order mark is skipped.
@@ -51,7 +53,7 @@ class FileSource(Source):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Standard input can't be read again, so it can't be exactly once."""
+        """Check the path. Refuse exactly-once for standard input, which can't be read again."""
         _check_file(config, context)
         if config["file"] is None and config.get("exactly.once.support") == "required":
             raise ConfigError("exactly.once.support", "standard input can't be read exactly once")
@@ -83,12 +85,12 @@ class FileSource(Source):
         self._sample: Sample | None = None
         self._rest = b""
         self._is_ending = False
-        """The open file has been read to its end, and another one has its name."""
+        """True once the open file has been read to its end and its name belongs to a new file."""
         self._regular = False
         self._warned: set[str] = set()
 
     def poll(self) -> Polled:
-        """The complete lines of the next block."""
+        """Read the next block, and return its complete lines."""
         data = self._read()
         if data is None:
             return None
@@ -133,7 +135,11 @@ class FileSource(Source):
         return self._sample
 
     def _is_same_content(self, fd: int) -> bool:
-        """Whether the file has what was read from it, before a restart too."""
+        """Return whether the file still has the content that was read from it.
+
+        It compares samples from the start and from just before the position. After a restart, the
+        digest in the stored offset stands in for the samples.
+        """
         size = min(self._position, SAMPLE_BYTES)
         found = Sample(pread(fd, size, 0), pread(fd, size, self._position - size))
         expected = self._digest if self._sample is None else self._sample.digest
@@ -150,7 +156,7 @@ class FileSource(Source):
         self._position, self._rest, self._sample = 0, b"", Sample()
 
     def _is_replaced(self, fd: int) -> bool:
-        """Whether the name leads to another file, which has been written."""
+        """Return whether the configured name refers to a different file that is not empty."""
         try:
             status = os.stat(self._name)
         except OSError:
@@ -173,7 +179,7 @@ class FileSource(Source):
         return values
 
     def _read(self) -> bytes | None:
-        """The unfinished line and what has come since; None if nothing has."""
+        """Return the incomplete last line plus the new bytes, or None if there are no new bytes."""
         if self._is_ending:
             self.stop()
             self._start_again()
@@ -232,8 +238,8 @@ class FileSource(Source):
 class FileSink(Sink):
     """Appends each value to a file as a line.
 
-    It creates the file again if it was renamed or deleted, and ends a line that a crash left
-    unfinished.
+    If the file is renamed or deleted, the sink creates it again. If a crash left the last line
+    unfinished, the sink adds a line end before it continues.
     """
 
     settings = (
@@ -245,7 +251,7 @@ class FileSink(Sink):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """The path must not be a folder."""
+        """Check that the path is allowed and is not a folder."""
         _check_file(config, context)
 
     def start(self) -> None:
@@ -280,7 +286,7 @@ class FileSink(Sink):
         self._open()
 
     def put(self, batch: Batch) -> None:
-        """One write per batch, so that the lines of several tasks don't mix."""
+        """Append a batch with a single write, so that the lines of several tasks don't mix."""
         self._follow_name()
         assert self._fd is not None
         try:
@@ -305,7 +311,7 @@ class FileSink(Sink):
 
 def _lacks_line_end(path: Path) -> bool:
     if path.is_file():
-        with suppress(OSError), path.open("rb") as file:  # an empty file can't seek there
+        with suppress(OSError), path.open("rb") as file:  # the seek fails for an empty file
             file.seek(-1, os.SEEK_END)
             return file.read(1) != b"\n"
     return False

@@ -1,4 +1,4 @@
-"""Whether a file is still being written, so that its last line may be incomplete."""
+"""Detects whether a file is still open for writing, in which case its last line may be incomplete."""
 
 from __future__ import annotations
 
@@ -7,17 +7,24 @@ import sys
 from typing import IO, Final
 
 WRITER_WAIT_MS: Final = 600_000
-"""The longest wait for a silent writer to close its file. NFS may report one that is not there."""
+"""How long to wait for a writer that has stopped writing to close its file.
+
+The wait needs a limit, because NFS may report a writer that does not exist.
+"""
 
 
 def has_writer(file: IO[bytes]) -> bool:
-    """Whether a process has the file open for writing. Linux reveals that to the file's owner."""
+    """Return whether any process has the file open for writing.
+
+    This works only on Linux, and only for the file's owner. Otherwise the result is False.
+    """
     if sys.platform != "linux":
         return False
     import fcntl
 
     try:
-        # A writer that comes while the lease is held sends a signal, and SIGIO would end the worker.
+        # Linux refuses a read lease on a file that has a writer. A writer that opens the file
+        # during the lease triggers a signal. The default, SIGIO, would kill the worker.
         fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)
         fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
         fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_UNLCK)

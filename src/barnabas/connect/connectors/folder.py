@@ -1,8 +1,27 @@
 """Reads the CSV, JSON Lines and Parquet files that appear in a folder, oldest first.
 
-A file's offset counts its rows and has a digest of its content. So a file that has grown is
-continued, one that was replaced is read again, and one that was only touched is not. The end of a
-file ends a row only once the file looks finished; if it grows even so, that row is sent again.
+Each file is one source partition. Its offset has these fields:
+
+| rows               how many rows have been read, including bad ones
+| sent               how many of them were passed to the worker as records
+| refused            how many were bad records, here or later in the worker
+| size, digest       the length and hash of the content that was read
+| modified, changed  the file's mtime and ctime, which show cheaply that it is unchanged
+| done               the file was read to its end, and looked finished
+| growing            the file was read to its last line end, and may still be written to
+| failed             the file was unreadable or had only bad rows; holds a digest of the config
+
+When a file changes, the digest decides what happens. If the old content is still at the start of
+the file, reading continues after `rows`. Otherwise the file was replaced, and is read from its
+start. A file that was only touched sends nothing again. A failed file is also retried when the
+config changes.
+
+A last row without a line end may be incomplete, so it is sent only once the file looks finished. If
+that row grows later anyway, it is sent again in full.
+
+`cleanup.policy` moves or deletes a file only after an offset with `done` is committed, and only if
+the file has not changed since. A file with `failed` or `refused` is kept, because some of its rows
+are not in Kafka.
 """
 
 from __future__ import annotations
@@ -63,49 +82,110 @@ def _check_glob(pattern: str) -> None:
 
 
 class FolderSource(Source):
-    """One record per row. The header `file` has the file's path inside the folder.
+    """Reads the CSV, JSON Lines and Parquet files in a folder, and writes one record per row.
 
-    Files are read oldest first, and text may be gzipped. Names that begin with `.`, `_` or `~$`, or
-    end in `.tmp`, `.part` or `.crdownload`, are left out. A file that can't be read, or whose
-    `${file}` gives another name's topic, is one bad record. An unreadable file is tried again when
-    it or the config changes.
+    The header `file` has the file's path inside the folder. Files are read oldest first, and text
+    files may be gzipped. Names that begin with `.`, `_` or `~$`, or end in `.tmp`, `.part` or
+    `.crdownload`, are ignored.
+
+    A file that can't be read counts as one bad record. It is tried again when the file or the
+    config changes. A file also counts as one bad record if `${file}` turns its name into the same
+    topic as a different name.
 
     `csv.types` takes `int8` to `int64`, `float64`, `decimal(PLACES)`, `boolean`, `date`,
     `timestamp` and `timestamp(6)`. An ambiguous `1,234` needs `csv.decimal.separator`, and
-    `01/02/2024` needs `csv.date.format`. A local time that the clocks skip or repeat is a bad
+    `01/02/2024` needs `csv.date.format`. A local time that a clock change skips or repeats is a bad
     record.
 
-    A last row without a line end waits for five times `file.minimum.age.ms`. On Linux, that row and
-    the cleanup wait up to 10 minutes for the writer to close the file, if the worker's user owns
-    it. If the row grows later, it is sent again whole.
+    A last row without a line end is held back for five times `file.minimum.age.ms`. On Linux, if
+    the worker's user owns the file, that row and the cleanup also wait up to 10 minutes for the
+    writer to close the file. If the row grows after it was sent, it is sent again in full.
 
-    Parquet keeps its types. A `parquet.time.unit` of `us` or `ns` gives Debezium's time types. A
-    file with finer times than the unit is one bad record.
+    Parquet columns keep their types. Setting `parquet.time.unit` to `us` or `ns` gives Debezium's
+    time types. A file with times more precise than that unit counts as one bad record.
     """
 
     settings = (
         Setting("folder", "path", doc="The folder to watch.", aliases=("input.path",)),
-        Setting("files", default="*", doc="A glob inside the folder.", check=_check_glob),
+        Setting(
+            "files",
+            default="*",
+            doc="The files to read, as a glob inside the folder.",
+            check=_check_glob,
+        ),
         Setting("topic", doc="The topic; ${file} stands for the file's name without suffixes."),
         Setting(
             "format",
             default="auto",
-            doc="The files' format; auto goes by the suffix.",
+            doc="The format of the files. With auto, each file's suffix decides.",
             choices=("auto", "csv", "jsonl", "parquet"),
         ),
         Setting("key.field", default=None, doc="The column that becomes the key."),
-        Setting("encoding", default=None, doc="If not UTF-8 or UTF-16.", check=_check_encoding),
-        Setting("csv.separator", default=None, doc="Detected if unset.", check=_check_separator),
-        Setting("csv.columns", "list", (), "The columns of files that have no header."),
-        Setting("csv.skip.rows", "int", None, "Title rows; detected if unset.", minimum=0),
-        Setting("csv.types", "list", (), "COLUMN:TYPE pairs; the rest is text.", check=parse_types),
-        Setting("csv.null.values", "list", (), "Cells that stand for null, such as NA."),
-        Setting("csv.decimal.separator", default=None, doc="Of numbers.", choices=(".", ",")),
-        Setting("csv.date.format", default=None, doc="As dd.MM.yyyy.", check=DatePattern),
-        Setting("csv.timestamp.format", default=None, doc="If not ISO 8601.", check=DatePattern),
-        Setting("timezone", default="UTC", doc="Of timestamps that name none.", check=time_zone),
-        Setting("parquet.time.unit", default="ms", doc="Of times.", choices=("ms", "us", "ns")),
-        Setting("file.minimum.age.ms", "long", 2000, "Wait until a file is this old.", minimum=0),
+        Setting(
+            "encoding",
+            default=None,
+            doc="The encoding of text files that are neither UTF-8 nor UTF-16.",
+            check=_check_encoding,
+        ),
+        Setting(
+            "csv.separator",
+            default=None,
+            doc="The character between CSV cells, or the word tab. Detected if unset.",
+            check=_check_separator,
+        ),
+        Setting("csv.columns", "list", (), "The column names, for CSV files that have no header."),
+        Setting(
+            "csv.skip.rows",
+            "int",
+            None,
+            "How many rows to skip above the CSV header. Detected if unset.",
+            minimum=0,
+        ),
+        Setting(
+            "csv.types",
+            "list",
+            (),
+            "The types of CSV columns, as COLUMN:TYPE pairs. Other columns are text.",
+            check=parse_types,
+        ),
+        Setting("csv.null.values", "list", (), "Cell values that mean null, such as NA."),
+        Setting(
+            "csv.decimal.separator",
+            default=None,
+            doc="The decimal separator of CSV numbers. If unset, it is inferred from each number.",
+            choices=(".", ","),
+        ),
+        Setting(
+            "csv.date.format",
+            default=None,
+            doc="The pattern of CSV dates, such as dd.MM.yyyy. ISO 8601 if unset.",
+            check=DatePattern,
+        ),
+        Setting(
+            "csv.timestamp.format",
+            default=None,
+            doc="The pattern of CSV timestamps. ISO 8601 if unset.",
+            check=DatePattern,
+        ),
+        Setting(
+            "timezone",
+            default="UTC",
+            doc="The time zone of CSV timestamps that don't state one.",
+            check=time_zone,
+        ),
+        Setting(
+            "parquet.time.unit",
+            default="ms",
+            doc="The unit in which Parquet's times and timestamps are sent.",
+            choices=("ms", "us", "ns"),
+        ),
+        Setting(
+            "file.minimum.age.ms",
+            "long",
+            2000,
+            "Read a file only when it has not been modified for this long.",
+            minimum=0,
+        ),
         Setting("scan.interval.ms", "long", 1000, "How often to list the folder.", minimum=0),
         Setting(
             "cleanup.policy",
@@ -121,7 +201,7 @@ class FolderSource(Source):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Moving needs a folder to move to."""
+        """Check `folder`, and that `cleanup.policy=move` has a usable `finished.path`."""
         folder = context.path(config["folder"])
         if folder.is_file():
             raise ConfigError(
@@ -146,15 +226,15 @@ class FolderSource(Source):
         return True
 
     def start(self) -> None:
-        """Finish the cleanup that a crash interrupted."""
+        """Load the stored offsets, and finish any cleanup that a crash interrupted."""
         self._folder = self.context.path(self.config["folder"])
         finished = self.config["finished.path"]
         self._finished = finished and self.context.path(finished)
         self._offsets = {p["file"]: o for p, o in self.context.offsets() if o and "file" in p}
         self._stems = {self._topic(n): _stem(n) for n, o in self._offsets.items() if o["rows"]}
-        """By topic, the name without suffixes of the files that go there."""
+        """For each topic, the stem (the name without suffixes) of the files that are sent to it."""
         self._refused = Counter({name: o.get("refused", 0) for name, o in self._offsets.items()})
-        """By file, the rows that were set aside as bad, here or by the worker."""
+        """For each file, the number of rows that this task or the worker treated as bad records."""
         texts = repr(sorted(self.config.raw.items()))
         self._settings_digest = hashlib.sha256(texts.encode()).hexdigest()[:16]
         self._queue: deque[str] = deque()
@@ -165,7 +245,7 @@ class FolderSource(Source):
         self.commit(self.context.offsets())
 
     def poll(self) -> Polled:
-        """The next rows of the current file."""
+        """Return the next rows of the current file. Scan the folder if no file is queued."""
         if self._reading is None and not self._queue:
             self._scan()
         batches: list[Batch] = []
@@ -205,7 +285,7 @@ class FolderSource(Source):
         self.context.unfinished = waits
 
     def _is_settled(self, name: str, status: os.stat_result) -> bool:
-        """Whether reading the file again would give nothing new."""
+        """Return whether a file can be skipped, because reading it again would give nothing new."""
         known = self._offsets.get(name)
         if known is None or not _is_read(known, status):
             return False
@@ -229,7 +309,10 @@ class FolderSource(Source):
             return self._grows(file, os.fstat(file.fileno()))
 
     def _grows(self, file: IO[bytes], status: os.stat_result) -> bool:
-        """Whether to wait before the last row is sent, or before the file is removed."""
+        """Return whether the file may still be being written.
+
+        If so, an unterminated last row is held back and the file is not cleaned up yet.
+        """
         age, cut = _age_ms(status), ends_inside_line(file, status.st_size)
         if cut and age < LAST_ROW_AGES * self.config["file.minimum.age.ms"]:
             return True
@@ -240,7 +323,10 @@ class FolderSource(Source):
         return str(self.config["topic"]).replace("${file}", topic_name(_stem(name)))
 
     def _check_topic(self, name: str, topic: str) -> None:
-        """Names that differ only in characters that a topic can't have must not share one."""
+        """Raise `DataError` if `${file}` gives this file the topic of a file with another stem.
+
+        That happens when two names differ only in characters that a topic's name can't have.
+        """
         other = self._stems.setdefault(topic, _stem(name))
         if other != _stem(name) and "${file}" in self.config["topic"]:
             raise DataError(
@@ -272,7 +358,8 @@ class FolderSource(Source):
                     yield self._batch(name, topic, Chunk(chunk.schema, rows), offset)
         if not offset["rows"] and "failed" not in offset and not growing:
             self._warn(f"{name} has no rows")
-        if offset["rows"] and not offset["sent"]:  # every row was bad, so the config may be wrong
+        # Every row was bad, so the config may be wrong. Retry the file when the config changes.
+        if offset["rows"] and not offset["sent"]:
             offset["failed"] = self._settings_digest
         offset |= {"rows": max(skip, offset["rows"]), "growing" if growing else "done": True}
         self.context.unfinished |= growing
@@ -282,13 +369,14 @@ class FolderSource(Source):
     def _start_of(
         self, name: str, file: IO[bytes], status: os.stat_result, kind: str
     ) -> dict[str, Any]:
-        """The offset from which to read the file."""
+        """Build the offset for a new read of the file. Its `rows` is the number of rows to skip."""
         known, size = self._offsets.get(name, {"rows": 0}), status.st_size
         digest = known.get("digest") if _is_unchanged(known, status) else _digest(file, size)
         grown = known.get("size", size) < size and _digest(file, known["size"]) == known["digest"]
         continued = grown or known.get("digest") in (None, digest)
         if self.config["cleanup.policy"] != "none" and "done" in known and not _is_kept(known):
-            continued = False  # that file was removed, so this is a new delivery under its name
+            # The finished file was cleaned up, so this is a new file with the same name.
+            continued = False
         if not continued:
             self.context.log.info("%s was replaced; reading it from the start", name)
         rows, sent = (known["rows"], known.get("sent", known["rows"])) if continued else (0, 0)
@@ -313,7 +401,7 @@ class FolderSource(Source):
         }
 
     def _was_cut(self, file: IO[bytes], known: Position, kind: str) -> bool:
-        """Whether the last row that was read had no line end, and has grown since."""
+        """Return whether the last row that was read had no line end, and has grown since."""
         size = known["size"]
         goes_on = not pread(file.fileno(), 4, size).lstrip(b"\0").startswith((b"\n", b"\r"))
         if "growing" in known or not goes_on or not ends_inside_line(file, size):
@@ -327,14 +415,15 @@ class FolderSource(Source):
     def _next(
         self, chunks: Iterator[Chunk], name: str, topic: str, offset: dict[str, Any], growing: bool
     ) -> Chunk | None:
-        """The next chunk; None at the end, or once a file that can't be read is reported."""
+        """Return the next chunk. Return None at the end, or after reporting a read error."""
         try:
             self._check_topic(name, topic)
             chunk = next(chunks, None)
             if chunk and chunk.schema and self.config["key.field"]:
                 find_column(self.config["key.field"], list(chunk.schema.by_name), "key.field")
         except DataError as error:
-            if growing:  # it is reported if it is still there when the file is finished
+            # The error is reported later if the finished file still has it.
+            if growing:
                 return None
             rest = f" after row {offset['rows']}" if offset["rows"] else ""
             record = Record(topic, None, headers=[("file", shown := path_text(name))])
@@ -378,7 +467,11 @@ class FolderSource(Source):
         )
 
     def settled(self, partition: Position, offset: Position, refused: int) -> Position:
-        """Count the rows that a transform, a converter or the broker refused; see `CountsRefusals`."""
+        """Add to an offset the rows that a transform, a converter or the broker refused.
+
+        The worker calls this before it stores the offset (see `CountsRefusals`). A file with
+        refused rows is not cleaned up.
+        """
         name = partition["file"]
         if not refused + self._refused[name]:
             return offset
@@ -441,7 +534,10 @@ def _regular(path: Path) -> os.stat_result | None:
 
 
 def _is_unchanged(offset: Position, status: os.stat_result) -> bool:
-    """A copy can keep size and time of modification, but not the time of the inode's change."""
+    """Return whether the file has the size and times that the offset recorded.
+
+    The ctime is compared too. A replacement can preserve the size and mtime, but not the ctime.
+    """
     stamp = status.st_size, str(status.st_mtime_ns), str(status.st_ctime_ns)
     return (offset.get("size"), offset.get("modified"), offset.get("changed", stamp[2])) == stamp
 
@@ -455,6 +551,7 @@ def _failed_before(name: str) -> str:
 
 
 def _is_kept(offset: Position) -> bool:
+    """Return whether cleanup must keep the file, because not all of its rows are in Kafka."""
     return "failed" in offset or "refused" in offset
 
 

@@ -31,7 +31,7 @@ _TOTAL: Final = re.compile(r"(grand )?totals?:?|summe?:?|gesamt:?", re.IGNORECAS
 
 
 class BadRow(NamedTuple):
-    """A row that can't be read, in the place of its value."""
+    """Stands in a chunk for a row that can't be read, with the row's content and the reason."""
 
     content: bytes
     reason: str
@@ -45,7 +45,7 @@ class Chunk(NamedTuple):
 
 
 def format_of(name: str) -> str | None:
-    """The format that a file's name says it has."""
+    """Return the format that a file's suffix indicates, or None if the suffix is unknown."""
     return SUFFIXES.get(Path(name.lower().removesuffix(".gz")).suffix)
 
 
@@ -58,9 +58,10 @@ def read_chunks(
     *,
     growing: bool = False,
 ) -> Iterator[Chunk]:
-    """The rows in the first `size` bytes. Raises `DataError` if the rest can't be read.
+    """Yield the rows in the first `size` bytes of a file, in chunks.
 
-    In a file that is `growing`, the end does not complete a row.
+    If the file is `growing`, a last row without a line end is left out. Raises `DataError` at the
+    point from which the file can't be read.
     """
     file.seek(0)
     try:
@@ -79,7 +80,7 @@ def read_chunks(
 
 
 def ends_inside_line(file: IO[bytes], size: int) -> bool:
-    """Whether the first `size` bytes are plain text whose last line has no end."""
+    """Return whether the first `size` bytes are uncompressed text whose last line has no line end."""
     packed = pread(file.fileno(), 4, 0).startswith((b"\x1f\x8b", b"PAR1"))
     end = pread(file.fileno(), min(size, 4), max(size - 4, 0)).rstrip(b"\0")
     return bool(end) and not packed and not end.endswith((b"\n", b"\r", b"\x1a"))
@@ -100,7 +101,10 @@ def _blocks(file: IO[bytes], size: int) -> Iterator[bytes]:
 def _whole_lines(
     blocks: Iterable[bytes], encoding: str | None, growing: bool
 ) -> Iterator[tuple[bytes, bool]]:
-    """Blocks of UTF-8 that end with a line, and whether each is the last."""
+    """Transcode blocks to UTF-8, and regroup them so that no line is split between two.
+
+    Each block is yielded with a flag that says whether it ends the file.
+    """
     transcoder, rest, held = Transcoder(encoding), b"", None
     for block in blocks:
         if held is not None:
@@ -142,6 +146,8 @@ def _json(blocks: Iterable[tuple[bytes, bool]]) -> Iterator[Chunk]:
 
 
 class _CsvFile:
+    """Parses one CSV file: finds its header, then converts its rows to typed values."""
+
     def __init__(self, config: Config, warn: Callable[[str], None]) -> None:
         self._config, self._warn = config, warn
         separator = config["csv.separator"]
@@ -223,9 +229,10 @@ class _CsvFile:
 
 
 def _groups_columns(first: Row, rest: Sequence[Row]) -> bool:
-    """Whether `first` looks like the upper row of a header in two rows.
+    """Return whether `first` looks like the upper row of a two-row header.
 
-    It has gaps, the next row has only text, and the row after that has a number or a date.
+    That is so if it has empty cells, the next row has only text, and the row after that has a
+    number or a date.
     """
     if len(rest) < 2:
         return False
@@ -237,7 +244,10 @@ def _groups_columns(first: Row, rest: Sequence[Row]) -> bool:
 
 
 def find_column(name: str, names: Sequence[str], setting: str) -> str:
-    """The column that a setting means, whatever its case. Raises `DataError`."""
+    """Return the column that a setting names, ignoring case if there is no exact match.
+
+    Raises `DataError` unless exactly one column matches.
+    """
     alike = [name] if name in names else [each for each in names if each.lower() == name.lower()]
     if len(alike) != 1:
         raise DataError(

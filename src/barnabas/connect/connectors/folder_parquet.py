@@ -1,8 +1,10 @@
 """Reads Parquet files as records with a schema. Needs pyarrow.
 
-The config sets the unit of times, because one that depended on a file's values would change the
-meaning of a topic's numbers from file to file. Connect's times have milliseconds; microseconds and
-nanoseconds get Debezium's types. A file with finer values is refused, so no digit is cut.
+The unit of times comes from the config, never from the file. Otherwise the numbers in a topic could
+change their meaning from one file to the next.
+
+Connect's time types count milliseconds, so microseconds and nanoseconds get Debezium's types. A
+file with values more precise than the unit is refused, so that no digits are lost.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _FINE: Final = {"us": "Micro", "ns": "Nano"}
 
 
 def parquet_rows(file: IO[bytes], unit: str) -> Iterator[tuple[Schema, list[Any]]]:
-    """The rows of a Parquet file in chunks, with times in `unit`. Raises `DataError`."""
+    """Yield the rows of a Parquet file in chunks, with times in `unit`. Raises `DataError`."""
     try:
         reader = require("pyarrow.parquet", "parquet").ParquetFile(file, pre_buffer=False)
         fields = list(reader.schema_arrow)
@@ -48,7 +50,10 @@ def parquet_rows(file: IO[bytes], unit: str) -> Iterator[tuple[Schema, list[Any]
 
 
 def _with_times(kind: Any, unit: str, *, counts: bool = False) -> Any:
-    """The type with its times in `unit`. With `counts`, those finer than milliseconds are integers."""
+    """Return the Arrow type with all its times and timestamps changed to `unit`.
+
+    With `counts`, they become plain integers instead, unless the unit is milliseconds.
+    """
     types = pa.types
 
     def inner(field: Any) -> Any:
@@ -70,7 +75,7 @@ def _with_times(kind: Any, unit: str, *, counts: bool = False) -> Any:
 
 
 def _check_unit(reader: Any, field: Any, unit: str) -> None:
-    """Raises `DataError` unless all times of a column can be counted in `unit`."""
+    """Raise `DataError` unless every time in a column can be expressed exactly in `unit`."""
     has_times = _with_times(field.type, "ms") != _with_times(field.type, "us")
     if has_times and not _holds(reader, field, unit):
         other = next((each for each in ("ms", "us", "ns") if _holds(reader, field, each)), None)
@@ -79,7 +84,10 @@ def _check_unit(reader: Any, field: Any, unit: str) -> None:
 
 
 def _holds(reader: Any, field: Any, unit: str) -> bool:
-    """Arrow refuses a cast that cuts digits or overflows."""
+    """Return whether `unit` can express all times of a column.
+
+    The test is a cast, which Arrow refuses if it would lose digits or overflow.
+    """
     for batch in reader.iter_batches(columns=[field.name], use_threads=False):
         try:
             batch.column(field.name).cast(_with_times(field.type, unit))
@@ -89,7 +97,10 @@ def _holds(reader: Any, field: Any, unit: str) -> bool:
 
 
 def _connect_schema(kind: Any, unit: str) -> tuple[Schema, Callable[[Any], Any] | None]:
-    """An optional schema, and what turns Arrow's Python values into Connect's where they differ."""
+    """Return an optional Connect schema for an Arrow type, and a function to convert its values.
+
+    The function is None if Arrow's Python values are already what Connect expects.
+    """
     types = pa.types
     if types.is_dictionary(kind):
         return _connect_schema(kind.value_type, unit)

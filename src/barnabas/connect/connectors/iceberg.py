@@ -1,7 +1,14 @@
-"""Writes topics to Iceberg tables through pyiceberg.
+"""A sink that writes topics to Iceberg tables through pyiceberg.
 
-A table's properties hold the offsets that it includes, and change in the same commit as its data.
-Records that Kafka delivers again are recognised by them and skipped.
+Each table stores, in its properties, the next offset of every partition that it has records from.
+These properties change in the same Iceberg commit as the data.
+
+The task resumes from its consumer group's offsets, so Kafka may deliver records again after a
+crash. Before each write, the task loads the table and skips the records below the table's offsets.
+No record is therefore stored twice.
+
+"The Java form" means `output.form=java`, in which the sink behaves like Iceberg's Java sink.
+`iceberg_table.py` writes a table, and `iceberg_layout.py` decides the layout of a new one.
 """
 
 from __future__ import annotations
@@ -48,8 +55,11 @@ _SAFE: Final = (
     *("adls.account-name", "adls.account-key", "adls.sas-token", "gcs.project-id"),
     "gcs.oauth2.token",
 )
-"""Other properties of pyiceberg can import code or read files, so they are not taken from a
-connector's config. The worker's own `.pyiceberg.yaml` and environment may set them."""
+"""The catalog properties that a connector's config may set.
+
+Other properties of pyiceberg can import code or read files. Only the worker's `.pyiceberg.yaml` and
+environment may set those.
+"""
 _SECRETS: Final = (
     "uri",
     "credential",
@@ -68,7 +78,7 @@ _PASSING: Final = {
 
 
 _LASTING: Final = ("does not exist", "CERTIFICATE_VERIFY_FAILED")
-"""What errors of the kinds in `_PASSING` say if they will come again."""
+"""Phrases that mark an error as permanent, even if its class is in `_PASSING`."""
 _JAVA_CLASSES: Final = {
     "catalog-impl": {
         "RESTCatalog": "rest",
@@ -94,7 +104,7 @@ _INTERVAL: Final = "iceberg.control.commit.interval-ms"
 
 
 def _translated(properties: dict[str, str]) -> dict[str, str]:
-    """The properties of Java's catalogs that pyiceberg has under other names."""
+    """Translate the properties of Java's catalogs to pyiceberg's, and drop the tuning properties."""
     properties = {k: v for k, v in properties.items() if not matches(k, _TUNING.split())}
     if properties.get("type") in ("hadoop", "nessie") or "Nessie" in properties.get(
         "catalog-impl", ""
@@ -113,7 +123,11 @@ def _translated(properties: dict[str, str]) -> dict[str, str]:
 
 
 def _with_logins(properties: dict[str, str]) -> dict[str, str]:
-    """Java's catalogs name their kind of login; pyiceberg goes by the credentials that it gets."""
+    """Translate Java's authentication properties to pyiceberg's.
+
+    Java's catalogs are told the type of login. pyiceberg infers it from the credentials that it
+    gets.
+    """
     kind = properties.pop(_AUTH, "").lower()
     if kind not in ("", "none", "oauth2", "sigv4"):
         text = "must be none, oauth2 or sigv4; set up another login in the worker's .pyiceberg.yaml"
@@ -134,7 +148,7 @@ def _with_logins(properties: dict[str, str]) -> dict[str, str]:
 
 
 def _sqlalchemy_url(url: DatabaseUrl, context: Context) -> str:
-    """The address of Java's JDBC catalog as pyiceberg takes it. Raises `ConnectError`."""
+    """Convert the URL of a JDBC catalog to pyiceberg's SQLAlchemy URL. Raises `ConnectError`."""
     if url.backend not in ("sqlite", "postgresql"):
         raise ConnectError("a JDBC catalog must be in PostgreSQL or SQLite")
     options = attempts(url, context)[0]
@@ -172,9 +186,8 @@ def _properties(config: Config, context: Context) -> dict[str, str]:
     elif uri and not is_jdbc and not _REMOTE.fullmatch(uri):
         text = "must be sqlite:///FILE, or an http, thrift or postgresql URL without a query other than sslmode"
         raise ConfigError(PREFIX + "uri", text)
-    is_name = uri.startswith("http") and (
-        "/" not in warehouse or warehouse[:4] == "arn:"
-    )  # a REST catalog's own warehouse
+    # With a REST catalog, `warehouse` may be a name instead of a location.
+    is_name = uri.startswith("http") and ("/" not in warehouse or warehouse[:4] == "arn:")
     if warehouse and not is_name and (path := local_path(warehouse, context, PREFIX + "warehouse")):
         properties["warehouse"] = f"file://{path}"
     return properties
@@ -189,63 +202,117 @@ def _catalog(config: Config, context: Context) -> Any:
 
 
 def _is_javas(config: Config) -> bool:
-    """Iceberg's own sink neither creates nor changes tables unless it is told to."""
+    """Return whether `connector.class` is a name of the Java sink.
+
+    The Java sink neither creates nor alters tables by default, so under its names this one doesn't
+    either.
+    """
     return ".iceberg.connect." in config.raw.get("connector.class", "")
 
 
 def _identifier(config: Config, name: str) -> tuple[str, ...]:
-    """A table that the config or a record names, with its namespace."""
+    """Split a table's name into an identifier. A name without a dot is put in `iceberg.namespace`."""
     return tuple((name if "." in name else f"{config['iceberg.namespace']}.{name}").split("."))
 
 
 class IcebergSink(WarehouseSink):
-    """Creates tables and adds columns as records need them.
+    """Writes topics to Iceberg tables. It creates tables and adds columns as records need them.
 
-    A topic's dots become `_`. When a fraction arrives for an integer column that the sink made, all
-    files are rewritten once. Infinite dates and 24:00 are bad records. Intervals and Debezium's
-    `ZonedTimestamp` are text, unless you create the column. pyiceberg 0.12 reads a null list or map
-    of structs as empty.
+    Dots in a topic's name become `_` in the table's name. When a fractional number arrives for an
+    integer column that the sink created, all of the table's files are rewritten once.
 
-    Of the Java sink's settings, branches, Hadoop's settings, and Hadoop and Nessie catalogs are
-    refused.
+    Infinite dates and the time 24:00 are bad records. Intervals and Debezium's `ZonedTimestamp` are
+    stored as text, unless you create the column yourself. When you read the tables, note that
+    pyiceberg 0.12 returns a null list or map of structs as an empty one.
+
+    Unlike the Java sink, it refuses branches, Hadoop's settings, and Hadoop and Nessie catalogs.
     """
 
     settings = (
         Setting("iceberg.catalog", default="iceberg", doc="The catalog's name."),
         Setting("iceberg.namespace", default="default", doc="The namespace of the tables."),
-        *(Setting(PREFIX + key, "password", None, "See pyiceberg's manual.") for key in _SECRETS),
+        *(
+            Setting(
+                PREFIX + key,
+                "password",
+                None,
+                "The catalog property of this name. See pyiceberg's manual.",
+            )
+            for key in _SECRETS
+        ),
         *table_settings(linger_ms=60_000),
         ON_RESTORE,
         Setting(
-            "iceberg.tables", "list", (), "NAMESPACE.TABLE for all records, instead of a topic's."
+            "iceberg.tables",
+            "list",
+            (),
+            "The tables to write to, as NAMESPACE.TABLE. If unset, each topic has its own table.",
         ),
         Setting(
-            _ROUTE, "string", None, "The field that iceberg.table.TABLE.route-regex must match."
+            _ROUTE,
+            "string",
+            None,
+            "The field that routes a record: it goes to each table whose "
+            "iceberg.table.TABLE.route-regex matches the field's value.",
         ),
-        Setting(_DYNAMIC, "boolean", False, "The route field names the table."),
         Setting(
-            _CREATE, "boolean", None, "Create tables; by default yes, except under Java's name."
+            _DYNAMIC,
+            "boolean",
+            False,
+            "Take the value of the route field as the name of the record's table.",
         ),
-        Setting(_EVOLVE, "boolean", None, "Add columns, with the same default."),
-        Setting(_UPSERT, "boolean", False, "Upsert by the id columns."),
+        Setting(
+            _CREATE,
+            "boolean",
+            None,
+            "Whether to create missing tables. The default is true, unless connector.class is "
+            "a name of the Java sink.",
+        ),
+        Setting(
+            _EVOLVE,
+            "boolean",
+            None,
+            "Whether to add missing columns. The default is true, unless connector.class is a "
+            "name of the Java sink.",
+        ),
+        Setting(
+            _UPSERT,
+            "boolean",
+            False,
+            "Whether a record replaces the row that has the same id columns.",
+        ),
         Setting("iceberg.tables.default-id-columns", "list", (), "The fields that identify a row."),
-        Setting(_INTERVAL, "long", None, "Java's name for linger.ms.", minimum=0),
         Setting(
-            _CDC, "string", None, "The field with I, U or D: rows are changed by the id columns."
+            _INTERVAL,
+            "long",
+            None,
+            "The Java sink's name for linger.ms, which it overrides.",
+            minimum=0,
+        ),
+        Setting(
+            _CDC,
+            "string",
+            None,
+            "The field that holds a record's operation: I, U or D. The id columns identify "
+            "the row to change.",
         ),
         Setting(
             "iceberg.tables.default-partition-by",
             default=None,
-            doc="The partitions of new tables, such as region,day(at),bucket(id,8).",
+            doc="How new tables are partitioned, such as region,day(at),bucket(id,8).",
         ),
         Setting(
             "iceberg.tables.schema-force-optional",
             "boolean",
             False,
-            "In the Java form, a required field gets an optional column.",
+            "With output.form=java, create optional columns even for required fields.",
         ),
         Setting(
-            _DEFAULTS, "boolean", False, "Write a field's default for null.", java_default=True
+            _DEFAULTS,
+            "boolean",
+            False,
+            "Whether to write a field's default value in place of null.",
+            java_default=True,
         ),
         OUTPUT_FORM,
     )
@@ -296,7 +363,7 @@ class IcebergSink(WarehouseSink):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Check the catalog's properties."""
+        """Check the catalog's properties, the partitioning and the routing."""
         super().validate(config, context)
         _properties(config, context)
         for key in (key for key in config.raw if fnmatchcase(key, "iceberg.*partition-by")):
@@ -315,7 +382,7 @@ class IcebergSink(WarehouseSink):
     def alter_offsets(
         cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
     ) -> bool:
-        """Remove the offsets from the tables, so that the consumer group's apply."""
+        """Remove the offsets from the tables, so that the consumer group's offsets apply."""
         from barnabas.connect.connectors.iceberg_table import position_keys
 
         catalog = _catalog(config, context)
@@ -330,7 +397,10 @@ class IcebergSink(WarehouseSink):
 
     @classmethod
     def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """Java's sink signs its snapshots."""
+        """Return `JAVA` if Java's sink wrote one of `iceberg.tables`, and this sink has not.
+
+        Java's sink is recognised by the commit id that it puts in its snapshots.
+        """
         del offsets
         with closing(_catalog(config, context)) as catalog:
             named = (_identifier(config, name) for name in config["iceberg.tables"])
@@ -343,9 +413,13 @@ class IcebergSink(WarehouseSink):
 
     @classmethod
     def is_transient(cls, error: Exception) -> bool:
-        """Lost races and an unreachable catalog pass. The offsets tell what was committed."""
+        """Treat commit conflicts and an unreachable catalog as transient.
+
+        A restart is safe even if a commit's outcome is unknown, because the table's offsets show
+        which records it has.
+        """
         names = {kind.__name__ for kind in type(error).__mro__}
-        if "DBAPIError" in names:  # of a catalog in a database
+        if "DBAPIError" in names:  # an error of a catalog in an SQL database
             return is_passing(error)
         if any(words in str(error) for words in _LASTING):
             return False
@@ -356,7 +430,7 @@ class IcebergSink(WarehouseSink):
         self._catalog = _catalog(self.config, self.context)
 
     def change_policy(self) -> ChangePolicy:
-        """With a field for the operation, a delete is a row."""
+        """Return the change policy. With a CDC field, each row says whether it is a delete."""
         policy, field = super().change_policy(), self.config[_CDC]
         return (
             replace(policy, deletes=True, deletes_by_row=True, operation_field=field)
@@ -365,7 +439,7 @@ class IcebergSink(WarehouseSink):
         )
 
     def open(self, partitions: Sequence[TopicPartition]) -> None:
-        """Check the tables that are known before any record is, and their offsets."""
+        """Check the tables that the config determines in advance, and the offsets stored in them."""
         config = self.config
         self._checked = {each for each in self._checked if each[1] not in partitions}
         tables: dict[tuple[str, ...], list[TopicPartition]] = {}
@@ -380,13 +454,21 @@ class IcebergSink(WarehouseSink):
                 self._evolution.check_create(".".join(identifier))
 
     def table_of(self, topic: str) -> str:
-        """The name becomes a folder of the warehouse, and a dot would start a namespace."""
+        """Return the name of a topic's table, or the names in `iceberg.tables` joined by commas.
+
+        Special characters in a topic's name become `_`. The name is used as a folder in the
+        warehouse, and a dot would separate a namespace.
+        """
         if self.config["iceberg.tables"]:
             return ",".join(self.config["iceberg.tables"])
         return "".join(c if c.isalnum() or c in "_-" else "_" for c in super().table_of(topic))
 
     def table_id(self, topic: str) -> str:
-        """Topics may share the tables that the config or the records name."""
+        """Return the name that is compared to detect two topics colliding in one table.
+
+        Topics may share the tables that `iceberg.tables` or the route field names. The unchanged
+        name is returned then, so that no collision is found.
+        """
         shared = self.config["iceberg.tables"] or self.config[_ROUTE]
         return super().table_of(topic) if shared else self.table_of(topic)
 
@@ -433,7 +515,7 @@ class IcebergSink(WarehouseSink):
     def _table(
         self, identifier: tuple[str, ...], partitions: Iterable[TopicPartition]
     ) -> tuple[IcebergTable, dict[TopicPartition, int]]:
-        """The table, and the first offset of each partition that it lacks."""
+        """Load a table. Also return, for each partition, the first offset that the table lacks."""
         from barnabas.connect.connectors.iceberg_table import IcebergTable
 
         layout = Layout.of(self.config, ".".join(identifier))
@@ -473,7 +555,10 @@ class IcebergSink(WarehouseSink):
         return replace(rules, keeps=keeps)
 
     def write(self, batches: Sequence[Batch]) -> None:
-        """One commit per table, unless it must be changed or a row is refused."""
+        """Write the batches, normally with one commit for each table.
+
+        More commits are needed if a table must be altered or a row is refused.
+        """
         tables: dict[tuple[str, ...], list[Batch]] = {}
         for batch in batches:
             for identifier, part in self._routed(batch):

@@ -1,4 +1,4 @@
-"""What the settings of Java's Iceberg sink say about a new table: types, partitions and ids."""
+"""Interprets the Java Iceberg sink's settings for a table: partitioning, id columns and types."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Partition(NamedTuple):
 
 
 def partitions_of(config: Config, key: str) -> list[Partition]:
-    """Those of the setting `key`. Raises `ConfigError`."""
+    """Parse the partition fields in the setting `key`. Raises `ConfigError`."""
     found = []
     for text in filter(None, map(str.strip, re.split(r",(?![^()]*\))", config.raw.get(key, "")))):
         if call := _BY_TIME.fullmatch(text):
@@ -49,13 +49,13 @@ def _key(config: Config, table: str, name: str) -> str:
 
 
 def id_columns(config: Config, table: str) -> list[str]:
-    """The fields that identify a row of `table`, as far as the config names them."""
+    """Return the id columns that the config names for `table`. The list may be empty."""
     names = config.raw.get(_key(config, table, "id-columns"), "").split(",")
     return [name.strip() for name in names if name.strip()]
 
 
 class Layout(NamedTuple):
-    """How one table is made and written."""
+    """The settings that decide how one table is created and written."""
 
     java: bool
     all_optional: bool
@@ -65,7 +65,7 @@ class Layout(NamedTuple):
 
     @staticmethod
     def of(config: Config, table: str) -> Layout:
-        """For the table with this dotted name."""
+        """Read the layout of a table, given by its dotted name, from the config."""
         return Layout(
             config.java_form,
             not config.java_form or config["iceberg.tables.schema-force-optional"],
@@ -80,7 +80,10 @@ def _with_38_digits(kind: Type) -> Type:
 
 
 def java_type_of(schema: Schema | None, value: Any) -> Type | None:
-    """The type that Java's sink infers; None for a value that shows none, such as an empty list."""
+    """Return the column type that Java's sink would infer for a field.
+
+    Returns None for a value without a schema that reveals no type, such as an empty list.
+    """
     if schema is not None:
         return _with_38_digits(types.type_of_schema(types.without_debezium_names(schema)))
     if isinstance(value, dict):

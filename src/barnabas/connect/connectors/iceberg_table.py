@@ -1,4 +1,8 @@
-"""One Iceberg table as a `Target`. Its properties hold the offsets that it includes."""
+"""Describes, alters and writes one Iceberg table, for the Iceberg sink.
+
+The table's properties hold the next offset of each partition, and are committed together with the
+rows. "The Java form" means `output.form=java`, in which the sink behaves like Iceberg's Java sink.
+"""
 
 from __future__ import annotations
 
@@ -40,14 +44,18 @@ _io, _expressions, _errors, _tables = (
 )
 _RETRIES: Final = "commit.retry.num-retries"
 _RETRIES_RESTORED: Final = "connect.commit-retries-restored"
-"""Earlier releases stored 0 retries in their tables. With this property, a 0 is the user's own."""
+"""A table property that marks `commit.retry.num-retries` as the user's choice.
+
+Earlier releases stored 0 retries in the tables that they wrote. In a table of this sink without the
+marker, the next commit removes that 0.
+"""
 _JAVAS_DEFAULTS: Final = {"commit.manifest-merge.enabled": "true"}
-"""pyiceberg has others."""
+"""The defaults of Java's Iceberg library, for the properties where pyiceberg's differ."""
 _METRICS: Final = "write.metadata.metrics.default"
 
 
 def _with_nulls(source: Any, made: Any) -> Any:
-    """`made` with null wherever `source` has it."""
+    """Return the array `made`, with a null at every position where `source` has one."""
     if made is None or made.null_count == source.null_count:
         return made
     valid = source.is_valid().to_pylist()
@@ -55,7 +63,11 @@ def _with_nulls(source: Any, made: Any) -> Any:
 
 
 class _Projection(_io.ArrowProjectionVisitor):  # type: ignore[misc,name-defined]
-    """pyiceberg's own makes a null list or map of structs an empty one, when it reads and writes."""
+    """Replaces pyiceberg's projection visitor, to preserve nulls.
+
+    The original turns a null list or map of structs into an empty one, when reading and when
+    writing.
+    """
 
     def list(self, kind: Any, source: Any, items: Any) -> Any:
         return _with_nulls(source, super().list(kind, source, items))
@@ -68,13 +80,19 @@ vars(_io)["ArrowProjectionVisitor"] = _Projection
 
 
 def position_keys(connector: str, name: TopicPartition) -> tuple[str, ...]:
-    """The properties with a partition's next offset, its topic's id, and the last timestamp."""
+    """Return the names of the three table properties that store a partition's position.
+
+    They hold the next offset, the topic's id, and the timestamp of the last record.
+    """
     place = f"{connector}/{name[0]}/{name[1]}"
     return tuple(f"connect.{what}.{place}" for what in ("offset", "topic-id", "timestamp"))
 
 
 def _nearest(kind: Type) -> Type:
-    """What Iceberg lacks is text. So is Debezium's text of an instant, which may be infinite."""
+    """Return the closest type that Iceberg has. Types that it lacks become text.
+
+    Debezium's `ZonedTimestamp` also stays text, because it may be infinite.
+    """
     if kind.kind == "integer":
         return types.integer(32 if (kind.high or 0) < 2**31 else 64)
     if kind.kind == "decimal":
@@ -92,7 +110,10 @@ def _field(column: Column) -> Any:
 
 
 def _hashable(rows: Any, key: Sequence[str]) -> Iterator[tuple[Any, ...]]:
-    """The keys of an Arrow table's rows, without Python's limits on dates."""
+    """Return the key of each row of an Arrow table as a hashable tuple.
+
+    Dates and times become integers, because Python's date types have a smaller range.
+    """
     columns = []
     for column in (rows[name] for name in key):
         if pa.types.is_temporal(column.type):
@@ -107,7 +128,11 @@ def _hashable(rows: Any, key: Sequence[str]) -> Iterator[tuple[Any, ...]]:
 
 
 class IcebergTable(Transactions):
-    """The names that `Target`'s methods get are ignored. Upserts rewrite the files that they touch."""
+    """Implements `exact.tables.Target` for a single Iceberg table.
+
+    The table names passed to its methods are ignored. An upsert or a delete rewrites the data files
+    that contain the affected rows.
+    """
 
     case_sensitive = True
 
@@ -137,17 +162,17 @@ class IcebergTable(Transactions):
             )
 
     def position(self, name: TopicPartition) -> Position:
-        """The position behind the records of a partition that the table has."""
+        """Return a partition's stored position. Its offset is 0 if the table has none."""
         properties = self._table.properties if self._table else {}
         offset, topic_id, ms = map(properties.get, position_keys(self._context.name, name))
         return Position(topic_id or None, name[1], int(offset or 0), int(ms) if ms else None)
 
     def id_columns(self) -> list[str]:
-        """The table's own identifier fields."""
+        """Return the identifier fields that the table's schema declares."""
         return sorted(self._table.schema().identifier_field_names()) if self._table else []
 
     def describe(self, table: str) -> Table | None:
-        """See `Target`."""
+        """Return the table's columns, or None if the table does not exist."""
         del table
         if self._described is None and self._table is not None:
             schema = self._table.schema()
@@ -163,12 +188,16 @@ class IcebergTable(Transactions):
         return self._described
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """See `Target`."""
+        """Return the type of the column that would be created for values of `kind`."""
         del key
         return type_of_arrow(arrow_of(_nearest(kind)), infinite=False)
 
     def _may_widen(self, field: Any, *, ours: bool) -> bool:
-        """Java's sink changes any column that Iceberg can promote, but only if it may evolve."""
+        """Return whether the sink may widen a column.
+
+        Normally it widens only the columns that it created (`ours`). The Java form also widens any
+        column that Iceberg can promote, but it widens nothing unless schema evolution is enabled.
+        """
         arrow = field.type
         is_narrow = (
             not field.nullable or pa.types.is_nested(arrow) or arrow in (pa.int32(), pa.float32())
@@ -176,12 +205,12 @@ class IcebergTable(Transactions):
         return self._evolution.add and (ours or is_narrow) if self._layout.java else ours
 
     def java_type(self, schema: Schema | None, value: Any, *, key: bool) -> Type | None:
-        """See `Target`."""
+        """In the Java form, return the type that Java's sink would give the column. Otherwise None."""
         kind = java_type_of(schema, value) if self._layout.java else None
         return kind and self.stored(kind, key=key)
 
     def _declared(self, column: Column, stored: Type | None = None) -> Any:
-        """The column's Arrow field. In the Java form it requires what its schema requires."""
+        """Return a column's Arrow field. In the Java form, it is required where its schema is."""
         return with_required(
             _field(column), None if self._layout.all_optional else column.schema, stored
         )
@@ -213,16 +242,18 @@ class IcebergTable(Transactions):
         self._table = self._catalog.load_table(self._identifier)
 
     def _transaction(self) -> Any:
-        """The properties change only in this process, for other writers keep the table's own.
+        """Begin a transaction with the sink's write properties, and without commit retries.
 
-        A commit that lost a race must not be repeated blindly: the winner may have its rows.
+        The properties are changed only in memory, so other writers keep using the table's stored
+        ones. pyiceberg must not retry a conflicting commit, because the commit that won may contain
+        the same rows.
         """
         known = self._table.metadata.properties
         known.update({**_JAVAS_DEFAULTS, **known, **self._layout.write_properties, _RETRIES: "0"})
         return self._table.transaction()
 
     def alter(self, table: str, alteration: Alteration) -> None:
-        """See `Target`."""
+        """Commit the pending changes, then create the table or add and widen its columns."""
         self.commit()
         known = self.describe(table)
         if known is None:
@@ -240,7 +271,7 @@ class IcebergTable(Transactions):
             if old.type.kind in types.NUMBERS and len(kinds) > 1 and not promotes:
                 self._retype(transaction, old, column)
             else:
-                # Its comment stays as it is.
+                # `ours=False` leaves the column's comment unchanged.
                 merged.append(self._declared(column._replace(ours=False), old.type))
         try:
             with transaction.update_schema() as update:
@@ -251,7 +282,10 @@ class IcebergTable(Transactions):
         self._described = None
 
     def _retype(self, transaction: Any, old: Column, new: Column) -> None:
-        """Iceberg can't turn a long into a double, so a new column takes the old one's place."""
+        """Change a column's type by replacing the column and rewriting every data file.
+
+        This is for changes that Iceberg can't make in place, such as from long to double.
+        """
         before = transaction.table_metadata
         names = [each.name for each in before.schema().fields]
         at = names.index(old.name)
@@ -279,7 +313,7 @@ class IcebergTable(Transactions):
         self._rewrite(transaction, before, _expressions.AlwaysTrue(), change)
 
     def transact(self, changes: Sequence[Change], offsets: Offsets) -> None:
-        """See `Transactions`."""
+        """Apply the changes and store the offsets in one Iceberg commit."""
         if self._table is None:
             return
         transaction = self._transaction()
@@ -305,7 +339,10 @@ class IcebergTable(Transactions):
         self._lacks_retries = False
 
     def _arrow(self, columns: Mapping[str, Sequence[object]], *, whole: bool = False) -> Any:
-        """Checked values in exactly the table's types; with `whole`, null for the other columns."""
+        """Build an Arrow table from checked values, in exactly the Iceberg table's types.
+
+        With `whole`, the table's other columns are included and filled with nulls.
+        """
         table, schema = self.describe(""), self._table.schema().as_arrow()
         assert table is not None
         fields = [each for each in schema if whole or each.name in columns]
@@ -314,7 +351,11 @@ class IcebergTable(Transactions):
         return pa.table(arrays, [each.name for each in fields]).cast(pa.schema(fields))
 
     def _remove(self, transaction: Any, net: Net) -> list[Any]:
-        """Remove the rows that `net` deletes or replaces. Returns the patched ones."""
+        """Remove the rows that `net` deletes, replaces or patches.
+
+        Returns the patched rows with their new values, for the caller to append. Raises
+        `MissingRow` if a patch has no row.
+        """
         changes = [*net.removed, *net.patches]
         columns = keys_of(net, changes)
         wanted = dict(zip(_hashable(self._arrow(columns), net.key), changes, strict=True))
@@ -343,7 +384,10 @@ class IcebergTable(Transactions):
         return list(patched.values())
 
     def _is_ordered(self, name: str) -> bool:
-        """Whether a filter on the column can skip files. A dot would name a nested field."""
+        """Return whether a range filter on the column can be used to skip data files.
+
+        A name with a dot can't be used, because a filter would take it for a nested field.
+        """
         table = self.describe("")
         return (
             table is not None
@@ -354,9 +398,10 @@ class IcebergTable(Transactions):
     def _rewrite(
         self, transaction: Any, source: Any, bounds: Any, change: Callable[[Any], Any]
     ) -> None:
-        """Replace each file within `bounds` by what `change` makes of its rows, unless that is None.
+        """Rewrite the data files that may have rows within `bounds`, one file in memory at a time.
 
-        `source` is the metadata to read by. One file at a time is in memory.
+        `change` gets a file's rows and returns the new rows, or None to leave the file as it is.
+        `source` is the table metadata with which the files are read.
         """
         io, old, new = self._table.io, [], []
         reader = _io.ArrowScan(source, io, source.schema(), _expressions.AlwaysTrue())
@@ -373,7 +418,11 @@ class IcebergTable(Transactions):
                     overwrite.append_data_file(file)
 
     def _files(self, transaction: Any, rows: Any) -> list[Any]:
-        """Write data files. pyiceberg can't compute the bounds of dates that Python lacks."""
+        """Write rows to new data files, and return the files.
+
+        pyiceberg can't compute column bounds for dates outside Python's range. Such rows are
+        written again without bounds.
+        """
         metadata = transaction.table_metadata
         rows = rows.cast(metadata.schema().as_arrow())
         without_bounds = metadata.model_copy(

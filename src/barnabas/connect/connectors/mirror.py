@@ -1,7 +1,40 @@
 """MirrorMaker 2's source connector: copies topics, with their partitions, configs and ACLs.
 
-An offset sync is measured between two polls, as the last offset that was read and the last offset
-of the copy. Every later record is written after that, so a translated offset never skips one.
+The worker runs on the target cluster. A "copy" is the target's topic for one of the source's
+topics, and each record goes to the partition with the same number. A hash divides the partitions
+among the tasks. Task 0 also copies configs and ACLs at intervals.
+
+Position. The task uses no consumer group. Each partition's position is a Connect offset with these
+fields:
+
+| offset        the source offset of the last copied record, as in Java's MirrorMaker
+| cluster_id    the id of the source cluster
+| topic_id      the id of the source's topic
+| copy_id       the id of the copy
+| timestamp_ms  the timestamp of the last copied record
+| timestamp_of  the offset of that record; it differs from `offset` after a user's edit
+
+Records are copied at least once, or exactly once if the worker stores offsets in transactions.
+
+An offset means something only for the same pair of topics. Rather than skip records or mix two
+topics, the task fails with instructions in these cases:
+
+- The source is another cluster, or its topic was deleted and created again.
+- The source has lost records that were already copied, for example by a rollback.
+- The copy was deleted, so it lacks the earlier records.
+
+A topic that is restored from a backup also gets a new id. `wire/lineage.py` decides whether the
+restored topic still covers the stored position. If it does, copying continues.
+
+Offset syncs. A record has different offsets in the two clusters, so the task publishes pairs of
+offsets from which `mirror_checkpoints.py` translates those of consumer groups. A sync is measured
+between two polls. It pairs the last offset read from the source with the last offset in the copy.
+Every record that is read later is written after that point, so a translated offset never skips a
+record.
+
+Records that are still in flight also land after that point, and a group would read them twice. The
+task therefore keeps measuring a partition until it has been quiet for a few seconds, which makes
+the last sync exact.
 """
 
 from __future__ import annotations
@@ -45,7 +78,7 @@ _LOCAL_CONFIGS: Final = (
 
 
 class MirrorSource(MirrorConnector):
-    """Copies topics from another cluster. The tasks divide the partitions by a hash."""
+    """Copies topics from another cluster. A hash divides the partitions among the tasks."""
 
     settings = (
         *REPLICATING,
@@ -53,27 +86,54 @@ class MirrorSource(MirrorConnector):
         factor("offset-syncs.topic.replication.factor"),
         *periodic("refresh.topics", 30, "Whether to look for new topics and partitions."),
         *periodic("sync.topic.configs", 600, "Whether to copy the topics' configs."),
-        *periodic("sync.topic.acls", 600, "Whether to copy the topics' ACLs, except for writing."),
-        patterns("config.properties.exclude", _LOCAL_CONFIGS, "Configs that are not copied."),
+        *periodic(
+            "sync.topic.acls",
+            600,
+            "Whether to copy the topics' ACLs. Permission to write is not copied.",
+        ),
+        patterns(
+            "config.properties.exclude",
+            _LOCAL_CONFIGS,
+            "Regular expressions of the topic configs that are not copied.",
+        ),
         Setting(
             "use.defaults.from",
             default="target",
-            doc="source also copies the values that a topic inherits.",
+            doc="Which cluster's defaults the copies get. With source, the configs that a topic "
+            "inherits are copied too.",
             choices=("target", "source"),
         ),
-        Setting("emit.offset-syncs.enabled", "boolean", True, "Checkpoints need them."),
-        Setting("offset.lag.max", "long", 100, "Records between offset syncs.", minimum=0),
-        Setting("heartbeats.replication.enabled", "boolean", True, "Copy them in any case."),
+        Setting(
+            "emit.offset-syncs.enabled",
+            "boolean",
+            True,
+            "Whether to write offset syncs, which the checkpoint connector needs to translate "
+            "offsets.",
+        ),
+        Setting(
+            "offset.lag.max",
+            "long",
+            100,
+            "Write a partition's offset sync after this many records, even if the last one is "
+            "less than a second old.",
+            minimum=0,
+        ),
+        Setting(
+            "heartbeats.replication.enabled",
+            "boolean",
+            True,
+            "Whether to copy heartbeat topics even if the setting topics does not select them.",
+        ),
     )
     exactly_once = True
 
     @classmethod
     def task_configs(cls, config: Config, context: Context) -> Sequence[Mapping[str, str]]:
-        """`tasks.max` tasks."""
+        """Run `tasks.max` tasks with the same config. Each picks its partitions by its task id."""
         return list(super().task_configs(config, context)) * int(config["tasks.max"])
 
     def start(self) -> None:
-        """Connect to both clusters."""
+        """Connect to both clusters, create the copies, and assign this task's partitions."""
         self._source, self._target = self.connect()
         self._wanted = matcher(self.config["topics"], self.config["topics.exclude"])
         self._copied_config = matcher([".*"], self.config["config.properties.exclude"])
@@ -87,20 +147,28 @@ class MirrorSource(MirrorConnector):
             )
         settings.setdefault("isolation.level", "read_committed")
         self._from_latest = settings["auto.offset.reset"] == "latest"
-        if settings["auto.offset.reset"] != "none":  # after retention, the oldest record is next
+        # If retention has deleted the next record, continue at the oldest one that is left.
+        if settings["auto.offset.reset"] != "none":
             settings["auto.offset.reset"] = "earliest"
         self._consumer: Consumer[bytes, bytes] = self.clients.enter_context(Consumer(settings))
         self._ids: dict[str, str] = {}
-        """The source's topic ids. A broker that has none leaves this empty."""
+        """The ids of the source's topics, by name. Empty if its brokers have no topic ids."""
         self._copy_ids: dict[str, str] = {}
-        """The ids of the copies, by the source's topic."""
+        """The ids of the copies, by the name of the source's topic."""
         self._leftovers: set[tuple[str, str]] = set()
         self._last_read: dict[TopicPartition, int] = {}
         self._unfetched: set[TopicPartition] = set()
-        """Before its first fetch, the consumer has no leader epoch by which to notice a rollback."""
+        """The partitions that have not been fetched since they were assigned.
+
+        Until its first fetch, the consumer has no leader epoch by which to notice a rollback.
+        `poll` therefore checks for one when the first batch arrives.
+        """
         self._synced: dict[TopicPartition, tuple[int, int]] = {}
         self._unsettled: dict[TopicPartition, float] = {}
-        """When each partition last had records; its copy may still be growing."""
+        """The partitions whose offset sync may still change, with their last activity's time.
+
+        Their copies may still be growing, because of records in flight.
+        """
         self._measured_at = 0.0
         self._topics: dict[str, int] = {}
         self._producer: Producer[bytes, bytes] | None = None
@@ -125,7 +193,7 @@ class MirrorSource(MirrorConnector):
             self.context.log.warning("no topic of the source matches yet; waiting for one")
 
     def poll(self) -> Polled:
-        """The next batch of the source."""
+        """Do the periodic work that is due, then return the next batch from the source."""
         if self.is_due("refresh.topics"):
             self._refresh()
         if self.context.task_id == 0 and self._topics:
@@ -139,7 +207,8 @@ class MirrorSource(MirrorConnector):
             self.context.unfinished = any(self._consumer.lag(n) != 0 for n in self._last_read)
             return None
         name = fetched.topic, fetched.partition
-        if fetched.offsets[0] <= self._last_read[name]:  # the consumer has gone back
+        # The consumer has moved backwards, so the topic may have been created again.
+        if fetched.offsets[0] <= self._last_read[name]:
             self._check_ids(self._source.describe_topics([fetched.topic]).values())
         if name in self._unfetched:
             self._check_rollback(name, self.context.offset(self._partition(name)) or {})
@@ -159,22 +228,29 @@ class MirrorSource(MirrorConnector):
         )
 
     def commit(self, offsets: Sequence[tuple[Position, Position | None]]) -> None:
-        """These records are in the copy now, so a sync can be exact."""
+        """Measure the offset syncs of these partitions again. Their records are now in the copy."""
         for partition, _ in offsets:
             self._unsettled[partition["topic"], partition["partition"]] = time.monotonic()
 
     def _partition(self, name: TopicPartition) -> Position:
-        """In the order of Java's map: offsets are found by the bytes of their key."""
+        """Return the Connect source partition for a topic partition.
+
+        The keys are in the order of Java's map, because a stored offset is looked up by the bytes
+        of its key.
+        """
         return {"cluster": self.policy.source, "partition": name[1], "topic": name[0]}
 
     def _offset(self, name: TopicPartition, last: int, timestamp: int = -1) -> Position:
-        """`offset` is that of the last record that was copied, as in Java's MirrorMaker."""
+        """Build a Connect offset. `last` is the source offset of the last record that was copied."""
         ids = {"topic_id": self._ids.get(name[0]), "copy_id": self._copy_ids.get(name[0])}
         record = {"timestamp_ms": timestamp, "timestamp_of": last} if timestamp >= 0 else {}
         return {"offset": last, **ids, "cluster_id": self.source_id, **record}
 
     def _check_rollback(self, name: TopicPartition, offset: Position) -> None:
-        """The source must still have the last copied record, unless a user has changed the offset."""
+        """Raise `ConnectError` if the source was rolled back to before the last copied record.
+
+        The check is skipped for an offset that a user has changed.
+        """
         (topic, partition), last = name, offset.get("timestamp_of")
         if last is None or last != offset["offset"] or topic not in self._ids:
             return
@@ -223,7 +299,10 @@ class MirrorSource(MirrorConnector):
                 self._check_copy(topic, known)
 
     def _stored_positions(self, names: list[TopicPartition]) -> dict[TopicPartition, int]:
-        """The last offsets that were copied. Raises `ConnectError` if they are of other topics."""
+        """Return the last copied offset of each partition, or -1 to copy it from the start.
+
+        Raises `ConnectError` if a stored offset does not belong to the current topic and its copy.
+        """
         stored = {name: self.context.offset(self._partition(name)) for name in names}
         asked = [name for name in names if stored[name] or self._from_latest]
         ends = (
@@ -236,7 +315,8 @@ class MirrorSource(MirrorConnector):
             offset, end = stored[name], ends[name].offset
             if offset is None:
                 offset = self._offset(name, end - 1)
-                self.context.store(self._partition(name), offset)  # a restart has another "latest"
+                # Store the starting point at once. After a restart, "latest" would be further on.
+                self.context.store(self._partition(name), offset)
             today = self._offset(name, end)
             offset = self._after_restores(name, offset, today)
             if offset.get("cluster_id") not in (None, today["cluster_id"]):
@@ -244,7 +324,8 @@ class MirrorSource(MirrorConnector):
             if today["topic_id"] and offset.get("topic_id") not in (None, today["topic_id"]):
                 raise self._mismatch(name[0], "it was deleted and created again")
             self._check_copy(name[0], offset.get("copy_id"))
-            # With the same id, the end may only lag after an election, and the consumer handles that.
+            # An offset beyond the end suggests a different topic. If the topic ids match, though,
+            # the end may only be lagging after a leader election, which the consumer handles.
             if offset["offset"] >= end and not (today["topic_id"] and offset.get("topic_id")):
                 cause = (
                     f"offset {offset['offset']} was copied, but partition {name[1]} ends at {end}"
@@ -256,7 +337,12 @@ class MirrorSource(MirrorConnector):
         return positions
 
     def _after_restores(self, name: TopicPartition, offset: Position, today: Position) -> Position:
-        """The offset with today's ids, for topics that were restored with all that it covers."""
+        """Update the ids in a stored offset if the source's topic or the copy was restored.
+
+        `today` is an offset with the current ids. The source's ids are adopted only if the restored
+        topic has all the records that were copied. Raises `ConnectError` if it has lost some of
+        them.
+        """
         topic, partition = name
         if offset.get("topic_id") not in (None, today["topic_id"]):
             read = lineage.Position(offset["topic_id"], partition, offset["offset"] + 1)
@@ -276,7 +362,8 @@ class MirrorSource(MirrorConnector):
                 }
         if today["copy_id"] and offset.get("copy_id") not in (None, today["copy_id"]):
             written = lineage.Position(offset["copy_id"], partition, 0)
-            # Only its descent counts here: the worker checks that no written record was lost.
+            # This checks only that the copy was restored from the old copy, hence offset 0. The
+            # worker checks that no written record was lost.
             if (
                 locate_blocking(self._target, self.policy.remote(topic), written).kinship
                 is lineage.Kinship.OURS
@@ -291,6 +378,7 @@ class MirrorSource(MirrorConnector):
         return wanted and not policy.is_internal(topic) and not policy.is_cycle(topic)
 
     def _refresh(self) -> None:
+        """Find the topics to copy, create or extend their copies, and update the assignment."""
         names = [name for name in self._source.list_topics() if self._is_copied(name)]
         described = self._source.describe_topics(names).values() if names else ()
         self._check_ids(described)
@@ -331,12 +419,16 @@ class MirrorSource(MirrorConnector):
             elif len(self._target.describe_topics([name])[name].partitions) < count:
                 try:
                     self._target.create_partitions({name: count})
-                except admin.AdminError as error:  # another task may have been first
+                except admin.AdminError as error:  # another task may have added them first
                     if len(self._target.describe_topics([name])[name].partitions) < count:
                         raise ConnectError(f"{name} can't get more partitions: {error}") from None
 
     def _configs(self, cluster: Admin, topics: Iterable[str]) -> dict[str, dict[str, str]]:
-        """What is set on the topics themselves, or with `use.defaults.from=source` all they have."""
+        """Return each topic's configs, without those that `config.properties.exclude` names.
+
+        These are the configs set on the topic itself. With `use.defaults.from=source`, the source's
+        topics also include the values that they inherit.
+        """
         inherited = cluster is self._source and self.config["use.defaults.from"] == "source"
         found = cluster.describe_configs(map(_resource, topics))
         return {
@@ -369,7 +461,11 @@ class MirrorSource(MirrorConnector):
             self.context.log.warning("the topics' configs were not copied: %s", error)
 
     def _report_leftovers(self, configs: dict[str, dict[str, str]]) -> None:
-        """Such a config is not removed: a user may have given the copy a longer retention."""
+        """Warn once about each config that is set on a copy but not on the source's topic.
+
+        The config is not removed, because a user may have set it on purpose, for example for a
+        longer retention.
+        """
         copies = self._configs(self._target, map(self.policy.remote, configs))
         for topic, own in configs.items():
             copy = self.policy.remote(topic)
@@ -383,7 +479,11 @@ class MirrorSource(MirrorConnector):
                     )
 
     def _report_defaults(self) -> None:
-        """Brokers' defaults are not copied, and the target's may delete what the source keeps."""
+        """Warn once where a copy inherits a different retention or cleanup policy from its brokers.
+
+        The brokers' defaults are not copied, so the target may delete records that the source
+        keeps.
+        """
         originals = self._source.describe_configs(map(_resource, self._topics))
         copies = self._target.describe_configs(
             _resource(self.policy.remote(t)) for t in self._topics
@@ -407,7 +507,10 @@ class MirrorSource(MirrorConnector):
                     )
 
     def _sync_acls(self) -> None:
-        """Only the connector may write a copy."""
+        """Copy the topics' ACLs without write permission, because only the mirror may write a copy.
+
+        An ACL that allows WRITE is left out, and one that allows ALL is reduced to READ.
+        """
         wanted = admin.AclBindingFilter(
             admin.AclResourceType.TOPIC, pattern_type=admin.PatternType.LITERAL
         )
@@ -430,6 +533,11 @@ class MirrorSource(MirrorConnector):
                 self.context.log.warning("the topics' ACLs were not copied: %s", error)
 
     def _emit_syncs(self) -> None:
+        """Measure the offset syncs that are due, and publish those that have changed.
+
+        Active partitions are measured every `SYNC_SECONDS`, and sooner after `offset.lag.max`
+        records.
+        """
         now, lag = time.monotonic(), max(self.config["offset.lag.max"], 1)
         self._unsettled = {n: at for n, at in self._unsettled.items() if n in self._last_read}
         names = list(self._unsettled)

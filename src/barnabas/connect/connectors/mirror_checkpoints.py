@@ -1,4 +1,13 @@
-"""MirrorMaker 2's checkpoint and heartbeat connectors."""
+"""MirrorMaker 2's checkpoint and heartbeat connectors.
+
+A checkpoint says where a consumer group of the source cluster should resume on the target. The
+checkpoint connector reads the offset syncs that `mirror.py` publishes, which pair a source offset
+with an offset in the topic's copy. It translates each group's committed offsets through them (see
+`OffsetSyncs`). After a failover a group may read some records twice, but it never skips one.
+
+Neither connector stores a position. The checkpoint connector reads all the syncs again when it
+starts.
+"""
 
 from __future__ import annotations
 
@@ -41,19 +50,29 @@ def _record(topic: str, pair: tuple[bytes, bytes]) -> Record:
 
 
 class MirrorCheckpoint(MirrorConnector):
-    """Translates the offsets of the source's groups into offsets of the copies."""
+    """Translates the offsets of the source's consumer groups into offsets in the copied topics."""
 
     settings = (
         *REPLICATING,
         patterns("groups", (".*",), "Regular expressions of the groups to translate."),
-        patterns("groups.exclude", ("console-consumer-.*", "connect-.*", "__.*"), "Left out."),
+        patterns(
+            "groups.exclude",
+            ("console-consumer-.*", "connect-.*", "__.*"),
+            "Regular expressions of the groups to leave out.",
+        ),
         factor("checkpoints.topic.replication.factor"),
         *periodic("emit.checkpoints", 60, "Whether to write checkpoints."),
-        *periodic("sync.group.offsets", 60, "Commit them for idle groups.", enabled=False),
+        *periodic(
+            "sync.group.offsets",
+            60,
+            "Whether to commit the translated offsets on the target, for groups that have no "
+            "members there.",
+            enabled=False,
+        ),
     )
 
     def start(self) -> None:
-        """Connect to both clusters."""
+        """Connect to both clusters, and create the checkpoints topic."""
         self._source, self._target = self.connect()
         self._is_topic = matcher(self.config["topics"], self.config["topics.exclude"])
         self._is_group = matcher(self.config["groups"], self.config["groups.exclude"])
@@ -64,7 +83,11 @@ class MirrorCheckpoint(MirrorConnector):
         self.create_internal_topic("target", name, "checkpoints.topic.replication.factor")
 
     def _read_syncs(self, *, to_present: bool = False) -> bool:
-        """Whether the offset syncs have been read that existed at the start, or `to_present`."""
+        """Read one batch of offset syncs, and return whether the task has caught up.
+
+        To catch up means to reach the end offset that the first call saw. With `to_present`, the
+        current end offset becomes the goal instead.
+        """
         side = self.config["offset-syncs.topic.location"]
         name = self.policy.offset_syncs(side), 0
         if self._consumer is None:
@@ -90,7 +113,7 @@ class MirrorCheckpoint(MirrorConnector):
         return bool(self._consumer.position(name) >= max(self._end, 1))
 
     def poll(self) -> Polled:
-        """The checkpoints that have changed."""
+        """Translate the groups' offsets when that is due, and return the changed checkpoints."""
         if not self._read_syncs():
             return None
         emit, sync = self.is_due("emit.checkpoints"), self.is_due("sync.group.offsets")
@@ -98,7 +121,9 @@ class MirrorCheckpoint(MirrorConnector):
             return None
         groups = self._group_offsets()
         copies = self._copies({name for offsets in groups.values() for name in offsets})
-        # A sync that voids the older ones was written before the records that the copies have now.
+        # Catch up with the syncs only now, after the copies' end offsets were read. If a copy was
+        # rewound, the sync that invalidates the older ones was written before the records that the
+        # copy has now, so it is read here.
         if not any(self._read_syncs(to_present=not n) for n in range(_CATCH_UP_FETCHES)):
             return None
         records = []
@@ -123,7 +148,7 @@ class MirrorCheckpoint(MirrorConnector):
         return self.policy.remote(name[0]), name[1]
 
     def _group_offsets(self) -> dict[str, dict[TopicPartition, admin.OffsetAndMetadata]]:
-        """The source's, of the chosen groups and topics."""
+        """Return the committed offsets on the source cluster, for the selected groups and topics."""
         listed = self._source.list_groups().values()
         groups = [g.group_id for g in listed if g.protocol_type in ("", "consumer")]
         groups = list(filter(self._is_group, groups))
@@ -134,7 +159,10 @@ class MirrorCheckpoint(MirrorConnector):
         }
 
     def _copies(self, names: Iterable[TopicPartition]) -> dict[TopicPartition, Copy]:
-        """Those that exist of the source's partitions, by their names on the target."""
+        """Look up the copies of these source partitions, keyed by their names on the target.
+
+        Copies that don't exist are left out.
+        """
         wanted = set(map(self._copy_of, names))
         topics = {topic for topic, _ in wanted}.intersection(self._target.list_topics())
         found = self._target.describe_topics(topics) if topics else {}
@@ -150,9 +178,11 @@ class MirrorCheckpoint(MirrorConnector):
         offsets: Mapping[TopicPartition, admin.OffsetAndMetadata],
         copies: Mapping[TopicPartition, Copy],
     ) -> None:
-        """Only forwards, unless the group is beyond the end of the copy, where it would skip records.
+        """Commit translated offsets for a group on the target.
 
-        The target refuses the commit while the group has members there.
+        An offset only moves forwards. The exception is an offset beyond the end of the copy, which
+        is moved back because the group would skip records. The target refuses the commit while the
+        group has members there.
         """
         try:
             known = self._target.list_consumer_group_offsets([group])[group]
@@ -169,7 +199,7 @@ class MirrorCheckpoint(MirrorConnector):
 
 
 class MirrorHeartbeat(MirrorConnector):
-    """Writes heartbeats, whose copies show which clusters are connected and how far behind."""
+    """Writes heartbeat records. Their copies show which clusters are connected, and with what lag."""
 
     settings = (
         *COMMON,
@@ -178,11 +208,11 @@ class MirrorHeartbeat(MirrorConnector):
     )
 
     def start(self) -> None:
-        """Create the topic."""
+        """Create the heartbeats topic."""
         self.create_internal_topic("target", HEARTBEATS, "heartbeats.topic.replication.factor")
 
     def poll(self) -> Polled:
-        """A heartbeat, when one is due."""
+        """Return a heartbeat if one is due."""
         if not self.is_due("emit.heartbeats"):
             return None
         now = int(time.time() * 1000)

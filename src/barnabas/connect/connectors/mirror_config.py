@@ -43,7 +43,7 @@ def _policy(text: str) -> str:
 
 
 def matcher(included: Sequence[str], excluded: Sequence[str] = ()) -> Callable[[str], bool]:
-    """Whether a name matches one of the first patterns and none of the second."""
+    """Return a test for names that match a pattern in `included` and none in `excluded`."""
     wanted, unwanted = list(map(compile_pattern, included)), list(map(compile_pattern, excluded))
     return lambda name: (
         any(each.fullmatch(name) for each in wanted)
@@ -52,14 +52,20 @@ def matcher(included: Sequence[str], excluded: Sequence[str] = ()) -> Callable[[
 
 
 def patterns(name: str, default: Sequence[str], doc: str) -> Setting:
-    """A setting that lists regular expressions."""
+    """Declare a setting that lists regular expressions. `X.exclude` has the alias `X.blacklist`."""
     older = [name.replace(".exclude", ".blacklist")] if name.endswith(".exclude") else []
     return Setting(name, "list", default, doc, check=matcher, aliases=older)
 
 
 def factor(name: str) -> Setting:
-    """A setting for a replication factor."""
-    return Setting(name, "short", None, "Up to 3 if unset; -1 for the brokers' default.")
+    """Declare a setting for a replication factor."""
+    return Setting(
+        name,
+        "short",
+        None,
+        "The replication factor at topic creation. If unset it is up to 3, and -1 means "
+        "the brokers' default.",
+    )
 
 
 _MIRROR: Final = "org.apache.kafka.connect.mirror."
@@ -85,7 +91,7 @@ _OF_ANY_CONNECTOR: Final = (
     *("emit.offset-syncs.enabled", "heartbeats.replication.enabled", "use.defaults.from"),
     *("replication.factor", "*.topic.replication.factor"),
 )
-"""One config commonly serves all three connectors."""
+"""Settings that all three connectors accept, because they commonly share one config."""
 _TUNING: Final = (
     *("metric.*", "metrics.*", "task.assigned.*"),
     *("add.source.alias.to.metrics", "auto.include.jmx.reporter", "use.incremental.alter.configs"),
@@ -109,19 +115,35 @@ _REFUSED: Final = (
 )
 COMMON: Final = (
     OUTPUT_FORM,
-    Setting("enabled", "boolean", True, "With false, only heartbeats have a task."),
+    Setting("enabled", "boolean", True, "If false, only the heartbeat connector runs a task."),
     Setting(
         "replication.policy.internal.topic.separator.enabled",
         "boolean",
         True,
-        "Use the separator in the names of MirrorMaker's own topics too.",
+        "Whether replication.policy.separator is also used in the names of MirrorMaker's "
+        "internal topics.",
     ),
     Setting("source.cluster.alias", default="source", doc="The name of the cluster to copy from."),
     Setting("target.cluster.alias", default="target", doc="The name of the worker's cluster."),
-    Setting("replication.policy.class", default="Default", doc="Or Identity.", check=_policy),
-    Setting("replication.policy.separator", default=".", doc="Between alias and topic."),
+    Setting(
+        "replication.policy.class",
+        default="Default",
+        doc="How copied topics are named. Default puts the source's alias before the name, "
+        "and Identity keeps the name.",
+        check=_policy,
+    ),
+    Setting(
+        "replication.policy.separator",
+        default=".",
+        doc="The text between the source's alias and the topic in a copy's name.",
+    ),
     *(
-        Setting(f"{side}.cluster.{key}", "password", None, "A client's setting.")
+        Setting(
+            f"{side}.cluster.{key}",
+            "password",
+            None,
+            "The Kafka client setting of this name, for that cluster.",
+        )
         for side in ("source", "target")
         for key in _SECRETS
     ),
@@ -130,7 +152,11 @@ REPLICATING: Final = (
     *COMMON,
     Setting("source.cluster.bootstrap.servers", doc="The cluster to copy from."),
     patterns("topics", (".*",), "Regular expressions of the topics to copy."),
-    patterns("topics.exclude", (r"mm2.*\.internal", r".*\.replica", "__.*"), "Those to leave out."),
+    patterns(
+        "topics.exclude",
+        (r"mm2.*\.internal", r".*\.replica", "__.*"),
+        "Regular expressions of the topics to leave out.",
+    ),
     Setting(
         "offset-syncs.topic.location",
         default="source",
@@ -141,7 +167,12 @@ REPLICATING: Final = (
 
 
 def _client(config: Config, side: str, role: str) -> Translated:
-    """The later prefixes refine the earlier. A cluster's own settings only say how to connect."""
+    """Merge the settings for one client, and list those that are not used.
+
+    `side` is "source" or "target", and `role` is the kind of client. Later prefixes override
+    earlier ones. Of the settings directly under `SIDE.cluster.`, only those for connecting are
+    used.
+    """
     layers, unused = [], dict[str, str]()
     for prefix in (f"{side}.cluster.", f"{side}.cluster.{role}.", f"{role}.", f"{side}.{role}."):
         given = {
@@ -158,12 +189,15 @@ def _client(config: Config, side: str, role: str) -> Translated:
 
 
 def client_settings(config: Config, side: str, role: str) -> dict[str, str]:
-    """Only what the connector's config says: the worker's login is never sent elsewhere."""
+    """Return a client's settings, taken only from the connector's config.
+
+    The worker's settings are not mixed in, so its credentials are never sent to another cluster.
+    """
     return _client(config, side, role).settings
 
 
 def replication_policy(config: Config) -> ReplicationPolicy:
-    """See `ReplicationPolicy`."""
+    """Build the policy that names the copied topics from the config."""
     separator = config["replication.policy.separator"] or ("" if config.java_form else ".")
     return ReplicationPolicy(
         config["source.cluster.alias"],
@@ -175,7 +209,7 @@ def replication_policy(config: Config) -> ReplicationPolicy:
 
 
 class MirrorConnector(Source):
-    """The base of MirrorMaker's connectors. They write to the worker's own cluster."""
+    """The base class of MirrorMaker's connectors. The target is always the worker's cluster."""
 
     accepted = (
         *(
@@ -199,7 +233,7 @@ class MirrorConnector(Source):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """The clients' settings must be valid, and name only allowed files."""
+        """Check the aliases, and that the clients' settings are valid and name only allowed files."""
         if config["source.cluster.alias"] == config["target.cluster.alias"] != "":
             raise ConfigError("target.cluster.alias", "must differ from source.cluster.alias")
         context.access.check_client(
@@ -213,7 +247,10 @@ class MirrorConnector(Source):
 
     @classmethod
     def task_configs(cls, config: Config, context: Context) -> Sequence[Mapping[str, str]]:
-        """One task. A flow that is not enabled has only its heartbeats."""
+        """Warn about unused settings, and run one task.
+
+        With `enabled=false`, only the heartbeat connector gets a task.
+        """
         unused = dict.fromkeys(
             config.raw.keys() & {"consumer.poll.timeout.ms", "admin.timeout.ms"}, Unused("").reason
         )
@@ -230,7 +267,7 @@ class MirrorConnector(Source):
 
     @classmethod
     def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str:
-        """Only Barnabas's offsets name the source's cluster."""
+        """Infer `output.form` from the stored offsets: only Barnabas's have a `cluster_id`."""
         del config, context
         return BARNABAS if any("cluster_id" in (offset or ()) for _, offset in offsets) else JAVA
 
@@ -246,13 +283,17 @@ class MirrorConnector(Source):
 
     @classmethod
     def is_transient(cls, error: Exception) -> bool:
-        """A cluster that can't be reached may come back."""
+        """Also treat Kafka's retriable errors as transient, such as an unreachable cluster."""
         causes = error.failures.values() if isinstance(error, AdminError) else [error]
         passing = super().is_transient
         return all(passing(cause) or getattr(cause, "retriable", False) for cause in causes)
 
     def settings_of(self, side: str, role: str) -> dict[str, str]:
-        """The settings of a client of the source or the target."""
+        """Return the settings for a client of the source or the target cluster.
+
+        Clients of the target use the worker's settings. If `producer.override.bootstrap.servers`
+        redirects the producer, they connect as the producer does.
+        """
         if side == "source":
             return client_settings(self.config, side, role)
         own, producer = self.context.client_settings(role), self.context.client_settings("producer")
@@ -262,7 +303,11 @@ class MirrorConnector(Source):
         return own
 
     def connect(self) -> tuple[Admin, Admin]:
-        """Admins of source and target, which `stop` closes."""
+        """Return admin clients for the source and the target. `stop` closes them.
+
+        Raises `ConnectError` if the worker's cluster is not the configured target, or is the
+        source.
+        """
         source = self.clients.enter_context(Admin(self.settings_of("source", "admin")))
         target = self.clients.enter_context(Admin(self.settings_of("target", "admin")))
         asked = client_settings(self.config, "target", "producer").get("security.protocol", "")
@@ -289,12 +334,15 @@ class MirrorConnector(Source):
         return source, target
 
     def create_internal_topic(self, side: str, name: str, factor_setting: str) -> None:
-        """A compacted topic with one partition."""
+        """Create one of MirrorMaker's internal topics, compacted and with one partition."""
         settings, configs = self.settings_of(side, "admin"), {"cleanup.policy": "compact"}
         create_topic(settings, name, 1, self.config[factor_setting], configs)
 
     def is_due(self, work: str) -> bool:
-        """Whether to do the work of `{work}.enabled` and `{work}.interval.seconds` now."""
+        """Return whether a periodic job should run now, and if so restart its interval.
+
+        The settings `{work}.enabled` and `{work}.interval.seconds` control the job.
+        """
         seconds, now = self.config[f"{work}.interval.seconds"], time.monotonic()
         if not self.config[f"{work}.enabled"] or seconds < 0:
             return False
@@ -309,8 +357,13 @@ class MirrorConnector(Source):
 
 
 def periodic(work: str, seconds: int, doc: str, *, enabled: bool = True) -> tuple[Setting, Setting]:
-    """The two settings that `is_due` reads."""
+    """Declare the two settings of a periodic job, which `is_due` reads."""
     return (
         Setting(f"{work}.enabled", "boolean", enabled, doc),
-        Setting(f"{work}.interval.seconds", "long", seconds, "How often."),
+        Setting(
+            f"{work}.interval.seconds",
+            "long",
+            seconds,
+            "The interval of this periodic job. A negative value turns the job off.",
+        ),
     )

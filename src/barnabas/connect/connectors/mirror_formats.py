@@ -1,4 +1,8 @@
-"""MirrorMaker 2's topic names, its binary records, and the translation of offsets. Pure."""
+"""MirrorMaker 2's topic names, its binary record formats, and the translation of offsets.
+
+"Upstream" is the source cluster and "downstream" is the target. A "copy" is the target's topic for
+one of the source's topics. This module does no I/O.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +17,12 @@ from barnabas.wire.partitions import TopicPartition
 HEARTBEATS: Final = "heartbeats"
 MAX_SYNCS: Final = 256
 COPY_HEADER: Final = "__barnabas.copy.id"
-"""Of an offset sync: the topic id of the copy that it was measured in."""
+"""The header of an offset sync that holds the topic id of the copy in which it was measured."""
 _UPSTREAM: Final = attrgetter("upstream")
 
 
 class Copy(NamedTuple):
-    """A partition of the target as it is now."""
+    """The current state of a copied partition on the target: its topic id and its end offset."""
 
     id: str
     end: int
@@ -26,14 +30,18 @@ class Copy(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ReplicationPolicy:
-    """How copies are named. With `identity` they keep their names, except heartbeats."""
+    """Names the copies and MirrorMaker's internal topics.
+
+    A copy is named after the source's alias and the topic. With `identity`, it keeps the topic's
+    name, unless it is a heartbeats topic.
+    """
 
     source: str
     target: str
     separator: str = "."
     identity: bool = False
     internal_separator: str = "."
-    """In the names of MirrorMaker's own topics."""
+    """The separator in the names of MirrorMaker's internal topics."""
 
     def remote(self, topic: str) -> str:
         """The name of a topic's copy."""
@@ -41,16 +49,16 @@ class ReplicationPolicy:
         return topic if keeps_name else f"{self.source}{self.separator}{topic}"
 
     def is_heartbeats(self, topic: str) -> bool:
-        """Whether it is the heartbeats topic or a copy of it."""
+        """Return whether a topic is the heartbeats topic or a copy of it."""
         return (topic.rpartition(self.separator)[2] if self.separator else topic) == HEARTBEATS
 
     def is_cycle(self, topic: str) -> bool:
-        """Whether the topic has come from the target."""
+        """Return whether a topic was copied from the target, so that copying it back would loop."""
         named = bool(self.separator) and (not self.identity or self.is_heartbeats(topic))
         return named and self.target in topic.split(self.separator)[:-1]
 
     def is_internal(self, topic: str) -> bool:
-        """Whether it belongs to Kafka or to MirrorMaker."""
+        """Return whether a topic is internal to Kafka or to MirrorMaker."""
         own = topic.startswith("mm2") and topic.endswith(f"{self.internal_separator}internal")
         return own or topic.startswith(("__", ".")) or topic.endswith(self._checkpoints)
 
@@ -60,11 +68,14 @@ class ReplicationPolicy:
 
     @property
     def checkpoints(self) -> str:
-        """The topic of checkpoints, on the target."""
+        """The name of the checkpoints topic, which is on the target."""
         return self.source + self._checkpoints
 
     def offset_syncs(self, location: str) -> str:
-        """The topic of offset syncs. It is named after the cluster that it is not on."""
+        """Return the name of the offset syncs topic on the cluster `location`.
+
+        The name contains the alias of the other cluster.
+        """
         other = self.target if location == "source" else self.source
         return self.internal_separator.join(("mm2-offset-syncs", other, "internal"))
 
@@ -75,7 +86,7 @@ def _string(text: str) -> bytes:
 
 
 def encode_sync(name: TopicPartition, upstream: int, downstream: int) -> tuple[bytes, bytes]:
-    """Key and value."""
+    """Encode an offset sync as a record's key and value."""
     return _string(name[0]) + struct.pack(">i", name[1]), struct.pack(">qq", upstream, downstream)
 
 
@@ -88,13 +99,13 @@ def decode_sync(key: bytes, value: bytes) -> tuple[TopicPartition, int, int]:
 def encode_checkpoint(
     group: str, name: TopicPartition, upstream: int, downstream: int, metadata: str
 ) -> tuple[bytes, bytes]:
-    """Key and value; `name` is the copy's."""
+    """Encode a checkpoint as a record's key and value. `name` is the partition of the copy."""
     key = _string(group) + _string(name[0]) + struct.pack(">i", name[1])
     return key, struct.pack(">hqq", 0, upstream, downstream) + _string(metadata)
 
 
 def encode_heartbeat(source: str, target: str, time_ms: int) -> tuple[bytes, bytes]:
-    """Key and value."""
+    """Encode a heartbeat as a record's key and value."""
     return _string(source) + _string(target), struct.pack(">hq", 0, time_ms)
 
 
@@ -105,9 +116,14 @@ class _Sync(NamedTuple):
 
 
 class OffsetSyncs:
-    """A sync (u, d) says: the copies of all records after offset u are after offset d.
+    """Keeps the recent offset syncs of each partition, and translates offsets with them.
 
-    That holds for one copy only. The syncs stay in their topic when a copy or its cluster is made anew.
+    A sync (upstream, downstream) promises that every source record after `upstream` lands after
+    `downstream` in the copy.
+
+    The promise holds only for the copy in which the sync was measured. Old syncs stay in their
+    topic when a copy or its cluster is created again, so `translate` checks which copy a sync
+    belongs to.
     """
 
     def __init__(self) -> None:
@@ -116,7 +132,11 @@ class OffsetSyncs:
     def add(
         self, name: TopicPartition, upstream: int, downstream: int, copy_id: str | None = None
     ) -> None:
-        """A sync replaces those at or after its offset: the copy was rewound."""
+        """Add a sync. Beyond `MAX_SYNCS`, every other sync in the older half is dropped.
+
+        Known syncs at or after the same upstream offset are removed, because the mirror was rewound
+        or has measured that offset again.
+        """
         syncs = self._syncs.setdefault(name, [])
         del syncs[bisect_left(syncs, upstream, key=_UPSTREAM) :]
         syncs.append(_Sync(upstream, downstream, copy_id))
@@ -124,9 +144,12 @@ class OffsetSyncs:
             del syncs[1 : MAX_SYNCS // 2 : 2]
 
     def translate(self, name: TopicPartition, offset: int, copy: Copy) -> int | None:
-        """Where a group that is at `offset` goes on in the copy. It may repeat, but never skips.
+        """Return the offset in the copy at which a group that committed `offset` should resume.
 
-        Java's syncs don't name their copy. One that points beyond its end is of another.
+        The group may read records twice, but never skips one. Returns None if no sync applies.
+
+        Syncs that Java wrote have no copy id. A sync that points beyond the end of the copy is
+        taken to belong to an earlier copy.
         """
         syncs = self._syncs.get(name, [])
         for sync in reversed(syncs[: bisect_left(syncs, offset, key=_UPSTREAM)]):

@@ -1,7 +1,8 @@
-"""How records become the bytes of objects: lines, or Parquet with types that never change.
+"""Encodes records as objects for the object store sinks: as lines, Avro or Parquet.
 
-A folder of Parquet files is read as one table, and query engines cast or refuse a column whose
-type differs between files. So the type that a column first gets is kept in the store.
+A folder of Parquet files is read as one table, and query engines cast or refuse a column whose type
+differs between files. The first type that a column gets is therefore saved in the store, and is
+used for later files.
 """
 
 from __future__ import annotations
@@ -34,7 +35,10 @@ PACKINGS: Final[dict[str, Callable[[bytes], bytes]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Lines:
-    """An object in which `line` has made a piece of each record. It raises `DataError`."""
+    """A format in which each record is encoded separately, and the results are concatenated.
+
+    `line` encodes one record, and raises `DataError` if it can't. `packing` is the compression.
+    """
 
     suffix: str
     line: Callable[[Record], bytes]
@@ -42,10 +46,10 @@ class Lines:
     separator: bytes = b"\n"
     head: bytes = b""
     tail: bytes | None = None
-    """The separator if None."""
+    """The bytes after the last line. None means the separator."""
 
     def encode(self, lines: Sequence[bytes], _first: Record) -> bytes:
-        """The same lines always give the same bytes."""
+        """Join and compress the lines. The same lines always give the same bytes."""
         tail = self.separator if self.tail is None else self.tail
         data = b"".join((self.head, self.separator.join(lines), tail))
         return PACKINGS[self.packing](data)
@@ -53,15 +57,22 @@ class Lines:
 
 @dataclass(frozen=True, slots=True)
 class Parquet:
-    """An object with a row for each record. `rows` gives records whose values are those rows."""
+    """The Parquet format, with one row for each record.
+
+    `rows` maps the records to records whose values are the rows to store.
+    """
 
     suffix: str
     codec: str
     rows: Callable[[list[Record]], list[Record]] = list
     label: str = "values"
-    """Tells apart the tables that are made of the same records."""
+    """Which part of the records the file holds, if keys, values and headers get separate files."""
     columns: Sequence[str] = ()
-    """Where the rows' schema lacks one of these, it has nulls of the type in earlier objects."""
+    """The columns to write, if they are fixed.
+
+    A column that the rows' schema lacks is filled with nulls, in the type that earlier objects gave
+    it.
+    """
 
 
 Format: TypeAlias = Lines | AvroFile | Parquet
@@ -72,31 +83,31 @@ class Entry(NamedTuple):
 
     record: Record
     stem: str
-    """Records with the same stem share their objects."""
+    """Groups the records: those with the same stem are written to the same objects."""
     lines: list[bytes]
-    """One for each format other than Parquet."""
+    """The encoded record, once for each format other than Parquet."""
     is_null: bool
 
 
 class Made(NamedTuple):
-    """The objects of some records, by suffix."""
+    """The encoded objects for one group of records: its first entry, and the contents by suffix."""
 
     first: Entry
     contents: dict[str, bytes]
 
 
 def json_line(value: object) -> bytes:
-    """Raises `DataError`."""
+    """Encode a value as one line of JSON. Raises `DataError` if that is not possible."""
     return dumps(value).encode(errors="backslashreplace")
 
 
 def header_list(record: Record) -> list[dict[str, object]]:
-    """The headers as both Confluent's and Aiven's sinks write them to JSON."""
+    """Return the headers in the JSON layout that Confluent's and Aiven's sinks both use."""
     return [{"key": name, "value": value} for name, value in record.headers]
 
 
 class Encoder:
-    """Makes the objects of a task."""
+    """Encodes a task's buffered records as objects, and keeps Parquet's column types stable."""
 
     def __init__(
         self,
@@ -107,17 +118,17 @@ class Encoder:
         state: str,
         formats: Sequence[Format],
     ) -> None:
-        """`state` is the connector's own folder in the store."""
+        """`state` is the folder in the store where the connector keeps its bookkeeping."""
         self._store, self._context, self._config, self._state = store, context, config, state
         self._adjustments, self._top = adjustments, config["topics.dir"].strip("/")
         self.lines = [each for each in formats if not isinstance(each, Parquet)]
         self.avro = [each for each in formats if isinstance(each, AvroFile)]
         self.tables = [each for each in formats if isinstance(each, Parquet)]
         self._types: dict[str, dict[str, Any]] = {}
-        """What this task has written: Arrow's types by column, by the key under which they are stored."""
+        """The column types that this task has written, by the store key where they are saved."""
 
     def objects(self, entries: list[Entry]) -> list[Made]:
-        """A record that one object refuses is in none."""
+        """Encode the entries in every format. A record that one format refuses is left out of all."""
         by_topic: dict[str, list[Entry]] = {}
         for entry in entries:
             by_topic.setdefault(entry.record.topic, []).append(entry)
@@ -147,7 +158,11 @@ class Encoder:
         return made
 
     def _table(self, kind: Parquet, topic: str, entries: list[Entry]) -> tuple[Any, list[Entry]]:
-        """An Arrow table of all entries at once, so that record order decides each type."""
+        """Convert a topic's entries to one Arrow table, and return it with the entries that fit.
+
+        All entries are converted together before they are split into objects, so that the order of
+        the records decides each column's type. New types are saved in the store.
+        """
         from barnabas.connect.connectors.arrow import pa, to_table
 
         key = f"{self._state}/{segment(topic)}.{kind.label}.columns"
@@ -166,7 +181,8 @@ class Encoder:
         )
         if kind.columns:
             table = table.select([name for name in kind.columns if name in table.column_names])
-        if kept and not table.num_columns:  # Parquet has no rows without columns
+        # Parquet can't store rows that have no columns.
+        if kept and not table.num_columns:
             table = pa.table({"value": pa.nulls(len(kept))})
         types = {each.name: each.type for each in table.schema if kept and each.type != pa.null()}
         for name in (name for name in types if known.get(name, types[name]) != types[name]):
@@ -197,7 +213,10 @@ class Encoder:
         return {field.name: field.type for field in schema}
 
     def _types_in_archive(self, kind: Parquet, topic: str) -> dict[str, Any]:
-        """Those of an object that is there already, from another connector or an older release."""
+        """Read the column types from an existing Parquet object of the topic, if there is one.
+
+        Another connector or an older release may have written objects without saving their types.
+        """
         from barnabas.connect.connectors.arrow import pa
 
         for key in self._store.keys(f"{self._top}/{segment(topic)}".lstrip("/")):

@@ -1,9 +1,16 @@
-"""How far a Kafka partition is in an object store.
+"""The manifest: a small object that records how much of a Kafka partition is in the store.
 
-Before a range of offsets is written, the manifest names the range and its objects; afterwards it
-names only the next offset. A task that finds an unfinished range keeps it if all its objects exist,
-and otherwise deletes them and reads the range again. So no record is stored twice, even where a
-clock decides the cuts.
+An object store has no transactions, so a range of offsets is written in three steps:
+
+1. The manifest is saved with the range (`first`, `next`) and the names of its objects.
+2. The objects are written.
+3. The manifest is saved with only the next offset.
+
+A task that finds a manifest from step 1 knows that a write was interrupted. If all the listed
+objects exist, it keeps them. Otherwise it deletes them, and reads the range from Kafka again.
+
+No record is therefore stored twice, even if time-based rotation divides the records into different
+objects the second time.
 """
 
 from __future__ import annotations
@@ -21,20 +28,26 @@ class Manifest(NamedTuple):
     """The content of a partition's manifest."""
 
     next: int | None = None
-    """None where the consumer group's offset applies."""
+    """The next offset to store. None means that the consumer group's offset applies."""
     topic_id: str | None = None
     generation: int = 0
-    """How often the topic has been created again or restored. It keeps the names of the objects apart."""
+    """How many times the topic has been created again or restored.
+
+    It keeps new objects from taking the names of old objects with the same offsets.
+    """
     first: int | None = None
     objects: Sequence[str] | None = None
     timestamp_ms: int | None = None
-    """That of the record before `next`."""
+    """The timestamp of the record before `next`."""
     form: str = BARNABAS
     """The connector's `output.form`."""
 
     @staticmethod
     def parse(key: str, data: bytes | None) -> Manifest:
-        """From the object `key`, which may be absent. Raises `ConnectError`."""
+        """Parse the content of the object `key`. `data` is None if the object does not exist.
+
+        Raises `ConnectError` if the content is damaged.
+        """
         try:
             manifest = Manifest(**json.loads(b"{}" if data is None else data))
             numbers = manifest.next or 0, manifest.first or 0, manifest.generation
@@ -47,7 +60,7 @@ class Manifest(NamedTuple):
         return manifest
 
     def save(self, store: Store, key: str) -> bytes:
-        """Write it, and return what was written."""
+        """Write the manifest to the store, and return the bytes that were written."""
         fields = {k: v for k, v in self._asdict().items() if v != self._field_defaults[k]}
         store.write(key, data := json.dumps(fields).encode())
         return data

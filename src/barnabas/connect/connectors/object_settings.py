@@ -40,62 +40,108 @@ SHARED: Final = (
         "parquet.column.types",
         "list",
         (),
-        "FIELD:TYPE for records without a schema: int64, double, string or bool.",
+        "The Parquet column types for records without a schema, as FIELD:TYPE pairs. The "
+        "types are int64, double, string and bool.",
         check=_check_column_types,
     ),
-    Setting("avro.codec", default="null", doc="Avro's compression.", choices=tuple(AVRO_CODECS)),
+    Setting(
+        "avro.codec",
+        default="null",
+        doc="The compression of Avro files.",
+        choices=tuple(AVRO_CODECS),
+    ),
     *STYLE_SETTINGS,
     SCRUB,
 )
-"""Those that Aiven's sink has under the same names."""
+"""The settings that the Aiven variant of the sink has too, under the same names."""
 SETTINGS: Final = (
     *stores.SETTINGS,
-    Setting("topics.dir", default="topics", doc="The top folder.", check=check_folders),
-    Setting("format.class", default="Json", doc="Json, Parquet, Avro or ByteArray.", check=_format),
-    Setting("store.kafka.keys", "boolean", False, "Store keys too, in objects of their own."),
-    Setting("store.kafka.headers", "boolean", False, "The same for headers."),
+    Setting(
+        "topics.dir",
+        default="topics",
+        doc="The top-level folder for all objects.",
+        check=check_folders,
+    ),
+    Setting(
+        "format.class",
+        default="Json",
+        doc="The format of the values: Json, Parquet, Avro or ByteArray.",
+        check=_format,
+    ),
+    Setting(
+        "store.kafka.keys", "boolean", False, "Whether to store the keys too, in separate objects."
+    ),
+    Setting(
+        "store.kafka.headers",
+        "boolean",
+        False,
+        "Whether to store the headers too, in separate objects.",
+    ),
     Setting(
         "keys.format.class",
         default=None,
-        doc="format.class if unset.",
+        doc="The format of the keys. If unset, format.class applies.",
         check=_format,
         java_default="Avro",
     ),
     Setting(
         "headers.format.class",
         default=None,
-        doc="The same, except ByteArray.",
+        doc="The format of the headers, which can't be ByteArray. If unset, format.class "
+        "applies, with Json in place of ByteArray.",
         check=_format,
         java_default="Avro",
     ),
     Setting(
         "format.bytearray.extension",
         default=".bin",
-        doc="The objects' suffix.",
+        doc="The suffix of objects in the ByteArray format.",
         check=check_folders,
     ),
-    Setting("format.bytearray.separator", default="\n", doc="Follows each value."),
+    Setting(
+        "format.bytearray.separator",
+        default="\n",
+        doc="The text written after each value in the ByteArray format.",
+    ),
     Setting(
         "s3.compression.type",
         default="none",
-        doc="For Json and ByteArray.",
+        doc="The compression of the Json and ByteArray formats.",
         choices=("none", "gzip"),
     ),
     Setting(
         "parquet.codec",
         default="snappy",
-        doc="Parquet's compression.",
+        doc="The compression of Parquet files.",
         choices=("none", "uncompressed", "snappy", "gzip", "brotli", "lz4", "zstd"),
     ),
-    Setting("flush.size", "int", None, "Write a partition at this many records.", minimum=1),
-    Setting("rotate.interval.ms", "long", -1, "Write when the records' times span this much."),
+    Setting(
+        "flush.size",
+        "int",
+        None,
+        "Write a partition's buffered records when there are this many.",
+        minimum=1,
+    ),
+    Setting(
+        "rotate.interval.ms",
+        "long",
+        -1,
+        "Write a partition's buffered records when their timestamps span this long.",
+    ),
     Setting(
         "rotate.schedule.interval.ms",
         "long",
         None,
-        "Write records that have waited this long; 60000 unless flush.size is set.",
+        "Write records that have been buffered for this long. The default is 60000, or no "
+        "limit if flush.size is set.",
     ),
-    Setting("buffer.memory", "long", 128 << 20, "Write early beyond this size.", minimum=1),
+    Setting(
+        "buffer.memory",
+        "long",
+        128 << 20,
+        "The most bytes that a task buffers. Above this, the largest buffer is written early.",
+        minimum=1,
+    ),
     Setting(
         "behavior.on.null.values",
         default="fail",
@@ -105,7 +151,7 @@ SETTINGS: Final = (
     Setting(
         "tombstone.encoded.partition",
         default="tombstone",
-        doc="The folder of the keys of tombstones that are written.",
+        doc="The folder for the keys of tombstones, with behavior.on.null.values=write.",
         check=check_folders,
     ),
     Setting(
@@ -119,12 +165,14 @@ SETTINGS: Final = (
         "rotate.file.on.partition.change",
         "boolean",
         True,
-        "In the Java form with rotate.interval.ms, write when a record's time has another folder.",
+        "With output.form=java and rotate.interval.ms, start new objects when a record's "
+        "time belongs in another folder.",
     ),
     Setting(
         "schema.compatibility",
         default="NONE",
-        doc="Otherwise, a record of an older schema is written in the object's newer one.",
+        doc="With BACKWARD or FULL, a record with an older schema is written in the newer "
+        "schema of the current object. FORWARD is refused.",
         choices=("NONE", "BACKWARD", "FORWARD", "FULL"),
     ),
     Setting(
@@ -134,9 +182,19 @@ SETTINGS: Final = (
         choices=("BASE64", "NUMERIC"),
         java_default="BASE64",
     ),
-    Setting("file.delim", default="+", doc="Between the parts of a name.", check=_check_delimiter),
     Setting(
-        "filename.offset.zero.pad.width", "int", 10, "The offset's digits.", minimum=0, maximum=99
+        "file.delim",
+        default="+",
+        doc="The text between topic, partition and offset in an object's name.",
+        check=_check_delimiter,
+    ),
+    Setting(
+        "filename.offset.zero.pad.width",
+        "int",
+        10,
+        "The offset in an object's name is padded with zeros to this width.",
+        minimum=0,
+        maximum=99,
     ),
     *partitioners.SETTINGS,
     *SHARED,
@@ -174,7 +232,7 @@ REFUSED: Final = (
 
 
 def part_formats(config: Config) -> dict[str, str]:
-    """The format of each part of a record that is stored."""
+    """Return the format of each stored part of a record: "value", and maybe "key" and "header"."""
     kinds = {"value": _format(config["format.class"])}
     for part in ("key", "header"):
         default = "Json" if (part, kinds["value"]) == ("header", "ByteArray") else kinds["value"]

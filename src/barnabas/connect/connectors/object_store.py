@@ -1,7 +1,18 @@
-"""Writes topics to an object store, exactly once, with the config names of the S3 sink.
+"""A sink that writes topics to an object store exactly once, configured like Confluent's S3 sink.
 
-Each Kafka partition has a manifest in the store (see `object_manifest`). An object that is there is
-never overwritten: where its name is needed for other records, those get another name.
+Records are buffered for each Kafka partition. A buffer is written ("rotated") when it reaches a
+limit of count, time or memory, or when the schema changes. One write can produce several objects:
+one for each folder, and separate ones for keys and headers.
+
+The position is kept in the store, in one manifest for each partition. `object_manifest.py` explains
+how it makes a write atomic across crashes. A task resumes at the manifest's offset, in preference
+to its consumer group's. Before each write it checks that the manifest is unchanged. If another task
+has written it, this task raises `Superseded` and restarts.
+
+A data object is never overwritten. If its name is needed for other records, they get a name with an
+added number.
+
+"The Java form" means `output.form=java`, in which the output matches that of the Java sink.
 """
 
 from __future__ import annotations
@@ -45,7 +56,7 @@ from barnabas.wire.lineage import Position
 from barnabas.wire.partitions import TopicPartition
 
 OFFSET: Final = "\0"
-"""Stands for the first offset in the name of an object."""
+"""The placeholder for the first record's offset in an object's name."""
 _ESCAPES: Final = {r"\n": "\n", r"\r": "\r", r"\t": "\t", r"\\": "\\"}
 _JAVA_SUFFIXES: Final = {"gzip": "gz", "brotli": "br"}
 _HEADERS: Final = Schema.array(
@@ -54,11 +65,11 @@ _HEADERS: Final = Schema.array(
 
 
 class Superseded(Unavailable):
-    """Another task has written this partition. This one restarts from what is stored."""
+    """Another task has written the same partition. This task restarts from the stored offset."""
 
 
 def estimated_bytes(values: Sequence[Any]) -> int:
-    """Roughly the memory that values take, from a sample."""
+    """Estimate from a sample how much memory the values take."""
     sample = values[:: len(values) // 16 + 1]
     return len(values) * (200 + 2 * len(repr(sample)) // max(len(sample), 1))
 
@@ -79,21 +90,27 @@ class _Buffer:
 
 
 class ObjectStoreSink(Sink):
-    """Objects are named `{topics.dir}/{topic}/{partition folders}/{topic}+{p}+{offset}.{format}`.
+    """Writes topics to S3, Google Cloud Storage, Azure or a folder, exactly once.
 
-    A task first writes, reads and deletes a test object, so a missing bucket or right shows at
-    once. If an object's name is taken, the new one gets a number.
+    Objects are named `{topics.dir}/{topic}/{partition folders}/{topic}+{p}+{offset}.{format}`. If a
+    name is already taken, a number is added to the new one.
+
+    A task begins by writing, reading and deleting a test object, so a missing bucket or permission
+    is reported immediately.
 
     In Parquet, a new schema starts a new file. Without a schema, a column keeps the type of its
     first value: BIGINT for a whole number named like `id` or `user_id`, DOUBLE for other numbers,
     and JSON text for lists and maps.
 
-    Unlike in Confluent's sink, Parquet's decimals have at most 76 digits; in Barnabas's form, 38.
-    Object tags and `schema.compatibility=FORWARD` are refused.
+    There are three differences from Confluent's sink. Parquet's decimals have at most 76 digits, or
+    38 with `output.form=barnabas`. Object tags are refused, and so is
+    `schema.compatibility=FORWARD`.
 
-    In the Java form, BACKWARD and FULL compare versions: a record of an older one is written in the
-    object's schema, without the fields that this lacks. Otherwise no field is dropped, even between
-    two schemas of one version. Without versions, the schema that came later counts as newer.
+    With `schema.compatibility` BACKWARD or FULL, a record with an older schema is written in the
+    newer schema of the current object. With `output.form=java`, the schemas' versions decide which
+    is older, and a record of an older version loses the fields that the newer one lacks. In every
+    other case no field is dropped, not even between two schemas with the same version. Without
+    versions, the schema that the task saw later counts as newer.
     """
 
     settings: ClassVar[Sequence[Setting]] = object_settings.SETTINGS
@@ -105,23 +122,26 @@ class ObjectStoreSink(Sink):
 
     @classmethod
     def common(cls, config: Config) -> Config:
-        """The config in this class's settings, for a subclass that has others."""
+        """Return the config in terms of this class's settings.
+
+        A subclass with different settings overrides this to translate them.
+        """
         return config
 
     @classmethod
     def byte_parts(cls, config: Config) -> Sequence[str]:
-        """The parts of a record that are stored as bytes, whatever the worker's converters are."""
+        """Return the parts of a record that must stay bytes, whatever the worker's converters are."""
         kinds = part_formats(config)
         return [part for part in ("key", "value") if kinds.get(part) == "ByteArray"]
 
     @classmethod
     def compares_versions(cls, config: Config) -> bool:
-        """Whether the values' schemas need their versions from the registry."""
+        """Return whether value schemas must carry their version from the schema registry."""
         return config.java_form and config.get("schema.compatibility") in ("BACKWARD", "FULL")
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Check what can be checked without the store."""
+        """Check everything that does not need a request to the store."""
         config = cls.common(config)
         partitioners.partitioner(config)
         if config["schema.compatibility"] == "FORWARD":
@@ -146,7 +166,7 @@ class ObjectStoreSink(Sink):
     def alter_offsets(
         cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
     ) -> bool:
-        """Take the offsets out of the manifests, so that the consumer group's apply."""
+        """Remove the offsets from the manifests, so that the consumer group's offsets apply."""
         config = cls.common(config)
         store = _reached(config, context)
         for name, _ in offsets:
@@ -157,13 +177,20 @@ class ObjectStoreSink(Sink):
 
     @classmethod
     def ignored_settings(cls, raw: Mapping[str, str]) -> dict[str, str]:
-        """Java's defaults that stand for no value, as tools write them out. The worker removes them."""
+        """Return the settings whose value is Java's way to say "not set", each with a reason.
+
+        Tools write these defaults into configs. The worker removes them.
+        """
         unset = {"partition.duration.ms": "-1", "timezone": ""}
         return {k: "Its value means that it is not set." for k in unset if raw.get(k) == unset[k]}
 
     @classmethod
     def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """Barnabas has always written a manifest with its objects, and Java's sinks write none."""
+        """Return the `output.form` that the connector's manifests record.
+
+        Without a manifest it is the Java form. Barnabas always writes manifests, and Java's sinks
+        never do.
+        """
         del offsets
         try:
             store = _reached(config := cls.common(config), context)
@@ -172,12 +199,12 @@ class ObjectStoreSink(Sink):
                     return Manifest.parse(key, store.read(key)).form
         except Unavailable:
             raise
-        except ConnectError:  # the task reports it
+        except ConnectError:  # the task reports the error when it starts
             return None
         return JAVA
 
     def start(self) -> None:
-        """Make sure that the store is there and can be written."""
+        """Check that the store exists and is writable, and set up the encoders."""
         self._common = config = self.common(self.config)
         self._store, state = _reached(config, self.context), _state_folder(config, self.context)
         self._store.check(f"{state}/check-{self.context.task_id}")
@@ -195,9 +222,9 @@ class ObjectStoreSink(Sink):
         if config["behavior.on.null.values"] == "write":
             self._for_tombstones = encoder(formats[1:])
         self._seen: dict[Schema | None, int] = {}
-        """The schemas in the order of their first records. A later one counts as newer."""
+        """Each value schema's rank in order of first appearance. A later schema counts as newer."""
         self._one_stem = self.is_confluents and partitioners.is_default(config)
-        """Whether the records of a batch share their objects' name."""
+        """Whether all records of a batch get the same object name, so it is computed only once."""
         self._one_schema = bool(self._encoder.tables) or (config.java_form and self.is_confluents)
         self._one_folder = (
             config.java_form
@@ -213,14 +240,18 @@ class ObjectStoreSink(Sink):
         self._has_warned = self._has_warned_of_name = self._has_dropped = False
 
     def namer(self) -> Callable[[Record], str]:
-        """A function that gives the name of a record's objects, with `OFFSET` and without suffix."""
+        """Return a function that gives a record's stem: the name of its objects without a suffix.
+
+        The stem has `OFFSET` in place of the first offset.
+        """
         folders, top = partitioners.partitioner(self.config), self.config["topics.dir"].strip("/")
         tops = lru_cache(1024)(lambda topic: f"{top}/{segment(topic)}/".lstrip("/"))
 
         plus, tombstones = self.config["file.delim"], self.config["tombstone.encoded.partition"]
 
         def stem(record: Record) -> str:
-            # The name has the topic that was read: a transform may route several into one.
+            # The name uses the original topic, because a transform may route several topics into
+            # one.
             topic, partition = record.origin or ("", 0)
             folder = tombstones if record.value is None else folders(record)
             return f"{tops(record.topic)}{folder}/{topic}{plus}{partition}{plus}{OFFSET}"
@@ -228,7 +259,7 @@ class ObjectStoreSink(Sink):
         return stem
 
     def formats(self) -> list[Format]:
-        """The objects that are made of the same records, the values' first."""
+        """Return the format of each object that is written for a group of records, values first."""
         config, made = self.config, list[Format]()
         codec, packing = (
             config["parquet.codec"].replace("uncompressed", "none"),
@@ -277,11 +308,11 @@ class ObjectStoreSink(Sink):
         return data
 
     def stores_keys(self) -> bool:
-        """Whether a new schema of the keys matters."""
+        """Return whether keys are stored, in which case a new key schema can start a new object."""
         return bool(self.config["store.kafka.keys"])
 
     def check_tombstone(self) -> bool:
-        """Whether a tombstone is stored. Raises `DataError` if it is a bad record."""
+        """Return whether to store a tombstone. Raises `DataError` if it is a bad record."""
         config, choice = self.config, self.config["behavior.on.null.values"]
         if choice == "fail":
             raise DataError("the value is null; set behavior.on.null.values=ignore to skip those")
@@ -291,7 +322,11 @@ class ObjectStoreSink(Sink):
         return bool(choice == "write")
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
-        """Go on where the manifests say, if they are about the topics of today."""
+        """Recover the partitions' manifests, and return the offsets at which to resume.
+
+        Raises `ConnectError` if an offset does not fit the topic any more (see
+        `SinkContext.resume_offset`).
+        """
         offsets = {}
         for name in partitions:
             manifest, data = recover(self._store, key := self._key(name))
@@ -312,7 +347,7 @@ class ObjectStoreSink(Sink):
         return _manifest_key(self._common, self.context, name)
 
     def put(self, batch: Batch) -> None:
-        """Buffer the records, and write where a limit is reached."""
+        """Buffer the records, and write a buffer whenever it reaches a limit."""
         assert batch.origin is not None
         name, config = batch.origin, self._common
         size = estimated_bytes(batch.values) // max(len(batch), 1)
@@ -322,7 +357,8 @@ class ObjectStoreSink(Sink):
         projects = config["schema.compatibility"] != "NONE" and schema is not None
         if projects and len(self._seen) < 1000:
             self._seen.setdefault(schema, len(self._seen))
-        # A batch has one schema, so unless nulls or times matter, only its first record rotates.
+        # A batch has one schema, so usually only its first record can start new objects. With these
+        # settings any record can, and each is checked.
         varies = encoder.avro or self._stores_keys or projects or span > 0
         is_new, stem = True, ""
         for record, offset in zip(batch, batch.offsets, strict=True):
@@ -354,7 +390,7 @@ class ObjectStoreSink(Sink):
                 )
                 self._buffers[name] = buffer
             if not keeps_values:
-                record.value = None  # the line has it
+                record.value = None  # free the value: the encoded line has it
             buffer.entries.append(entry)
             buffer.next, buffer.size = offset + 1, buffer.size + size
             if len(buffer.entries) == limit:
@@ -363,7 +399,7 @@ class ObjectStoreSink(Sink):
             self._write(max(self._buffers, key=lambda each: self._buffers[each].size))
 
     def _project(self, record: Record, current: Schema | None) -> None:
-        """Give a record of an older schema the `current` one, if that can hold it."""
+        """Convert a record with an older schema to the `current` one, if that can hold its values."""
         own = record.value_schema
         if own is None or current is None or own is current or own == current:
             return
@@ -382,7 +418,11 @@ class ObjectStoreSink(Sink):
             record.value_schema, record.value = current, projected(current, record.value)
 
     def _due(self) -> float:
-        """Java's schedule counts from midnight; Barnabas's, from a buffer's first record."""
+        """Return the monotonic time at which a new buffer must be written.
+
+        Confluent's sink counts its intervals from midnight, and so does the Java form. Otherwise
+        the wait starts at the buffer's first record.
+        """
         wait: int = self._max_wait_ms
         if wait > 0 and self._common.java_form and self.is_confluents:
             today = to_time_ms(datetime.now(time_zone(self._common["timezone"])).time())
@@ -390,7 +430,11 @@ class ObjectStoreSink(Sink):
         return time.monotonic() + wait / 1000 if wait >= 0 else math.inf
 
     def _starts_new_objects(self, buffer: _Buffer, entry: Entry, at: int | None) -> bool:
-        """An Avro or Parquet file has one schema. In Parquet, a null fits any."""
+        """Return whether the buffer must be written before `entry` is added.
+
+        An Avro or Parquet file has one schema, so a new schema ends it. In Parquet, a null value
+        fits any schema. `rotate.interval.ms` also ends a buffer, by the record's time `at`.
+        """
         record, last = entry.record, buffer.entries[-1]
         for file in self._encoder.avro:
             if (now := file.schema(record)) is not (
@@ -413,26 +457,27 @@ class ObjectStoreSink(Sink):
         return bool(at - buffer.first_time >= self._common["rotate.interval.ms"])
 
     def tick(self) -> None:
-        """Write what has waited long enough."""
+        """Write the buffers whose scheduled time has come."""
         for name, buffer in list(self._buffers.items()):
             if time.monotonic() >= buffer.due:
                 self._write(name)
 
     def flush(self) -> None:
-        """A commit cuts no objects, except the last one before the task stops."""
+        """Write all buffers if the task is stopping. Any other offset commit leaves them unwritten."""
         for name in list(self._buffers) if self.context.stopping.is_set() else ():
             self._write(name)
 
     def pre_commit(self, offsets: Offsets) -> Offsets:
-        """What is buffered is not committed."""
+        """Hold each partition's committed offset at its first buffered record."""
         return {**offsets, **{name: buffer.first for name, buffer in self._buffers.items()}}
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        """Drop the buffers."""
+        """Drop the buffers of revoked partitions. Their records will be read again."""
         for name in partitions:
             self._buffers.pop(name, None)
 
     def _write(self, name: TopicPartition) -> None:
+        """Write a partition's buffer, in the three steps that `object_manifest.py` describes."""
         buffer, store, key = self._buffers[name], self._store, self._key(name)
         manifest, seen = self._manifests[name]
         if self._for_tombstones is self._encoder:
@@ -454,7 +499,11 @@ class ObjectStoreSink(Sink):
         self.context.request_commit()
 
     def _named(self, made: list[Made], generation: int) -> dict[str, bytes]:
-        """The objects by names that are free. One that is there already is left out."""
+        """Choose the objects' names, and return the contents to write by name.
+
+        If a name is taken by different content, a number is added to it. An object that already
+        exists with the same content is left out.
+        """
         objects: dict[str, bytes] = {}
         for first, contents in made:
             for number in count(generation):
@@ -520,10 +569,13 @@ def _reached(config: Config, context: Context) -> Store:
 
 
 def _state_folder(config: Config, context: Context) -> str:
-    """Query engines skip folders that begin with an underscore."""
+    """Return the folder for the connector's manifests and other bookkeeping.
+
+    It is under `_offsets`, because query engines skip folders that begin with an underscore.
+    """
     return f"{config['topics.dir'].strip('/')}/_offsets/{segment(context.name)}".lstrip("/")
 
 
 def _manifest_key(config: Config, context: Context, name: TopicPartition) -> str:
-    """Globs for data don't match the suffix."""
+    """Return the key of a partition's manifest. Its suffix keeps it out of globs for data files."""
     return f"{_state_folder(config, context)}/{segment(name[0])}+{name[1]}.offset"

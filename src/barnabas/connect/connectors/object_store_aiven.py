@@ -77,91 +77,115 @@ def _envelope_schema(fields: tuple[tuple[str, Schema | None], ...]) -> Schema | 
 
 
 class AivenS3Sink(ObjectStoreSink):
-    """Objects are named by `file.name.template`, and hold the fields of `format.output.fields`.
+    """Writes topics to S3 with the settings, object names and formats of Aiven's S3 sink.
 
-    The template also takes `padding` and `{{timestamp:unit=yyyy}}`, but not `{{key}}`. If a
-    transform changes the topic, the name also has the topic and partition that were read.
+    `file.name.template` names the objects, and `format.output.fields` selects their fields. The
+    template also takes `padding` and `{{timestamp:unit=yyyy}}`, but not `{{key}}`. If a transform
+    changes the topic, the name also has the topic and partition that the record was read from.
 
-    CSV and Avro take no headers, and Parquet has them as JSON text. A Parquet column that has only
-    had nulls is left out.
+    Headers can't be stored in CSV or Avro. Parquet stores them as JSON text. A Parquet column that
+    has only had nulls so far is left out.
     """
 
     settings = (
         Setting("aws.s3.bucket.name", doc="The S3 bucket."),
-        Setting("aws.s3.endpoint", default=None, doc="The address of another S3."),
+        Setting("aws.s3.endpoint", default=None, doc="The endpoint of an S3-compatible service."),
         Setting("aws.s3.region", default=None, doc="The bucket's region."),
         Setting(
             "aws.s3.sse.algorithm",
             default=None,
-            doc="Encryption.",
+            doc="The server-side encryption.",
             choices=("AES256", "aws:kms", "aws:kms:dsse"),
         ),
-        Setting("aws.access.key.id", default=None, doc="If not set, AWS's usual sources apply."),
-        Setting("aws.secret.access.key", "password", None, "The key's secret."),
+        Setting(
+            "aws.access.key.id",
+            default=None,
+            doc="The access key. If unset, AWS's default credential chain is used.",
+        ),
+        Setting("aws.secret.access.key", "password", None, "The secret of the access key."),
         Setting(
             "file.name.prefix",
             default="",
-            doc="Begins each name.",
+            doc="The text at the start of every object's name.",
             aliases=("aws.s3.prefix",),
             check=_check_prefix,
         ),
-        Setting("file.name.template", default=None, doc=_DEFAULT_TEMPLATE, check=_check_template),
+        Setting(
+            "file.name.template",
+            default=None,
+            doc=f"The pattern of the objects' names. If unset, it is {_DEFAULT_TEMPLATE}.",
+            check=_check_template,
+        ),
         Setting(
             "file.name.timestamp.timezone",
             default="UTC",
-            doc="Of the names.",
+            doc="The time zone of the timestamps in the objects' names.",
             aliases=("timestamp.timezone",),
             check=time_zone,
         ),
         Setting(
             "file.name.timestamp.source",
             default="wallclock",
-            doc="The names' time.",
+            doc="Whether the objects' names use the current time or the record's timestamp.",
             choices=("wallclock", "event"),
             aliases=("timestamp.source",),
         ),
-        Setting("file.compression.type", default="gzip", doc="The codec.", choices=tuple(PACKINGS)),
         Setting(
-            "file.max.records", "int", 0, "Write at this many records; 0 for no limit.", minimum=0
+            "file.compression.type",
+            default="gzip",
+            doc="The compression of the objects.",
+            choices=tuple(PACKINGS),
+        ),
+        Setting(
+            "file.max.records",
+            "int",
+            0,
+            "Write a partition's buffered records when there are this many. 0 means no limit.",
+            minimum=0,
         ),
         Setting(
             "format.output.type",
             default="csv",
-            doc="The format.",
+            doc="The format of the objects.",
             choices=("csv", "json", "jsonl", "parquet", "avro"),
         ),
         Setting(
             "format.output.fields",
             "list",
             ("value",),
-            "What is stored.",
+            "The parts of each record that are stored.",
             choices=("key", "value", "offset", "timestamp", "headers"),
         ),
         Setting(
             "format.output.fields.value.encoding",
             default="base64",
-            doc="In CSV.",
+            doc="How values are encoded in CSV.",
             choices=("base64", "none"),
         ),
         Setting(
             "format.output.envelope",
             "boolean",
             True,
-            "false stores a single field without its name.",
+            "If false, the one output field is stored directly, without its name.",
         ),
         Setting(
             "rotate.schedule.interval.ms",
             "long",
             60_000,
-            "Write records that have waited this long.",
+            "Write records that have been buffered for this long.",
         ),
-        Setting("aws.sts.role.arn", default=None, doc="A role to assume."),
-        Setting("aws.sts.role.session.name", default=None, doc="For the role."),
-        Setting("aws.sts.role.external.id", "password", None, "For the role."),
+        Setting("aws.sts.role.arn", default=None, doc="The ARN of an IAM role to assume."),
+        Setting(
+            "aws.sts.role.session.name", default=None, doc="The session name for the assumed role."
+        ),
+        Setting(
+            "aws.sts.role.external.id", "password", None, "The external id for the assumed role."
+        ),
         Setting(
             "aws.credentials.provider",
             default=None,
-            doc="Each of AWS's own classes stands for its whole chain of sources.",
+            doc="The name of one of AWS's credential providers. Any of them selects the whole "
+            "default credential chain.",
             aliases=("aws.credential.provider",),
             check=check_provider,
         ),
@@ -184,12 +208,12 @@ class AivenS3Sink(ObjectStoreSink):
 
     @classmethod
     def byte_parts(cls, config: Config) -> Sequence[str]:
-        """CSV has the bytes of keys and values."""
+        """Keep keys and values as bytes for CSV, which stores them undecoded."""
         return ("key", "value") if config["format.output.type"] == "csv" else ()
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """The fields must suit the format."""
+        """Check that the output fields suit the format, then run the base class's checks."""
         fields = config["format.output.fields"]
         if not fields or (not config["format.output.envelope"] and len(fields) > 1):
             raise ConfigError(
@@ -206,7 +230,7 @@ class AivenS3Sink(ObjectStoreSink):
 
     @classmethod
     def common(cls, config: Config) -> Config:
-        """See `ObjectStoreSink`."""
+        """Translate Aiven's settings to those of `ObjectStoreSink`."""
         raw = {name: config[own] for own, name in _RENAMED.items() if config[own]}
         event = config["file.name.timestamp.source"] == "event"
         raw |= {
@@ -223,15 +247,15 @@ class AivenS3Sink(ObjectStoreSink):
         return parsed((each.in_form(form) for each in ObjectStoreSink.settings), raw)
 
     def stores_keys(self) -> bool:
-        """See `ObjectStoreSink`."""
+        """Return whether the key is one of the output fields."""
         return "key" in self.config["format.output.fields"]
 
     def check_tombstone(self) -> bool:
-        """A tombstone is stored like any record."""
+        """Return True: a tombstone is stored like any other record."""
         return True
 
     def namer(self) -> Callable[[Record], str]:
-        """See `ObjectStoreSink`."""
+        """Return a function that fills in `file.name.template` for a record, except for the offset."""
         config, common = self.config, self.common(self.config)
         template = config["file.name.prefix"] + (config["file.name.template"] or _DEFAULT_TEMPLATE)
         pieces, zone = (
@@ -249,7 +273,8 @@ class AivenS3Sink(ObjectStoreSink):
                 return f"{record.partition or 0:0{10 if variable.endswith('true') else 1}}"
             if variable == "topic":
                 return segment(record.topic)
-            # Transforms may route several partitions into one, and their offsets overlap.
+            # Transforms may route several partitions into one, and their offsets overlap. Adding
+            # the original topic and partition keeps the names distinct.
             if record.origin and record.origin != (record.topic, record.partition):
                 return "{}+{}+{}".format(OFFSET, *record.origin)
             return OFFSET
@@ -263,7 +288,7 @@ class AivenS3Sink(ObjectStoreSink):
         return stem
 
     def formats(self) -> list[Format]:
-        """See `ObjectStoreSink`."""
+        """Return the one format that `format.output.type` selects."""
         kind, codec = self.config["format.output.type"], self.config["file.compression.type"]
         suffix = ".avro" * (kind == "avro" and "aws.s3.prefix" not in self.config.raw)
         suffix = suffix + _SUFFIXES[codec] if self.config["file.name.template"] is None else ""
@@ -276,7 +301,10 @@ class AivenS3Sink(ObjectStoreSink):
         return [Lines(suffix, self._csv if kind == "csv" else self._json, codec)]
 
     def _envelope(self) -> Sequence[str]:
-        """The columns in Parquet; none where the value's own fields are the columns."""
+        """Return the fields of the envelope that wraps each record in Parquet and Avro.
+
+        The list is empty if there is no envelope, and the value's own fields are stored directly.
+        """
         names = list(self.config["format.output.fields"])
         return names if self.config["format.output.envelope"] or names != ["value"] else ()
 
@@ -297,7 +325,10 @@ class AivenS3Sink(ObjectStoreSink):
         return json_line(fields if self.config["format.output.envelope"] else fields.popitem()[1])
 
     def _typed(self, record: Record) -> tuple[Schema | None, Any]:
-        """A record for Avro. It has no schema if its key or value lacks one."""
+        """Return the schema and the value to write to Avro for a record.
+
+        The schema is None if the record's key or value is stored and has no schema.
+        """
         fields = self._fields(record)
         if not self._envelope() and isinstance(record.value, dict):
             return record.value_schema, record.value
@@ -332,9 +363,10 @@ class AivenS3Sink(ObjectStoreSink):
             "timestamp": Schema.INT64,
             "headers": None,
         }
-        # Nulls say nothing about a column's type.
+        # Leave out a column that has no schema and only nulls, because its type is unknown.
         names = [n for n in names if known[n] or any(getattr(r, n) is not None for r in records)]
-        # What has no schema is stored as JSON text, so that offsets and times stay integers.
+        # A field without a schema is stored as JSON text. The row can then have a schema, which
+        # keeps offsets and timestamps integers.
         schema = Schema.struct(
             {name: (known[name] or Schema.STRING).as_optional() for name in names}
         )

@@ -1,4 +1,7 @@
-"""Values as Java's S3 sinks write them: through JsonConverter, as Avro, and in a newer schema."""
+"""Encodes values as Java's S3 sinks do: as JsonConverter's JSON, or as Avro container files.
+
+It also converts a value to a newer version of its schema, for `schema.compatibility`.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ from barnabas.serialization.wire import varint
 from barnabas.wire.logical_types import CONNECT
 
 View: TypeAlias = Callable[[Record], tuple[Schema | None, Any]]
-"""The part of a record that an object holds, with its schema."""
+"""A function that returns the schema and value of the part of a record that an object stores."""
 AVRO_CODECS: Final[dict[str, Callable[[bytes], bytes]]] = {
     "null": bytes,
     "deflate": lambda data: zlib.compress(data, wbits=-15),
@@ -41,7 +44,11 @@ _WIDTHS: Final = ("int8", "int16", "int32", "int64")
 
 
 def _in_milliseconds(exact: Convert, cutting: Convert, adjustments: Adjustments) -> Convert:
-    """`exact` until a time has microseconds, and from then on `cutting` if rounding is allowed."""
+    """Combine two converters, for a format that stores times in milliseconds.
+
+    `exact` is used until it refuses a time with microseconds. From then on `cutting`, which drops
+    them, is used if `value.adjustments` allows rounding. Otherwise the value is refused.
+    """
     current = exact
 
     def convert(value: Any) -> Any:
@@ -63,7 +70,7 @@ def _in_milliseconds(exact: Convert, cutting: Convert, adjustments: Adjustments)
 
 
 def _is_plain(schema: Schema) -> bool:
-    """Whether JsonConverter writes the values of `schema` as `dumps` does."""
+    """Return whether `dumps` writes values of `schema` as JsonConverter does, with no conversion."""
     if (schema.name or "").startswith(CONNECT) or (schema.optional and schema.default is not None):
         return False
     if schema.keys is not None and schema.keys.type != "string":
@@ -72,7 +79,10 @@ def _is_plain(schema: Schema) -> bool:
 
 
 class _Json(JsonWriter):
-    """A converter has checked the values, so only the fields that change their form are visited."""
+    """A `JsonWriter` that visits only the fields whose representation changes.
+
+    It can skip the others, because a converter has already checked the values.
+    """
 
     def struct(self, schema: Schema) -> Convert:
         fields = [(name, self.nullable(s)) for name, s in schema.fields if not _is_plain(s)]
@@ -93,9 +103,13 @@ def _with_counted_times(value: Any) -> Any:
 def java_json(
     adjustments: Adjustments, *, numeric_decimals: bool, transformed: bool
 ) -> Callable[[Schema | None, Any], Any]:
-    """A function from a value to what `dumps` must get: times are numbers, decimals Base64.
+    """Return a function that prepares a value so that `dumps` writes it as JsonConverter would.
 
-    Only `transformed` records can have a time without a schema. The function raises `DataError`.
+    Times become numbers, and decimals become Base64 unless `numeric_decimals` is set. The function
+    takes a schema and a value, and raises `DataError`.
+
+    `transformed` says that the connector has transforms. Only then can a value without a schema
+    contain a time.
     """
 
     @lru_cache(256)
@@ -109,7 +123,10 @@ def java_json(
 
 
 class AvroFile:
-    """An Avro container file. Its records have one schema, and always give the same bytes."""
+    """The format of Avro container files. All records in one file have the same schema.
+
+    The same records always give the same bytes.
+    """
 
     def __init__(
         self,
@@ -119,7 +136,7 @@ class AvroFile:
         adjustments: Adjustments,
         pack: Callable[[bytes], bytes] = bytes,
     ) -> None:
-        """`pack` compresses the whole file."""
+        """`pack` is a function that compresses the finished file."""
         self._pack = pack
         self.suffix, self._view, self._adjustments = suffix, view, adjustments
         self._codec, self._scrubs = config["avro.codec"], config["scrub.invalid.names"]
@@ -127,7 +144,7 @@ class AvroFile:
         self._compiled = lru_cache(256)(self._compile)
 
     def schema(self, record: Record) -> Schema:
-        """Raises `MismatchError` for a value without one."""
+        """Return the schema of the record's stored part. Raises `MismatchError` if it has none."""
         return _known(*self._view(record))
 
     def _compile(self, schema: Schema) -> tuple[str, Convert]:
@@ -138,12 +155,16 @@ class AvroFile:
         return text, encode if valid == schema else lambda v: encode(renamed(schema, valid, v))
 
     def line(self, record: Record) -> bytes:
-        """One record's bytes. Raises `DataError`."""
+        """Encode one record. Raises `DataError` if that is not possible."""
         schema, value = self._view(record)
         return bytes(self._compiled(_known(schema, value))[1](value))
 
     def encode(self, lines: Sequence[bytes], first: Record) -> bytes:
-        """The file of these records. Its sync marker is their hash."""
+        """Build a container file from encoded records.
+
+        The sync marker is a hash of the records instead of random bytes, so the file is
+        reproducible.
+        """
         text, sync = (
             self._compiled(self.schema(first))[0],
             hashlib.sha256(b"".join(lines)).digest()[:16],
@@ -172,9 +193,9 @@ def _known(schema: Schema | None, value: Any) -> Schema:
 
 @lru_cache(256)
 def extends(new: Schema, old: Schema, *, drops: bool = False) -> bool:
-    """Whether `new` holds every value of `old`, after `projected` has added the new fields.
+    """Return whether `projected` can turn every value of `old` into a valid value of `new`.
 
-    With `drops`, `new` may lack fields.
+    With `drops`, `new` may lack fields that `old` has.
     """
     if new.name != old.name or (old.optional and not new.optional):
         return False
@@ -193,7 +214,10 @@ def extends(new: Schema, old: Schema, *, drops: bool = False) -> bool:
 
 
 def projected(new: Schema, value: Any) -> Any:
-    """A value of a schema that `new` extends."""
+    """Convert a value to the schema `new`, which must extend the value's own schema.
+
+    New fields get their defaults.
+    """
     if new.values and isinstance(value, dict):
         return {key: projected(new.values, each) for key, each in value.items()}
     if new.values and new.type == "array" and value:

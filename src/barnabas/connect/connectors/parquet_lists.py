@@ -1,7 +1,8 @@
-"""Gives a Parquet file the two-level lists that Java's Avro writer makes. Pure.
+"""Rewrites a Parquet file's lists to the two-level layout that Java's Avro writer uses.
 
-pyarrow writes only three levels. Where no element may be null, both layouts have the same pages, so
-only the footer changes. It is a `FileMetaData` of parquet.thrift, in Thrift's compact protocol.
+pyarrow writes only the three-level layout. If no element can be null, both layouts have the same
+data pages, so only the footer has to change. The footer is a `FileMetaData` of parquet.thrift, in
+Thrift's compact protocol. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -11,18 +12,25 @@ from io import BytesIO
 from typing import Any, Final, TypeAlias
 
 _Struct: TypeAlias = dict[int, tuple[int, Any]]
-"""The type and the value of each field, by its id. A list's value is its items' type and the items."""
+"""A decoded Thrift struct: the type and the value of each field, by field id.
+
+The value of a list is a pair of the items' type and the items.
+"""
 _BYTE, _I32, _DOUBLE, _BINARY, _LIST, _STRUCT = 3, 5, 7, 8, 9, 12
 _FIXED_SIZES: Final = {1: 0, 2: 0, _BYTE: 1, _DOUBLE: 8}
-"""The types 1 and 2 are true and false."""
+"""The size of each Thrift type that has a fixed one. Types 1 and 2 are true and false."""
 _SCHEMA, _ROW_GROUPS = 2, 4
 _COLUMNS, _COLUMN_METADATA, _PATH = 1, 3, 3
 _REPETITION, _NAME, _CHILDREN, _CONVERTED_TYPE = 3, 4, 5, 6
-_REQUIRED, _IS_LIST = (_I32, 0), (_I32, 3 << 1)  # integers stay in zigzag form
+_REQUIRED, _IS_LIST = (_I32, 0), (_I32, 3 << 1)  # values are kept zigzag-encoded
 
 
 def with_two_level_lists(file: bytes) -> bytes:
-    """The file stays as it is if a list may hold null: Confluent's sink then writes three levels."""
+    """Return the file with two-level lists.
+
+    If any list can hold null, the file is returned unchanged. Confluent's sink writes three levels
+    in that case too.
+    """
     start = len(file) - 8 - int.from_bytes(file[-8:-4], "little")
     footer = _read(BytesIO(file[start:-8]), _STRUCT)
     nodes = _items(footer, _SCHEMA)
@@ -46,7 +54,7 @@ def _items(struct: _Struct, field: int) -> list[Any]:
 
 
 def _paths(nodes: Iterator[_Struct]) -> list[list[bytes]]:
-    """The names from the next node down to each of its leaves."""
+    """Consume the next node and its descendants, and return the path of names to each leaf."""
     node = next(nodes)
     count = node[_CHILDREN][1] >> 1 if _CHILDREN in node else 0
     below = [path for _ in range(count) for path in _paths(nodes)]

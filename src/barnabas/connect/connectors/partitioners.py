@@ -1,4 +1,4 @@
-"""Which folder of an object store a record goes to, with the names of the S3 sink's partitioners."""
+"""Chooses the folder of the object store for each record, like the S3 sink's partitioners."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ _MAX_NAME: Final = 200
 
 
 def class_choice(text: str, suffix: str, choices: tuple[str, ...]) -> str:
-    """The choice that a Java class name or its short form stands for. Raises `ValueError`."""
+    """Return the entry of `choices` that a Java class name or its short form refers to.
+
+    Raises `ValueError` if there is none.
+    """
     short = text.rpartition(".")[2].removesuffix(suffix)
     for choice in choices:
         if choice.lower() == short.lower():
@@ -44,12 +47,12 @@ def _kind(text: str) -> str:
 
 
 def _pattern(text: str) -> DatePattern:
-    """The S3 sink's patterns are Joda's, where YYYY is the calendar year."""
+    """Compile a `path.format`. It is a Joda pattern, in which YYYY means the calendar year."""
     return DatePattern(re.sub("'[^']*'|Y", lambda m: "y" if m[0] == "Y" else m[0], text))
 
 
 def check_folders(text: str) -> None:
-    """Raises `ValueError` for a path that could leave the store."""
+    """Raise `ValueError` if a path contains `..`, by which it could leave the store."""
     if ".." in text.replace("'", "").split("/"):
         raise ValueError("must not contain '..'")
 
@@ -60,28 +63,53 @@ def _check_path_format(text: str) -> None:
 
 
 SETTINGS: Final = (
-    Setting("partitioner.class", default="Default", doc=", ".join(_KINDS) + ".", check=_kind),
-    Setting("partition.field.name", "list", (), "The fields of the Field partitioner."),
-    Setting("partition.duration.ms", "long", _HOUR_MS, "Of the TimeBased partitioner.", minimum=1),
+    Setting(
+        "partitioner.class",
+        default="Default",
+        doc="How a record's folder is chosen: " + ", ".join(_KINDS) + ".",
+        check=_kind,
+    ),
+    Setting(
+        "partition.field.name",
+        "list",
+        (),
+        "The fields whose values name the folders, for the Field partitioner.",
+    ),
+    Setting(
+        "partition.duration.ms",
+        "long",
+        _HOUR_MS,
+        "The time span of one folder, for the TimeBased partitioner.",
+        minimum=1,
+    ),
     Setting(
         "path.format",
         default=_DAILY + "/'hour'=HH",
         doc="The folders of the TimeBased partitioner, as a date pattern.",
         check=_check_path_format,
     ),
-    Setting("timezone", default="UTC", doc="Of the folders' times.", check=time_zone),
+    Setting(
+        "timezone",
+        default="UTC",
+        doc="The time zone of the times in folder names.",
+        check=time_zone,
+    ),
     Setting(
         "timestamp.extractor",
         default="Wallclock",
         doc="Where a record's time comes from.",
         choices=("Wallclock", "Record", "RecordField"),
     ),
-    Setting("timestamp.field", default="timestamp", doc="For the extractor RecordField."),
+    Setting(
+        "timestamp.field",
+        default="timestamp",
+        doc="The field with the record's time, for timestamp.extractor=RecordField.",
+    ),
 )
 
 
 def segment(text: str) -> str:
-    """Any text as one name in a path."""
+    """Escape any text so that it is a valid single segment of a path. Long texts are shortened."""
     name = quote(text, safe="", errors="surrogatepass")
     if len(name) > _MAX_NAME:
         name = f"{name[: _MAX_NAME - 20]}-{hashlib.sha256(name.encode()).hexdigest()[:16]}"
@@ -98,7 +126,7 @@ def _field(record: Record, name: str) -> Any:
 
 
 def _debezium_type(record: Record, name: str) -> str | None:
-    """The last part of the name of a field's schema, if that is one of Debezium's times."""
+    """Return the short name of a field's Debezium time type, or None if it has another type."""
     schema = record.value_schema
     for part in [name] if schema and name in schema.by_name else name.split("."):
         schema = schema.by_name.get(part, schema.values) if schema else None
@@ -107,7 +135,10 @@ def _debezium_type(record: Record, name: str) -> str | None:
 
 
 def record_time(config: Config, record: Record) -> int:
-    """Milliseconds since the epoch, by `timestamp.extractor`. Raises `DataError`."""
+    """Return a record's time in epoch milliseconds, as `timestamp.extractor` defines it.
+
+    Raises `DataError` if the record has no such time.
+    """
     if config["timestamp.extractor"] == "Wallclock":
         return int(time.time() * 1000)
     if config["timestamp.extractor"] == "Record":
@@ -133,23 +164,27 @@ def record_time(config: Config, record: Record) -> int:
 
 
 def _is_path(text: str) -> bool:
-    """Whether a store can have these folders as they are, which is how Java's sink names them."""
+    """Return whether the text is a valid folder path without escaping.
+
+    Java's sink does not escape folder names, so `output.form=java` escapes only those that fail
+    this test.
+    """
     parts = text.split("/")
     return text.isprintable() and all(p.strip(".") and len(p.encode()) < _MAX_NAME for p in parts)
 
 
 def is_default(config: Config) -> bool:
-    """Whether a record's partition alone chooses its folder."""
+    """Return whether a record's folder depends only on its Kafka partition."""
     return _kind(config["partitioner.class"]) == "Default"
 
 
 def is_by_time(config: Config) -> bool:
-    """Whether a record's time chooses its folder."""
+    """Return whether a record's folder depends on its time."""
     return _kind(config["partitioner.class"]) not in ("Default", "Field")
 
 
 def partitioner(config: Config) -> Callable[[Record], str]:
-    """A function from a record to its folders. That function raises `DataError`."""
+    """Return a function that gives a record's folder path. The function may raise `DataError`."""
     kind, fields = _kind(config["partitioner.class"]), config["partition.field.name"]
     if kind == "Default":
         return lambda record: f"partition={record.partition}"

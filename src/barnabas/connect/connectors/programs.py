@@ -1,4 +1,12 @@
-"""Runs the programs of Singer and Airbyte, which speak JSON Lines. The worker's config names them."""
+"""Runs Singer and Airbyte programs as child processes, and exchanges JSON Lines with them.
+
+A connector can only run a command that the worker's config defines as `commands.NAME`.
+
+A source program prints records, and from time to time a state from which a later run can resume.
+Each state becomes a Connect offset, which the worker stores once all records before it are in
+Kafka. After a crash, the records since the last stored state are sent again, so delivery is at
+least once.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +39,7 @@ _SECRET_NAME: Final = re.compile("pass|secret|token|key|credential|auth|ur[il]|d
 
 
 def json_object(text: str) -> dict[str, Any]:
-    """Raises `ValueError` that does not quote the text."""
+    """Parse a JSON object. The `ValueError` does not quote the text, which may hold secrets."""
     try:
         value = json.loads(text)
     except ValueError as error:
@@ -42,13 +50,20 @@ def json_object(text: str) -> dict[str, Any]:
 
 
 SETTINGS: Final = (
-    Setting("command", "command", doc="The NAME of commands.NAME in the worker's config."),
+    Setting(
+        "command",
+        "command",
+        doc="The program to run. The worker's config must define this NAME as commands.NAME.",
+    ),
     Setting("command.config", "password", None, "The program's config as JSON.", check=json_object),
 )
 
 
 def check_config(config: Config, context: Context) -> None:
-    """A program's config can name any file, so it counts as access to all folders."""
+    """Refuse `command.config` if the worker restricts the folders that connectors may use.
+
+    A program's config can name any file, so it amounts to access to all folders.
+    """
     if config["command.config"] is not None and context.access.folders is not None:
         raise ConfigError(
             "command.config",
@@ -58,7 +73,7 @@ def check_config(config: Config, context: Context) -> None:
 
 
 def check_program(config: Config, context: Context) -> None:
-    """Raises `ConnectError` unless the command's program is there."""
+    """Raise `ConnectError` unless the command's executable can be found."""
     program = context.command(config["command"])[0]
     if shutil.which(program) is None:
         raise ConnectError(f"commands.{config['command']} can't be run: {program} is no program")
@@ -82,7 +97,7 @@ def _at(value: Any, path: Sequence[str]) -> Any:
 
 
 class Stream(NamedTuple):
-    """Only Airbyte has namespaces, such as the schemas of a database."""
+    """Identifies a stream. Only Airbyte uses the namespace, for example for a database schema."""
 
     name: str
     namespace: str = ""
@@ -92,17 +107,17 @@ class Stream(NamedTuple):
 
 
 class Program:
-    """One run. Its pipes never block, so it can't hold up the task."""
+    """One run of a program. Its pipes are polled, so a stuck program can't block the task."""
 
     def __init__(
         self, config: Config, context: Context, arguments: Sequence[str] = (), **files: Any
     ) -> None:
-        """Each of `files` that is not None is written as JSON and passed as `--NAME PATH`."""
+        """Start the program. Each of `files` that is not None is passed as `--NAME PATH`, in JSON."""
         if reason := why_unavailable("programs"):
             raise ConnectError(reason)
         self._name = config["command"]
         command = context.command(self._name)
-        # Airbyte's verb goes before a --config that the worker's command has.
+        # Airbyte's subcommand must come before a --config that the worker's command includes.
         at = command.index("--config") if "--config" in command else len(command)
         command[at:at] = arguments
         own = None if config["command.config"] is None else json_object(config["command.config"])
@@ -128,10 +143,13 @@ class Program:
         self._open: list[Any] = [self._process.stdout, self._process.stderr]
         self._output, self._log = bytearray(), b""
         self.has_failed = False
-        """Set it to fail the run at its end, whatever the exit status is."""
+        """If set, the run fails when the program ends, even with exit status 0."""
 
     def _exchange(self, seconds: float, data: memoryview | None = None) -> int:
-        """Read what has come, and write what fits. Returns how much was written."""
+        """Wait up to `seconds`, read any output, and write as much of `data` as the pipe accepts.
+
+        Returns the number of bytes written.
+        """
         poller = select.poll()
         for pipe in self._open:
             poller.register(pipe, select.POLLIN)
@@ -154,7 +172,10 @@ class Program:
         self._log = (self._log + text)[-32 * TAIL_BYTES :]
 
     def lines(self, seconds: float) -> list[bytes] | None:
-        """The lines that it has printed. None once it has ended; raises if it has failed."""
+        """Return the program's new lines of output, or None once it has exited.
+
+        Raises `ConnectError` if the program has failed.
+        """
         if not self._open and not self._output:
             with suppress(subprocess.TimeoutExpired):
                 if self._process.wait(seconds) or self.has_failed:
@@ -170,7 +191,7 @@ class Program:
         return [line for line in lines if line.strip()]
 
     def write(self, data: bytes, seconds: float) -> None:
-        """Send `data` to its input. What it prints meanwhile is dropped."""
+        """Write `data` to the program's standard input. Its output meanwhile is discarded."""
         rest, deadline = memoryview(data), time.monotonic() + seconds
         try:
             while rest:
@@ -182,7 +203,10 @@ class Program:
             raise self._failure() from None
 
     def finish(self, seconds: float) -> list[bytes]:
-        """End its input and wait until it has succeeded. Returns the last lines it printed."""
+        """Close the program's input, wait for it to exit, and return its last lines.
+
+        Raises `ConnectError` if the program fails or leaves input unread.
+        """
         deadline, printed = time.monotonic() + seconds, list[bytes]()
         while self._has_unread_input() and self._process.poll() is None:
             self._exchange(0.02)
@@ -197,7 +221,7 @@ class Program:
         return printed
 
     def _has_unread_input(self) -> bool:
-        import fcntl  # this module is also imported on Windows, to list its connectors
+        import fcntl  # imported late: Windows imports this module to list connectors
         import termios
 
         pipe = self._process.stdin
@@ -208,7 +232,7 @@ class Program:
             raise Unavailable(f"{self._name} did not finish within command.timeout.ms")
 
     def without_secrets(self, text: str) -> str:
-        """`text` without the secrets of `command.config`."""
+        """Return `text` with the secrets of `command.config` hidden."""
         for secret in self._hidden:
             text = text.replace(secret, "[hidden]").replace(json.dumps(secret)[1:-1], "[hidden]")
         return text
@@ -222,7 +246,7 @@ class Program:
         )
 
     def close(self) -> None:
-        """End it and its children, and remove its files."""
+        """Terminate the program and its children, and remove its temporary files."""
         for number in (signal.SIGTERM, signal.SIGKILL):
             if self._process.poll() is None:
                 with suppress(ProcessLookupError, subprocess.TimeoutExpired):
@@ -234,28 +258,38 @@ class Program:
 
 
 class ProgramSource(Source):
-    """Runs a program again and again. Its state messages become the offsets."""
+    """The base of sources that run a program at intervals, and store its states as offsets."""
 
     settings: ClassVar[Sequence[Setting]] = (
         *SETTINGS,
-        Setting("topic", default="${stream}", doc="May have ${stream} and ${namespace}."),
+        Setting(
+            "topic",
+            default="${stream}",
+            doc="The topic to write to. It may contain ${stream} and ${namespace}.",
+        ),
         Setting("streams", "list", (), "The streams to read; all if unset."),
         Setting("poll.interval.ms", "long", 300_000, "The pause between runs; -1 for one run."),
-        Setting("command.timeout.ms", "long", 300_000, "For listing the streams.", minimum=1),
+        Setting(
+            "command.timeout.ms",
+            "long",
+            300_000,
+            "How long an Airbyte source may take to list its streams.",
+            minimum=1,
+        ),
     )
 
     def __init__(self, config: Config, context: SourceContext) -> None:
         super().__init__(config, context)
         self.program: Program | None = None
         self.key_fields: dict[Stream, Sequence[Sequence[str]]] = {}
-        """By stream, the paths of the fields of its primary key."""
+        """For each stream, the path of each field in its primary key."""
         self._topics: dict[Stream, str | None] = {}
         self._due = 0.0
         self._ended_once = False
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """See `check_config`."""
+        """Refuse `command.config` if the worker restricts folders."""
         check_config(config, context)
 
     def launch(self) -> Program:
@@ -263,16 +297,19 @@ class ProgramSource(Source):
         raise NotImplementedError
 
     def handle(self, message: dict[str, Any]) -> Record | Batch | None:
-        """What a message stands for. May raise `KeyError` or `TypeError` for a malformed one."""
+        """Return the record or the offset-only batch for a message, or None if it needs neither.
+
+        May raise `KeyError` or `TypeError` for a malformed message.
+        """
         raise NotImplementedError
 
     def unreadable(self, line: bytes) -> None:
-        """The program has printed something that is no message."""
+        """Report a line of output that is not a valid message as a bad record."""
         error = DataError(f"{self.config['command']} printed a line that is no valid message")
         self.context.report(Record(self.config["topic"], line), error)
 
     def poll(self) -> Polled:
-        """What the program has printed."""
+        """Start a run if one is due, and return the program's new records and states."""
         if self.program is None:
             if time.monotonic() < self._due:
                 return None
@@ -280,7 +317,7 @@ class ProgramSource(Source):
         try:
             lines = self.program.lines(0.2)
         except ConnectError as error:
-            if self._ended_once:  # the config has worked before, so the trouble may pass
+            if self._ended_once:  # a run has succeeded before, so this may be transient
                 raise Unavailable(str(error)) from None
             raise
         if lines is None:
@@ -302,14 +339,17 @@ class ProgramSource(Source):
         return [item for item in items if item is not None]
 
     def record(self, stream: Stream, value: dict[str, Any]) -> Record | None:
-        """The record of a stream, keyed by the stream's primary key."""
+        """Build a record, keyed by its stream's primary key. None if the stream is not selected."""
         if (topic := self.topic_of(stream)) is None:
             return None
         key = {".".join(path): _at(value, path) for path in self.key_fields.get(stream, ())}
         return Record(topic, value, key or None)
 
     def topic_of(self, stream: Stream) -> str | None:
-        """None if `streams` leaves it out. Raises `ConnectError` if two streams would be mixed."""
+        """Return a stream's topic, or None if `streams` does not select the stream.
+
+        Raises `ConnectError` if `${stream}` gives two streams the same topic.
+        """
         if stream not in self._topics:
             wanted = not self.config["streams"] or stream.name in self.config["streams"]
             topic = self._topic(stream) if wanted else None
@@ -331,7 +371,12 @@ class ProgramSource(Source):
         return topic.replace("${namespace}", topic_name(stream.namespace))
 
     def stored_state(self, partition: Position, offset: Position) -> Any:
-        """Raises `ConnectError` if the state would make the program pass over unread records."""
+        """Return the program's state from a stored offset.
+
+        Raises `ConnectError` if resuming from it would skip unread records. That happens if the
+        state belongs to another command, or has advanced over a stream that was not selected at the
+        time.
+        """
         command, before = offset.get("command", self.config["command"]), offset.get("streams")
         wanted = set(self.config["streams"])
         if command != self.config["command"]:
@@ -350,7 +395,10 @@ class ProgramSource(Source):
         )
 
     def checkpoint(self, partition: Position, state: Any) -> Batch:
-        """Stores `state` once the records before it are in Kafka."""
+        """Return an empty batch whose offset is `state`.
+
+        The worker stores the offset once the records before it are in Kafka.
+        """
         streams = ",".join(self.config["streams"])
         offset = {"state": dumps(state), "command": self.config["command"], "streams": streams}
         return Batch(
@@ -358,7 +406,7 @@ class ProgramSource(Source):
         )
 
     def stop(self) -> None:
-        """End the run."""
+        """Terminate the program, if it is running."""
         if self.program is not None:
             self.program.close()
             self.program = None

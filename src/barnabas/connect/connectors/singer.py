@@ -1,4 +1,4 @@
-"""Any Singer tap as a source, and any Singer target as a sink."""
+"""Connectors that run any Singer tap as a source, and any Singer target as a sink."""
 
 from __future__ import annotations
 
@@ -44,14 +44,18 @@ _CLASSES: Final = {bool: "boolean", int: "integer", float: "number", Decimal: "n
 
 
 class SingerSource(ProgramSource):
-    """At least once: after a restart the tap goes on from its last stored state.
+    """Runs a Singer tap, and writes its records to topics. Delivery is at least once.
 
-    A record's key is the stream's primary key. If the program fails, the task's status has the end
-    of its log. A state that belongs to another `command`, or has passed over a selected stream,
-    fails the task until you reset the offsets. The task also fails if `${stream}` gives two streams
-    one topic.
+    After a restart, the tap resumes from its last stored state. A record's key is its stream's
+    primary key. If the program fails, the task's status shows the end of the program's log.
 
-    `command.config` is refused where the worker limits the folders, since it could name any file.
+    The task fails if the stored state would make the tap skip records. That is the case if the
+    state belongs to another `command`, or has advanced over a stream that was only selected later.
+    Reset the offsets to continue. The task also fails if `${stream}` gives two streams the same
+    topic.
+
+    `command.config` is refused if the worker restricts the folders that connectors may use, because
+    it could name any file.
     """
 
     settings = (
@@ -60,17 +64,20 @@ class SingerSource(ProgramSource):
     )
 
     def start(self) -> None:
-        """Take the stored state."""
+        """Load the stored state."""
         offset = self.context.offset(_PARTITION)
         self._state = self.stored_state(_PARTITION, offset) if offset else None
 
     def launch(self) -> Program:
-        """See `ProgramSource`."""
+        """Start the tap with the latest state, and with the catalog if one is configured."""
         catalog = self.config["catalog"] and json_object(self.config["catalog"])
         return Program(self.config, self.context, state=self._state, catalog=catalog)
 
     def handle(self, message: dict[str, Any]) -> Record | Batch | None:
-        """See `ProgramSource`."""
+        """Turn a RECORD message into a record, and a STATE message into an offset.
+
+        A SCHEMA message gives the stream's key. BATCH messages are not supported.
+        """
         kind = message["type"].upper()
         if kind == "RECORD":
             return self.record(Stream(message["stream"]), message["record"])
@@ -86,7 +93,7 @@ class SingerSource(ProgramSource):
 
 
 def json_schema(schema: Schema) -> dict[str, Any]:
-    """The JSON Schema of values as `dumps` writes them."""
+    """Return the JSON Schema that describes values of `schema` as `dumps` writes them."""
     if schema.name in _FORMATS:
         return {"type": ["string", "null"], "format": _FORMATS[schema.name]}
     kind = "number" if schema.name == DECIMAL_NAME else _TYPES.get(schema.type, "string")
@@ -105,7 +112,7 @@ def _json_type(value: Any) -> str:
 
 
 def _widened(known: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any]:
-    """`known` properties, changed so that they also describe `rows`."""
+    """Return the JSON Schema properties `known`, extended so that they also describe `rows`."""
     found = {name: set(each["type"]) for name, each in known.items()}
     for row in rows:
         for name, value in row.items():
@@ -118,16 +125,28 @@ def _widened(known: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any
 
 
 class SingerSink(Sink):
-    """At least once. A target promises nothing until it has exited, so each commit ends a run."""
+    """Sends records to a Singer target. Delivery is at least once.
+
+    A target guarantees that its records are stored only when it exits. Each offset commit therefore
+    ends the program, and the next record starts it again.
+    """
 
     settings = (
         *SETTINGS,
-        Setting("stream.name.format", default="${topic}", doc="The stream of a topic."),
+        Setting(
+            "stream.name.format",
+            default="${topic}",
+            doc="The name of the stream for a topic's records.",
+        ),
         Setting("pk.fields", "list", (), "The streams' key properties."),
         TRUNCATE,
         NULL_VALUES,
         Setting(
-            "command.timeout.ms", "long", 300_000, "For a write, or the end of a run.", minimum=1
+            "command.timeout.ms",
+            "long",
+            300_000,
+            "How long the target may take to accept a write, or to exit at a commit.",
+            minimum=1,
         ),
     )
 
@@ -137,18 +156,18 @@ class SingerSink(Sink):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """See `check_config`."""
+        """Refuse `command.config` if the worker restricts folders."""
         check_config(config, context)
 
     def start(self) -> None:
-        """The target is started by the first records."""
+        """Check that the program exists. It is not started until the first records arrive."""
         check_program(self.config, self.context)
         self._properties: dict[str, dict[str, Any]] = {}
         self._announced: set[str] = set()
         self._seconds = self.config["command.timeout.ms"] / 1000
 
     def put(self, batch: Batch) -> None:
-        """Send the records, after their schema if that is new."""
+        """Send the records to the target, preceded by their schema if this run has not seen it."""
         stream, rows = self.config["stream.name.format"].replace("${topic}", batch.topic), []
         for record in batch:
             if isinstance(record.value, dict):
@@ -178,7 +197,7 @@ class SingerSink(Sink):
         self._program.write(text.encode(errors="backslashreplace"), self._seconds)
 
     def change_policy(self) -> ChangePolicy:
-        """Singer has no message that removes rows."""
+        """Return a policy without deletes or TRUNCATE: Singer has no message that removes rows."""
         return ChangePolicy(
             keyed=bool(self.config["pk.fields"]),
             skips_deletes=self.config[NULL_VALUES.name] == "ignore",
@@ -187,14 +206,14 @@ class SingerSink(Sink):
         )
 
     def flush(self) -> None:
-        """Let the target finish."""
+        """Close the target's input and wait for it to exit, which makes its records durable."""
         if self._program is not None:
             self._program.finish(self._seconds)
             self.stop()
             self._announced.clear()
 
     def stop(self) -> None:
-        """End the run."""
+        """Terminate the target, if it is running."""
         if self._program is not None:
             self._program.close()
             self._program = None

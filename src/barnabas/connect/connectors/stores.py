@@ -1,4 +1,7 @@
-"""The settings of Confluent's S3 sink that name a store, and that store from `host.object_stores`."""
+"""Opens the object store that the settings of Confluent's S3 sink describe.
+
+`Store` wraps a store from `host.object_stores`, and translates its errors to Connect's.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +71,7 @@ def _check_customer_key(text: str) -> None:
 
 
 def check_provider(name: str) -> None:
-    """Raises `ValueError` for a Java class whose keys AWS's usual chain does not find."""
+    """Raise `ValueError` unless AWS's default credential chain can replace this Java class."""
     if name.lower() not in map(str.lower, _PROVIDERS):
         raise ValueError(
             "is Java code. Remove it, and set aws.access.key.id, a role, or the worker's AWS profile"
@@ -82,46 +85,60 @@ _ONLY_S3: Final = (
         doc="Server-side encryption.",
         choices=("AES256", "aws:kms", "aws:kms:dsse"),
     ),
-    Setting("s3.sse.kms.key.id", default=None, doc="The key for aws:kms."),
+    Setting("s3.sse.kms.key.id", default=None, doc="The id of the KMS key for aws:kms encryption."),
     Setting(
         "s3.sse.customer.key",
         "password",
         None,
-        "Your own key for AES256.",
+        "Your own encryption key for AES256, as 32 bytes in Base64.",
         check=_check_customer_key,
     ),
     Setting("s3.acl.canned", default=None, doc="The objects' ACL.", choices=_ACLS),
-    Setting(f"{ROLE}arn", default=None, doc="A role to assume."),
+    Setting(f"{ROLE}arn", default=None, doc="The ARN of an IAM role to assume."),
     Setting("s3.proxy.url", default=None, doc="An HTTP proxy."),
-    Setting("s3.send.digest", "boolean", False, "Send a checksum, as Object Lock demands."),
+    Setting(
+        "s3.send.digest",
+        "boolean",
+        False,
+        "Whether to send a checksum with each object, which Object Lock requires.",
+    ),
 )
 SETTINGS: Final = (
     Setting("s3.bucket.name", default=None, doc="The S3 bucket."),
     Setting(
         "store.url",
         default=None,
-        doc="With a bucket, S3's endpoint; else a folder, or an s3://, gs:// or az:// URL.",
+        doc="The destination: a folder, or an s3://, gs:// or az:// URL. If s3.bucket.name is "
+        "set, this is the S3 endpoint instead.",
     ),
     Setting("s3.region", default=None, doc="The bucket's region."),
-    Setting("aws.access.key.id", default=None, doc="If not set, AWS's usual sources apply."),
-    Setting("aws.secret.access.key", "password", None, "The key's secret."),
+    Setting(
+        "aws.access.key.id",
+        default=None,
+        doc="The access key. If unset, AWS's default credential chain is used.",
+    ),
+    Setting("aws.secret.access.key", "password", None, "The secret of the access key."),
     *_ONLY_S3,
     Setting(
         "s3.credentials.provider.class",
         default=None,
-        doc="Each of AWS's own classes stands for its whole chain of sources.",
+        doc="The name of one of AWS's credential providers. Any of them selects the whole "
+        "default credential chain.",
         check=check_provider,
     ),
-    Setting(f"{ROLE}session.name", default=None, doc="For the role."),
-    Setting(f"{ROLE}external.id", "password", None, "For the role."),
-    Setting("s3.proxy.user", default=None, doc="For the proxy."),
-    Setting("s3.proxy.password", "password", None, "For the proxy."),
+    Setting(f"{ROLE}session.name", default=None, doc="The session name for the assumed role."),
+    Setting(f"{ROLE}external.id", "password", None, "The external id for the assumed role."),
+    Setting("s3.proxy.user", default=None, doc="The user name for the proxy."),
+    Setting("s3.proxy.password", "password", None, "The password for the proxy."),
 )
 REFUSED: Final = Refused("s3.credentials.provider.*", f"Set aws.access.key.id or {ROLE}arn.")
 
 
 def local_path(url: str, context: Context, setting: str) -> Path | None:
-    """The allowed folder that a path or `file:` URL names; None for a store's URL."""
+    """Return the local path that a path or a `file:` URL names, or None for a cloud store's URL.
+
+    Raises `ConfigError` if the worker does not allow the path, or the URL's scheme is unknown.
+    """
     scheme, remote, _ = url.partition("://")
     if remote and scheme != "file":
         if scheme not in CLOUD_SCHEMES or "::" in url:
@@ -134,7 +151,11 @@ def local_path(url: str, context: Context, setting: str) -> Path | None:
 
 
 def open_store(config: Config, context: Context) -> Store:
-    """With `s3.bucket.name`, `store.url` is S3's endpoint; without, it is the destination."""
+    """Build the store that the config describes. Raises `ConfigError`.
+
+    With `s3.bucket.name`, `store.url` is the S3 endpoint. Without it, `store.url` is the
+    destination itself.
+    """
     bucket, url = config["s3.bucket.name"], config["store.url"]
     if bucket is None and url is None:
         raise ConfigError("store.url", "is required unless s3.bucket.name is set")
@@ -173,18 +194,25 @@ def _s3_options(config: Config, endpoint: str | None) -> dict[str, str]:
 
 
 class Store:
-    """An object store whose outages restart the task, and whose refusals fail it."""
+    """An object store with Connect's errors.
+
+    An outage or a full disk raises `Unavailable`, which restarts the task. Any other error raises
+    `ConnectError`, which fails it.
+    """
 
     def __init__(
         self, place: Path | str, context: Context, options: Mapping[str, str] | None = None
     ) -> None:
-        """`place` is a folder or a URL. Raises `ValueError`."""
+        """`place` is a folder or a URL. Raises `ValueError` if it is not valid."""
         self._place, self._context = place, context
         self._objects = open_object_store(str(place), options)
 
     @contextmanager
     def _at(self, key: str) -> Iterator[str]:
-        """The key without empty parts. In a folder, no link may lead out of it."""
+        """Yield the normalised key for one operation, and translate the operation's errors.
+
+        If the store is a local folder, a key that leaves it through a symbolic link is refused.
+        """
         place, key = self._place, "/".join(p for p in key.split("/") if p not in ("", "."))
         try:
             if isinstance(place, Path) and not self._context.path(place / key).is_relative_to(
@@ -207,13 +235,13 @@ class Store:
             raise ConnectError(f"{place}: {error.strerror}; {advice}") from None
 
     def read(self, key: str) -> bytes | None:
-        """None if there is no such object."""
+        """Return an object's content, or None if there is no such object."""
         with self._at(key) as name, suppress(FileNotFoundError):
             return self._objects.get(name)
         return None
 
     def write(self, key: str, data: bytes) -> None:
-        """Create or replace an object, whole and durably."""
+        """Create or replace an object, atomically and durably."""
         with self._at(key) as name:
             self._objects.put(name, [data])
 
@@ -230,18 +258,21 @@ class Store:
             self._objects.delete(name)
 
     def keys(self, folder: str) -> Iterator[str]:
-        """The objects below a folder, listed as they are asked for."""
+        """List the keys of the objects below a folder, lazily."""
         with self._at(folder) as name:
             yield from (each.key for each in self._objects.list(name))
 
     def reach(self, key: str) -> Store:
-        """Itself, after a first request, with which it finds a bucket that is in another region."""
+        """Send a first request, by which the store discovers the bucket's region. Returns `self`."""
         with self._at(key) as name, suppress(Moved, FileNotFoundError, PermissionError):
             self._objects.get(name)
         return self
 
     def check(self, key: str) -> None:
-        """Write, read and delete an object. The right to delete is only needed after a crash."""
+        """Test the store by writing, reading and deleting an object.
+
+        A failed delete only logs a warning, because the sink deletes objects only after a crash.
+        """
         with self._at(key) as name:
             self._objects.put(name, [b""])
         self.read(key)

@@ -1,4 +1,8 @@
-"""Receives syslog over UDP and TCP. Syslog has no acknowledgements, so it has no offsets."""
+"""A source that receives syslog messages over UDP and TCP.
+
+Syslog has no acknowledgements and can't replay messages, so the source has no offsets. Messages
+that are not yet in Kafka when the task crashes are lost.
+"""
 
 from __future__ import annotations
 
@@ -23,25 +27,54 @@ UDP_BUFFER_BYTES: Final = 8 << 20
 
 
 class SyslogSource(Source):
-    """One record per message. The key is the host name, or else the sender's address.
+    """Receives syslog messages over UDP and TCP, and writes one record for each.
 
-    The value has `format`, `facility`, `severity`, `timestamp`, `hostname`, `app_name`, `proc_id`,
-    `msg_id`, `structured_data`, `message`, `remote_address` and `truncated`. A message of unknown
-    form is kept whole in `message`. TCP takes octet counting and line ends.
+    The key is the host name in the message, or else the sender's address. The value has `format`,
+    `facility`, `severity`, `timestamp`, `hostname`, `app_name`, `proc_id`, `msg_id`,
+    `structured_data`, `message`, `remote_address` and `truncated`. A message in an unknown format
+    is kept complete in `message`. Over TCP, messages may be framed by octet counting or by line
+    ends.
 
-    A time without a year gets the nearest one. A time finer than microseconds is also kept as text
-    in the element `__barnabas` of `structured_data`. The values of a repeated parameter are joined
-    with commas.
+    A time without a year gets the year that puts it closest to the present. A time more precise
+    than microseconds is also kept as text, in the element `__barnabas` of `structured_data`. The
+    values of a repeated parameter are joined with commas.
     """
 
     settings = (
         Setting("topic", doc="The topic to write to."),
-        Setting("syslog.listener", "list", ("UDP", "TCP"), "Protocols.", choices=("UDP", "TCP")),
-        Setting("syslog.listen.address", default="127.0.0.1", doc="0.0.0.0 for all interfaces."),
-        Setting("syslog.port", "int", 5514, "The port.", minimum=1, maximum=65535),
-        Setting("timezone", default="UTC", doc="Of times that name none.", check=time_zone),
-        Setting("max.message.bytes", "int", 1 << 16, "Longer messages are cut.", minimum=480),
-        Setting("max.connections", "int", 1000, "More TCP connections are refused.", minimum=1),
+        Setting(
+            "syslog.listener",
+            "list",
+            ("UDP", "TCP"),
+            "The protocols to listen on.",
+            choices=("UDP", "TCP"),
+        ),
+        Setting(
+            "syslog.listen.address",
+            default="127.0.0.1",
+            doc="The address to listen on. Use 0.0.0.0 for all interfaces.",
+        ),
+        Setting("syslog.port", "int", 5514, "The port to listen on.", minimum=1, maximum=65535),
+        Setting(
+            "timezone",
+            default="UTC",
+            doc="The time zone of timestamps that don't state one.",
+            check=time_zone,
+        ),
+        Setting(
+            "max.message.bytes",
+            "int",
+            1 << 16,
+            "Messages longer than this are truncated.",
+            minimum=480,
+        ),
+        Setting(
+            "max.connections",
+            "int",
+            1000,
+            "The most TCP connections at a time. Further ones are refused.",
+            minimum=1,
+        ),
     )
     unused = (
         Unused("syslog.queue.* syslog.write.timeout.ms syslog.reverse.dns.cache.ms confluent.*"),
@@ -56,7 +89,7 @@ class SyslogSource(Source):
     )
 
     def start(self) -> None:
-        """Listen."""
+        """Open the listening sockets."""
         self._selector = selectors.DefaultSelector()
         self._zone = time_zone(self.config["timezone"])
         self._connections = 0
@@ -86,7 +119,7 @@ class SyslogSource(Source):
             listener.listen(1024)
 
     def poll(self) -> Polled:
-        """What has arrived. TCP senders wait while the task does not poll."""
+        """Return the messages that have arrived. TCP senders wait between polls."""
         received: list[tuple[bytes, bool, str]] = []
         for key, _ in self._selector.select(0.1):
             sock: Any = key.fileobj

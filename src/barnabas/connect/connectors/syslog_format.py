@@ -1,4 +1,4 @@
-"""Syslog messages (RFC 3164 and 5424) and their framing on TCP (RFC 6587). Pure."""
+"""Parses syslog messages (RFC 3164 and 5424) and their framing on TCP (RFC 6587). Does no I/O."""
 
 from __future__ import annotations
 
@@ -86,21 +86,30 @@ _ZONE_HOURS: Final = {
     "NZDT": 13,
     **dict.fromkeys(("CST", "CDT", "IST", "BST", "AST")),
 }
-"""None for names that several zones have; the configured zone applies to them."""
+"""The UTC offset in hours of each time zone abbreviation.
+
+An abbreviation that several zones share has None, and gets the configured zone.
+"""
 _AFTER_TIME: Final = re.compile(
     rf"(?:((?:19|20)\d\d)|({'|'.join(_ZONE_HOURS)})|(?:UTC|GMT)?([+-]\d\d):?([0-5]\d)):? ", re.ASCII
 )
-"""Some devices put the year or the zone where the host belongs."""
+"""Matches a year or a time zone after the time. Some devices put one before the host name."""
 _NANOSECONDS: Final = re.compile(r"[.,]\d{6}0*[1-9]", re.ASCII)
 _HOST: Final = re.compile(r"([\w.:-]{0,254}[\w.-]) ")
 _TAG: Final = re.compile(r"([^\s:\[]{1,64})(?:\[([^\]\s]{1,128})\]:?|:)(?: |$)")
-"""rsyslog writes no colon after `app[pid]` in a message that reached it as RFC 5424."""
+"""Matches `app:` or `app[pid]:`. The colon after `[pid]` is optional.
+
+rsyslog leaves that colon out when it forwards a message that it received as RFC 5424.
+"""
 _COUNT: Final = re.compile(rb"([1-9]\d{0,8}) (?=<)")
 _END: Final = re.compile(rb"[\n\0]")
 
 
 def parse(data: bytes, now: datetime, zone: tzinfo) -> dict[str, Any]:
-    """The fields of a message. What has no known form is kept whole, with the format "unknown"."""
+    """Parse a message into the fields of `SCHEMA`.
+
+    A message that can't be parsed is kept complete in `message`, with the format "unknown".
+    """
     text = data.rstrip(b"\r\n\0").decode(errors="backslashreplace")
     fields: dict[str, Any] = dict.fromkeys(SCHEMA.by_name) | {"format": "unknown", "message": text}
     priority = _PRIORITY.match(text)
@@ -123,9 +132,10 @@ def _iso_time(text: str, zone: tzinfo) -> datetime:
 def _with_exact_time(
     elements: dict[str, dict[str, str]], text: str | None
 ) -> dict[str, dict[str, str]] | None:
-    """The structured data, with the text of a time that has more digits than `timestamp` holds.
+    """Return the structured data, adding the time's text if it is too precise for `timestamp`.
 
-    A field of its own would change the schema, and with it the tables of sinks.
+    The text does not get a separate field, because that would change the schema, and so the tables
+    of sinks.
     """
     if text and _NANOSECONDS.search(text):
         _add(elements.setdefault("__barnabas", {}), "timestamp", text)
@@ -189,7 +199,7 @@ def _zone(extra: re.Match[str]) -> tzinfo | None:
 
 
 def _nearest(stamp: re.Match[str], given: str | None, now: datetime, zone: tzinfo) -> datetime:
-    """RFC 3164 has no year: take the one that puts the time closest to now."""
+    """Convert an RFC 3164 time to UTC. Without a year, use the one that puts it closest to `now`."""
     month, (day, hour, minute, second) = stamp[1], map(int, stamp.group(2, 4, 5, 6))
     micros = int((stamp[7] or ".")[1:].ljust(6, "0"))
     times = []
@@ -201,16 +211,19 @@ def _nearest(stamp: re.Match[str], given: str | None, now: datetime, zone: tzinf
 
 
 class Framer:
-    """Cuts a TCP stream into messages, each counted in octets or ended by LF or NUL."""
+    """Splits a TCP stream into messages, which have a length prefix or end with LF or NUL."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
         self._pending = b""
         self._skip = 0
-        """Bytes of a truncated message that are still to come; -1 for up to its line end."""
+        """The bytes of a truncated message still to discard. -1 means up to its line end."""
 
     def feed(self, data: bytes) -> list[tuple[bytes, bool]]:
-        """The messages that `data` completes, and whether each is truncated. b"" is the end."""
+        """Return the messages that `data` completes, each with whether it was truncated.
+
+        Empty `data` signals the end of the stream.
+        """
         final, data, at, limit = not data, self._pending + data, 0, self._limit
         messages = []
         while at < len(data):

@@ -1,7 +1,28 @@
-"""Follows the log files that match globs, through any number of rotations.
+"""The log tailer: follows the log files that match globs, through any number of rotations.
 
-Each log has one offset, with a cursor for each of its files. `tail_rotation` places the cursors;
-this module reads from them and cuts the bytes into records.
+A "log" is a path that the globs match, such as `app.log`. It consists of the live file at that path
+and its rotated files. Each of these files has a "cursor", which is the position up to which it has
+been sent. The work is divided among four modules:
+
+| tail_files.py     lists the files, and assigns each rotated file to a log by its name
+| tail_cursor.py    a cursor, and how it recognises its file's content
+| tail_rotation.py  a "scan", which matches cursors to files after rotations
+| tail.py           reads from the cursors, and splits the bytes into records
+
+A poll first scans, if `scan.interval.ms` has passed or an open file has lost its content. It then
+reads each log's files from the oldest to the live one. A cursor advances only over bytes that were
+turned into records. An incomplete line is kept in memory, and is read again after a restart.
+
+Every batch carries its log's offset, which holds all of that log's cursors. A rotation is therefore
+stored in one step, together with the records before it. There are three kinds of source partition:
+
+| {"log": PATH}              the cursors of one log
+| {"device": D, "inode": I}  a position in one file, as a user sets it; merged into its log's
+|                            offset at the next start, and then marked as imported
+| {"started": true}          the globs for which `start.position` has been applied
+
+A program may go on writing to a file after its rotation. A rotated file therefore stays open until
+it has been quiet for `rotate.wait.ms`.
 """
 
 from __future__ import annotations
@@ -31,9 +52,9 @@ from barnabas.serialization.text import TextError, detect_encoding, refuse_binar
 READ_BYTES: Final = 1 << 20
 POLL_BYTES: Final = 8 << 20
 _STARTED: Final = {"started": True}
-"""The source partition that records with which globs `start.position` has been applied."""
+"""The source partition whose offset records the globs for which `start.position` was applied."""
 _IMPORTED: Final = {"imported": True}
-"""Replaces an offset by inode once it is part of its log's offset."""
+"""Overwrites an offset that is keyed by inode, once its position is in its log's offset."""
 
 
 def _check_encoding(name: str) -> None:
@@ -45,31 +66,38 @@ def _check_encoding(name: str) -> None:
 
 
 class LogTailSource(Source):
-    """One record per line or multi-line entry. The key is the file's path.
+    """Follows log files through rotations, and writes one record per line or multi-line entry.
 
-    LF or CR LF ends a line. The encoding must extend ASCII, so a UTF-16 file is a bad record.
+    The key is the log's path. A line ends with LF or CR LF. The encoding must be a superset of
+    ASCII, so a UTF-16 file counts as a bad record.
 
     Rotated files have names like `app.log.1`, `app.log-20250131`, `app.1.log` or `app.log.old`.
-    They are looked for in the log's folder, its link's folder and `rotated.folders`. Those from
-    before the first start are read only if `files` matches them and they are not compressed.
+    They are looked for in the log's folder, in the folder of its target if the log is a link, and
+    in `rotated.folders`. Files that were rotated before the connector first started are read only
+    if `files` matches them and they are not compressed.
 
-    A file is recognised by its first 256 bytes and the 256 before the position. After
-    `copytruncate`, a new log that begins with all of the old one therefore looks as if it had only
-    grown. Lines repeat if a log is replaced by a longer copy, and rarely if it rotates during a
-    scan.
+    A file is recognised by its first 256 bytes and by the 256 bytes before the read position. After
+    `copytruncate`, a new log that begins with the entire old one therefore looks as if it had only
+    grown. Lines are repeated if a log is replaced by a longer copy of itself, and in rare cases if
+    it rotates during a scan.
 
-    A rotated file's unfinished last line is sent after `rotate.wait.ms`. On Linux it waits up to 10
-    minutes for the writer to close the file, if the worker's user owns it. If the line grows later,
-    its rest is another record.
+    If a rotated file's last line has no line end, it is sent after `rotate.wait.ms`. On Linux, if
+    the worker's user owns the file, the line also waits up to 10 minutes for the writer to close
+    the file. If the line grows after it was sent, the rest becomes another record.
 
-    To move a file's position, set the offset `{"position": N}` for the partition `{"device": D,
-    "inode": I}`.
+    To move a file's position, set the offset `{"position": N}` for the partition
+    `{"device": D, "inode": I}`.
     """
 
     settings = (
         Setting("files", "list", doc="Globs of the files to follow; ** matches any folders."),
         Setting("files.exclude", "list", (), "Globs of paths or names to leave out."),
-        Setting("rotated.folders", "list", (), "Where rotated files go, as logrotate's olddir."),
+        Setting(
+            "rotated.folders",
+            "list",
+            (),
+            "Other folders that rotated files are moved to, like logrotate's olddir.",
+        ),
         Setting("topic", doc="The topic to write to."),
         Setting(
             "start.position",
@@ -77,9 +105,23 @@ class LogTailSource(Source):
             doc="Where to begin in the files that exist when the connector first starts.",
             choices=("beginning", "end"),
         ),
-        Setting("multiline.pattern", "regex", None, "Matches the start of a record's first line."),
-        Setting("multiline.timeout.ms", "long", 2000, "Silence that ends a record.", minimum=0),
-        Setting("max.record.bytes", "int", 1 << 18, "Longer records are split.", minimum=16),
+        Setting(
+            "multiline.pattern",
+            "regex",
+            None,
+            "Matches the start of a record's first line. Other lines are added to the record "
+            "before them.",
+        ),
+        Setting(
+            "multiline.timeout.ms",
+            "long",
+            2000,
+            "A multi-line record is complete when its file has had no new data for this long.",
+            minimum=0,
+        ),
+        Setting(
+            "max.record.bytes", "int", 1 << 18, "Records longer than this are split.", minimum=16
+        ),
         Setting("encoding", default="utf-8", doc="The files' encoding.", check=_check_encoding),
         Setting(
             "invalid.bytes",
@@ -87,16 +129,26 @@ class LogTailSource(Source):
             doc="Write bytes that are invalid in the encoding as \\xNN, or report a bad record.",
             choices=("escape", "report"),
         ),
-        Setting("scan.interval.ms", "long", 1000, "How often to match the globs.", minimum=0),
+        Setting(
+            "scan.interval.ms",
+            "long",
+            1000,
+            "How often to look for new and rotated files.",
+            minimum=0,
+        ),
         Setting(
             "rotate.wait.ms",
             "long",
             5000,
-            "A file that no longer matches is closed after this long without new data.",
+            "A rotated or deleted file is closed after this long without new data.",
             minimum=0,
         ),
         Setting(
-            "max.open.files", "int", None, "An eighth of the worker's limit if unset.", minimum=1
+            "max.open.files",
+            "int",
+            None,
+            "How many files to keep open. If unset, an eighth of the worker's limit of open files.",
+            minimum=1,
         ),
     )
     default_converter = "StringConverter"
@@ -104,7 +156,7 @@ class LogTailSource(Source):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Each glob must begin in an allowed folder."""
+        """Check that the fixed part of each glob is in an allowed folder, and is not just a folder."""
         for pattern in config["files"]:
             fixed = Path(pattern)
             while glob.has_magic(str(fixed)):
@@ -135,10 +187,10 @@ class LogTailSource(Source):
         return True
 
     def start(self) -> None:
-        """Find the files of the stored cursors, and those that have come while the task was down."""
+        """Load the stored cursors, and scan for their files and for files that appeared meanwhile."""
         config, self._warned = self.config, set[str]()
         self._open: dict[Cursor, None] = {}
-        """The cursors that have a descriptor, from the least recently written."""
+        """The cursors with an open file, starting with the one that has been idle longest."""
         limit = descriptor_limits()[0]
         self._max_open = config["max.open.files"] or (max(limit // 8, 1) if limit > 0 else 1024)
         finder = Finder(config["files"], config["files.exclude"], config["rotated.folders"])
@@ -161,7 +213,10 @@ class LogTailSource(Source):
             self._warn(f"no file matches {', '.join(config['files'])} yet; waiting for one")
 
     def _load(self, finder: Finder, start: Start | None) -> list[Batch]:
-        """Take the stored cursors. Returns what marks the offsets by inode as used."""
+        """Load the stored cursors, including the positions that are keyed by inode.
+
+        Returns empty batches that mark the offsets keyed by inode as imported.
+        """
         logs, offsets, markers = self._tracker.logs, self.context.offsets(), []
         for partition, offset in offsets:
             if offset and "log" in partition and finder.selects(str(partition["log"])):
@@ -199,7 +254,10 @@ class LogTailSource(Source):
         self._open = {cursor: None for cursor in self._open if cursor.reader is not None}
 
     def poll(self) -> Polled:
-        """The next block of each log. A rotated file is drained before its successor."""
+        """Return the records in the next block of each log.
+
+        A rotated file is read to its current end before the file that replaced it.
+        """
         due = (time.monotonic() - self._scanned_at) * 1000 >= self.config["scan.interval.ms"]
         self._just_scanned = due or not all(cursor.is_intact() for cursor in self._open)
         if self._just_scanned:
@@ -211,7 +269,8 @@ class LogTailSource(Source):
         self._budget, self._has_more, self._waits = POLL_BYTES, False, False
         for log in [each for each in logs.values() if each.settled]:
             batches += self._read_log(log)
-            if self._budget <= 0:  # the logs that had no turn come first in the next poll
+            # Move this log to the end, so that the logs not yet read come first in the next poll.
+            if self._budget <= 0:
                 logs[log.name], self._has_more = logs.pop(log.name), True
                 break
         self.context.backlog = self._has_more
@@ -241,9 +300,13 @@ class LogTailSource(Source):
         return batches
 
     def _fetch(self, cursor: Cursor) -> bytes:
-        """The bytes after those that the cursor has. Raises `Moved` and `Unreadable`."""
+        """Read the next block after the bytes that the cursor has seen, opening its file if needed.
+
+        Raises `Moved` or `Unreadable`.
+        """
         if cursor.reader is None:
-            # A live file stays open if it can, to be read to its end even if it is deleted.
+            # Open a live file even if it has no new data, as long as `max.open.files` allows. An
+            # open file can still be read to its end after it is deleted.
             spare = cursor.file.live and len(self._open) < self._max_open
             if not cursor.unread and not spare:
                 return b""
@@ -277,14 +340,17 @@ class LogTailSource(Source):
         self._open.pop(cursor, None)
 
     def _quiet_ms(self, cursor: Cursor) -> float:
-        """How long the file has been left alone, also before the task started."""
+        """Return how long the file has had no new data.
+
+        For a rotated file this includes the time before the task started, judged by its ctime.
+        """
         quiet = time.monotonic() - cursor.changed_at
         if cursor.reader is not None and not cursor.file.live:
             quiet = max(quiet, time.time() - cursor.reader.status().st_ctime)
         return quiet * 1000
 
     def _consume(self, log: TailedPath, cursor: Cursor, new: bytes) -> list[Batch]:
-        """Send the records that are complete, and close a rotated file that is finished."""
+        """Turn a cursor's complete lines into a batch, and close a rotated file that is finished."""
         live, data = cursor.file.live, cursor.pending + new
         if not data and (live or not (cursor.active or cursor.reader)):
             return []
@@ -315,11 +381,13 @@ class LogTailSource(Source):
         return [self._batch(log, values)] if changed else []
 
     def _is_text(self, cursor: Cursor, data: bytes) -> bool:
+        """Return whether the file is text that can be followed. If not, report it as a bad record."""
         head, name = data, path_text(cursor.file.log)
         if cursor.position:
             if cursor.sample is None or b"\0" not in data:
                 return True
-            head = cursor.sample.head  # start.position=end has passed over it
+            # Check the start of the file, which `start.position=end` may have skipped.
+            head = cursor.sample.head
         elif b"\n" not in data and data.count(b"\r") > 1:
             self._warn(f"{name} has lines that end with CR alone; only LF ends a record")
         try:
@@ -333,8 +401,11 @@ class LogTailSource(Source):
         return not cursor.refused
 
     def _cut(self, data: bytes, *, flush: bool, closing: bool) -> tuple[list[bytes], int]:
-        """The records in `data` and how many bytes they take. `flush` ends a multi-line record;
-        `closing` also ends a line that has no line end."""
+        """Split `data` into records. Returns them, and the number of bytes that they cover.
+
+        With `flush`, the last multi-line record counts as complete. With `closing`, so does a last
+        line that has no line end.
+        """
         limit, pattern = self.config["max.record.bytes"], self.config["multiline.pattern"]
         encoding = self.config["encoding"]
         *records, rest = data.split(b"\n")
@@ -362,7 +433,7 @@ class LogTailSource(Source):
         texts = []
         for record in records:
             try:
-                # A writer that doesn't append leaves a hole of NULs in a file that was truncated.
+                # After a truncation, a writer without O_APPEND leaves NULs up to its old position.
                 text = record.lstrip(b"\0").decode(encoding, errors)
             except UnicodeDecodeError:
                 name = path_text(cursor.file.log)
@@ -397,7 +468,7 @@ class LogTailSource(Source):
 
 
 def _stored_log(name: str, offset: Position) -> TailedPath:
-    """Raises `ConnectError`."""
+    """Rebuild a log and its cursors from its offset. Raises `ConnectError` if that is invalid."""
     try:
         rows = [StoredCursor(*row) for row in json.loads(offset["files"])]
         if not all(type(row.position) is int and row.position >= 0 for row in rows):
@@ -425,7 +496,7 @@ def _joined(
 
 
 def _pieces(data: bytes, limit: int, encoding: str) -> list[bytes]:
-    """Pieces of at most `limit` bytes that don't cut a character."""
+    """Split `data` into pieces of at most `limit` bytes, without splitting a character."""
     pieces, start = [], 0
     while len(data) - start > limit:
         decoder = codecs.getincrementaldecoder(encoding)("replace")

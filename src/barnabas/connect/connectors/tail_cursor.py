@@ -1,7 +1,11 @@
-"""A position in a log's content, which stays valid when the file is renamed, copied or compressed.
+"""The log tailer's cursor: a position that survives when a file is renamed, copied or compressed.
 
-Names and inodes are both reused, so a position is identified by a digest of the first bytes of the
-content and of those just before the position.
+File names and inode numbers are both reused, so neither identifies a file. A cursor instead keeps a
+sample of the content: its first 256 bytes, and the 256 bytes before the position. A file "fits" a
+cursor if it has the same bytes in both places. An offset stores a digest of the sample.
+
+`tail_rotation.py` matches cursors to files in a "scan". A "live" file is the one that currently has
+the log's name.
 """
 
 from __future__ import annotations
@@ -26,35 +30,38 @@ _MODULES: Final = {".gz": "gzip", ".bz2": "bz2", ".xz": "lzma"}
 
 
 class Moved(Exception):
-    """A path leads to another file than in the last scan. The next scan will show where it is."""
+    """A file is not where the last scan saw it, or its content has changed. Another scan is needed."""
 
 
 class Unreadable(Exception):
-    """A file's content can't be had, for the reason in the message."""
+    """A file's content can't be read. The message gives the reason."""
 
 
 class Sample(NamedTuple):
-    """The first bytes of a content, and the last ones before a position."""
+    """The first bytes of a file (`head`), and the last bytes before a position in it (`tail`)."""
 
     head: bytes = b""
     tail: bytes = b""
 
     def extended(self, data: bytes) -> Sample:
-        """The sample at the end of `data`, which follows."""
+        """Return the sample for the position after `data`, which directly follows this sample."""
         head = self.head + data[: SAMPLE_BYTES - len(self.head)]
         return Sample(head, (self.tail + data[-SAMPLE_BYTES:])[-SAMPLE_BYTES:])
 
     @property
     def digest(self) -> str:
-        """What an offset keeps of it."""
+        """A short hash of the sample, which is what an offset stores."""
         return hashlib.sha256(self.head + self.tail).hexdigest()[:16]
 
 
 class Reader:
-    """The content of an open file, unpacked if it is compressed."""
+    """Reads an open file at any position, and decompresses it if it is compressed."""
 
     def __init__(self, file: Found, allowed: Callable[[str], Path]) -> None:
-        """Raises `Moved` and `Unreadable`; `allowed` checks the path and may raise as well."""
+        """Open the file. Raises `Moved` or `Unreadable`.
+
+        `allowed` checks that the worker permits the path, and its errors are passed on.
+        """
         suffix = os.path.splitext(file.path)[1]
         if file.compressed and suffix not in _MODULES:
             raise Unreadable(f"{suffix} files can't be unpacked; use gzip, or delaycompress")
@@ -86,25 +93,25 @@ class Reader:
         self._file.close()
 
     def status(self) -> os.stat_result:
-        """Of the open file, wherever it is."""
+        """Return the status of the open file, even if it was renamed or deleted."""
         return os.fstat(self._file.fileno())
 
     def has_writer(self) -> bool:
-        """See `file_writers.has_writer`."""
+        """Return whether a process has the file open for writing, as far as that can be detected."""
         return has_writer(self._file)
 
     def read(self, at: int, count: int) -> bytes:
-        """Fewer bytes only at the end. Raises `Unreadable`."""
+        """Read `count` bytes at `at`, or fewer at the end of the file. Raises `Unreadable`."""
         if self._unpacked is None:
             return pread(self._file.fileno(), count, at)
         return b"" if self._unpack_to(at) < at else self._unpack(count)
 
     def size(self) -> int:
-        """The length of the content. Raises `Unreadable`."""
+        """Return the length of the content after decompression. Raises `Unreadable`."""
         return self.status().st_size if self._unpacked is None else self._unpack_to(1 << 62)
 
     def sample(self, position: int) -> Sample | None:
-        """None if the content is shorter. Raises `Unreadable`."""
+        """Return the sample for `position`, or None if the file is shorter. Raises `Unreadable`."""
         size = min(position, SAMPLE_BYTES)
         sample = Sample(self.read(0, size), self.read(position - size, size))
         return sample if len(sample.tail) == size else None
@@ -127,47 +134,53 @@ class Reader:
 
 @dataclass(eq=False)
 class Cursor:
-    """Everything in `file` before `position` has been sent, or is not to be sent."""
+    """The read position in one file of a log.
+
+    Everything before `position` has been sent, or was skipped on purpose.
+    """
 
     file: Found
     position: int = 0
     stored_digest: str | None = None
-    """None in an offset that a user has set."""
+    """The digest that came from the offset. It is None if a user set the offset."""
     active: bool = False
-    """The file is live, or has just been rotated or deleted: more may have been written to it."""
+    """The file may still be written to: it is live, or was only just rotated or deleted."""
     copy: bool = False
-    """The file repeats the beginning of one that is being read, so it is not read itself."""
+    """The file is a copy of the start of another file that is being read, so it is not read."""
     done: bool = False
-    """Nothing more is read from the file: it is compressed."""
+    """The file is compressed and has been read or skipped. It is never read again."""
     refused: bool = False
-    """The file is not text. The next run of the task looks at it again."""
+    """The file is not text, so it is not read. It is checked again when the task restarts."""
     missing: bool = False
     """The last scan did not find the file."""
     sought: bool = False
-    """One listing did not have the content. It is given up if the next one does not either."""
+    """A scan failed to find the content once. After a second failure it counts as gone."""
     sample: Sample | None = None
-    """None until the file's content has been compared with `stored_digest`."""
+    """The sample at `position`. None until a file has been checked against `stored_digest`."""
     reader: Reader | None = None
     pending: bytes = b""
-    """An unfinished line or record after the position."""
+    """The bytes after `position` that have been read, but are not yet a complete record."""
     unread: bool = False
-    """The file is to be opened."""
+    """The file may have bytes that have not been read, so it must be opened."""
     sealed: bool = False
-    """Nothing writes to the file, so its last line is complete."""
+    """The cursor has moved to a copy that nothing writes to, so its last line is complete."""
     changed_at: float = field(default_factory=time.monotonic)
 
     @property
     def digest(self) -> str | None:
-        """Identifies the content up to the position."""
+        """The digest that identifies the content up to the position, or None if it is unknown."""
         return self.stored_digest if self.sample is None else self.sample.digest
 
     @property
     def is_inside_line(self) -> bool:
-        """Whether what has been sent ends without a line end."""
+        """Whether the position is in the middle of a line."""
         return self.sample is not None and self.sample.tail[-1:] not in (b"", b"\n")
 
     def fits(self, reader: Reader) -> bool:
-        """Whether this content is what the position was taken from. Raises `Unreadable`."""
+        """Return whether `reader` has the content that this position refers to.
+
+        If it does, the cursor keeps its sample. Raises `Unreadable`.
+        """
         sample = reader.sample(self.position)
         if sample is None or self.digest not in (None, sample.digest):
             return False
@@ -175,7 +188,10 @@ class Cursor:
         return True
 
     def is_intact(self) -> bool:
-        """Whether the open file still has what was read from it."""
+        """Return whether the open file still has the bytes that were read from it.
+
+        A truncation makes this false.
+        """
         if self.reader is None or self.sample is None or self.file.compressed:
             return True
         head, tail = self.sample
@@ -186,13 +202,13 @@ class Cursor:
         )
 
     def seek(self, reader: Reader, position: int) -> None:
-        """Pass over everything before `position`. Raises `Moved` if the file has shrunk."""
+        """Skip everything before `position`. Raises `Moved` if the file is shorter than that."""
         if (sample := reader.sample(position)) is None:
             raise Moved
         self.position, self.sample, self.pending = position, sample, b""
 
     def advance(self, data: bytes) -> None:
-        """`data` has been sent."""
+        """Move the position past `data`, which has been sent."""
         self.position += len(data)
         self.sample = (self.sample or Sample()).extended(data)
 
@@ -207,7 +223,7 @@ _FLAGS: Final = ("active", "copy", "done", "missing")
 
 
 class StoredCursor(NamedTuple):
-    """A cursor in an offset, as a JSON array."""
+    """A cursor as an offset stores it. The fields form a JSON array."""
 
     path: str
     position: int
@@ -220,14 +236,15 @@ class StoredCursor(NamedTuple):
 
     @classmethod
     def of(cls, cursor: Cursor) -> Self:
-        """The part of a cursor that outlives the task."""
-        missing = cursor.missing and cursor.reader is None  # else its end may be unread
+        """Take the fields of a cursor that must survive a restart."""
+        # A deleted file that is still open may have unread lines, so it is not stored as missing.
+        missing = cursor.missing and cursor.reader is None
         states = cursor.active, cursor.copy, cursor.done, missing
         file, flags = cursor.file, " ".join(compress(_FLAGS, states))
         return cls(file.path, cursor.position, cursor.digest, *file.id, *file.stamp, flags)
 
     def cursor(self, log: str) -> Cursor:
-        """The reverse of `of`."""
+        """Rebuild the cursor. This is the reverse of `of`."""
         file = Found(self.path, (self.device, self.inode), self.size, self.modified, log)
         active, copy, done, missing = (name in self.flags for name in _FLAGS)
         return Cursor(file, self.position, self.digest, active, copy, done, missing)

@@ -1,7 +1,8 @@
-"""Finds the files of logs: those that the globs match, and their rotated forms.
+"""Lists the log tailer's files: those that the globs match, and their rotated versions.
 
-A rotated file belongs to a log by its name: `app.log.1`, `app.log-20250131.gz` or `app.1.log`, in
-the folder of the log, of the target of its link, or in one of `rotated.folders`.
+A "log" is a path that the globs match. A rotated file is assigned to a log by its name, such as
+`app.log.1`, `app.log-20250131.gz` or `app.1.log`. It must be in the log's folder, in the folder of
+the log's target if the log is a link, or in one of `rotated.folders`.
 """
 
 from __future__ import annotations
@@ -21,35 +22,35 @@ _AFTER_NAME: Final = re.compile(rf"\.\d+|{_DATE}|\.old|\.bak|\.tmp", re.ASCII)
 _BEFORE_SUFFIX: Final = re.compile(rf"(?:\.\d{{1,3}}|{_DATE})(\.(?!tmp$)[A-Za-z]+)", re.ASCII)
 _NUMBER: Final = re.compile(r"\.(\d{1,4})(?:\.[A-Za-z]\w*)*$", re.ASCII)
 FileId: TypeAlias = tuple[int, int]
-"""Device and inode."""
+"""A file's device and inode numbers."""
 
 
 class Found(NamedTuple):
-    """A file as one scan saw it."""
+    """A file as one scan saw it. `matched` says whether the globs match the file's own path."""
 
     path: str
     id: FileId
     size: int
     modified: int
     log: str
-    """The path that the globs match, and the key of the records."""
+    """The log that the file belongs to. This path is also the key of the file's records."""
     live: bool = False
-    """It has the log's own name."""
+    """Whether this is the file that currently has the log's name, rather than a rotated one."""
     matched: bool = False
 
     @property
     def compressed(self) -> bool:
-        """Whether its name says so."""
+        """Whether the file's suffix marks it as compressed."""
         return self.path.endswith(COMPRESSED)
 
     @property
     def stamp(self) -> tuple[int, int]:
-        """Changes when the file is written."""
+        """The size and modification time, which change when the file is written."""
         return self.size, self.modified
 
     @property
     def order(self) -> tuple[bool, int, int, str]:
-        """Sorts a log's files from the oldest to the live one."""
+        """A key that sorts a log's files from the oldest to the live one."""
         number = _NUMBER.search(self.path)
         return self.live, self.modified, -int(number[1]) if number else 0, self.path
 
@@ -60,7 +61,7 @@ def path_text(path: str) -> str:
 
 
 def look_at(path: str, log: str, *, live: bool = False, matched: bool = False) -> Found | None:
-    """None unless the path leads to a regular file."""
+    """Describe the file at `path`, or return None if there is no regular file."""
     try:
         status = os.stat(path)
     except OSError:
@@ -73,7 +74,7 @@ def look_at(path: str, log: str, *, live: bool = False, matched: bool = False) -
 
 @lru_cache(1 << 16)
 def names_before_rotation(name: str) -> tuple[str, ...]:
-    """The names of the logs that a file of this name may be a rotated form of."""
+    """Return the names that a file called `name` may have had before it was rotated."""
     plain = name.rpartition(".")[0] if name.endswith(COMPRESSED) else name
     names = []
     for at in (at for at in range(1, len(plain)) if plain[at] in "._-"):
@@ -85,7 +86,7 @@ def names_before_rotation(name: str) -> tuple[str, ...]:
 
 
 def _absolute(pattern: str) -> str:
-    """The working folder's name is no pattern, whatever characters it has."""
+    """Make a glob absolute. Glob characters in the working folder's name are escaped."""
     here = glob.escape(os.getcwd())
     return os.path.normpath(os.path.join(here, os.path.expanduser(pattern)))
 
@@ -118,7 +119,7 @@ class Finder:
         self._listings: dict[str, dict[str, int]] = {}
 
     def is_excluded(self, path: str) -> bool:
-        """By its name, its path, a folder above it, or the target of its link."""
+        """Return whether `files.exclude` matches a file's name, path, folders or link target."""
         if not self._excluded:
             return False
         paths = {path, os.path.realpath(path)}
@@ -132,14 +133,18 @@ class Finder:
         )
 
     def selects(self, path: str) -> bool:
-        """Whether a file at this path would be followed."""
+        """Return whether a file at this path would be followed."""
         fits = any(_fits(path.split(os.sep), each.split(os.sep)) for each in self.patterns)
         return fits and not self.is_excluded(path)
 
     def find(self, known: Iterable[tuple[str, str]]) -> dict[FileId, Found]:
-        """All files, each once. `known` has pairs of a log and a path that it has led to.
+        """Return the files of all logs, by device and inode.
 
-        A listing that a rotation ran into may lack a file, so it is repeated.
+        `known` lists the logs that are already followed, as pairs of a log's path and its link's
+        target. Their rotated files are found even if the live file is gone.
+
+        A rotation during the search can hide a file. The search is therefore repeated, up to five
+        times in all, until the folders stay unchanged during it.
         """
         known = list(known)
         for _ in range(5):
@@ -150,7 +155,7 @@ class Finder:
         return found
 
     def renamed(self, file: Found) -> Found | None:
-        """The file with this inode in the folder where it was, under any name."""
+        """Find a file by its inode in the folder where it was last seen, whatever its new name is."""
         folder = os.path.dirname(file.path)
         for name, inode in self._listing(folder).items():
             if inode == file.id[1]:
@@ -163,7 +168,8 @@ class Finder:
         return self._listings[folder]
 
     def _find(self, known: list[tuple[str, str]]) -> dict[FileId, Found]:
-        for log, _ in known:  # listed first, so that a later listing shows any change since
+        # List these folders first, so that `find` notices any change to them during the search.
+        for log, _ in known:
             self._listing(os.path.dirname(log))
         matched = {
             path: os.path.realpath(path) if os.path.islink(path) else path
@@ -184,7 +190,7 @@ class Finder:
         return found
 
     def _rotated(self, logs: list[tuple[str, str]]) -> Iterator[tuple[str, str]]:
-        """Pairs of a rotated file's path and its log."""
+        """Yield the path of each rotated file, together with the log that it belongs to."""
         by_folder: dict[str, dict[str, str]] = {}
         for log, target in logs:
             for folder, name in map(os.path.split, {log, target}):

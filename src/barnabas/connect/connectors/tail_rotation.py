@@ -1,9 +1,37 @@
-"""Decides, at each scan, which file holds the content of each cursor.
+"""Matches the log tailer's cursors to files after rotations. One such pass is a "scan".
 
-Every file of a log has a cursor, also those that are finished. So a rotated file that no cursor
-fits is one that has not been read, however many rotations have passed, and no clock decides that.
-A cursor stays with its inode while the content fits. Otherwise it moves to the oldest new file
-that fits. Where that is in doubt, lines are repeated, not skipped.
+A log is a path such as `app.log`, with its live file and its rotated files. A cursor is a read
+position in one file, and a file "fits" a cursor if it has the content that the cursor has read (see
+`tail_cursor.py`).
+
+The invariant is that every file of a log has a cursor, even a file that is finished. A rotated file
+that fits no cursor has therefore not been read, however many rotations have happened since the last
+scan. No clock is needed to decide that.
+
+A scan lists the files, and then takes these steps:
+
+1. A cursor stays with its inode if that file still fits (`_follow_inodes`). The others are "lost".
+2. A lost cursor moves to another file that fits, such as a copy (`_move`). Among new files it takes
+   the oldest.
+3. A cursor that finds no file gets a second listing, because the rotation may still be in progress.
+   After that it is given up, with a warning if lines may be lost (`_report`).
+4. Each remaining file gets a new cursor, normally at its beginning (`_begin`).
+
+The usual kinds of rotation have these effects:
+
+| rename         The cursor follows the inode. The new live file gets a new cursor.
+| copy           The new file repeats the start of the live file, which is its "origin".
+|                Its cursor is marked `copy`, and the file is not read.
+| then truncate  The live file no longer fits. Its cursor moves to the copy and finishes
+|                it, and the live file gets a new cursor.
+| compress       The old inode is gone. The cursor moves to the compressed file.
+| delete         An open file is read to its end. Otherwise its unread lines are lost.
+
+A log is "settled" when a scan has completed all steps for it, and only a settled log is read. If
+files move during a scan, a step raises `Moved` and the log stays unsettled until another attempt
+succeeds.
+
+If a match is in doubt, the scan prefers repeating lines to skipping them.
 """
 
 from __future__ import annotations
@@ -35,30 +63,37 @@ Start: TypeAlias = Literal["beginning", "end"]
 
 @dataclass
 class TailedPath:
-    """A path that the globs match, with the cursors of its files from the oldest to the live one."""
+    """One log: a path that the globs match, and its files' cursors from oldest to live."""
 
     name: str
     target: str
-    """Where the path leads if it is a link."""
+    """The path of the live file. It differs from `name` if that is a symbolic link."""
     cursors: list[Cursor] = field(default_factory=list)
     start: Start | None = None
-    """Set if the log is older than the config: what has been rotated already is not read."""
+    """Where to begin, for a log that existed before the current globs were configured.
+
+    While it is set, files that were already rotated are skipped. It is cleared once the log is
+    settled.
+    """
     seen: int | None = None
-    """With `start`: the newest time of modification in the log's stored offset, if it has one."""
+    """The newest modification time in the log's stored offset, if it has one.
+
+    While `start` is set, rotated files newer than this are still read.
+    """
     settled: bool = False
-    """The last scan has placed all its cursors, so it can be read."""
+    """Whether the last scan matched all of the log's cursors to files, so that it can be read."""
     stored: str | None = None
-    """The `state` that was last handed to the worker."""
+    """The result of `state` that was last passed to the worker in an offset."""
     orphans: list[Cursor] = field(default_factory=list)
-    """Cursors whose file is gone, with an unfinished line still to be sent."""
+    """Cursors whose file is gone, but which still hold an unfinished line that must be sent."""
 
     def state(self) -> str:
-        """The cursors as text for an offset."""
+        """Return the cursors as the JSON text that an offset stores."""
         return json.dumps(list(map(StoredCursor.of, self.cursors)), separators=(",", ":"))
 
 
 class Tracker:
-    """All logs of a task."""
+    """Holds all logs of a task, and scans their files to keep the cursors up to date."""
 
     def __init__(
         self, finder: Finder, allowed: Callable[[str], Path], warn: Callable[[str], None]
@@ -66,22 +101,26 @@ class Tracker:
         self._finder, self._allowed, self._warn = finder, allowed, warn
         self.logs: dict[str, TailedPath] = {}
         self.dormant: dict[str, TailedPath] = {}
-        """Logs without any file. They keep their cursors, since a volume may come back."""
+        """The logs that have no files at present.
+
+        Their cursors are kept, because the files may be on a volume that is mounted again later.
+        """
 
     def open(self, file: Found) -> Reader:
-        """Raises `Moved` and `Unreadable`."""
+        """Open a file. Raises `Moved` if a later scan should retry, and otherwise `Unreadable`."""
         try:
             return Reader(file, self._allowed)
         except AccessDenied as error:
             raise Unreadable(str(error)) from None
-        except OSError as error:  # such as too many open files: says nothing about the content
+        except OSError as error:
+            # An error such as too many open files says nothing about the content, so retry later.
             self._warn(f"{file.path} is not read yet: {error.strerror}")
             raise Moved from None
 
     def scan(self, start: Start | None = None) -> list[TailedPath]:
-        """Place all cursors, and return the logs in which something has changed.
+        """Match all cursors to files, and return the logs whose cursors have changed.
 
-        `start` applies to the logs that this scan is the first to see.
+        `start` applies to the logs that this scan sees for the first time.
         """
         before = {name: self._summary(log) for name, log in self.logs.items() if log.settled}
         for _ in range(3):
@@ -119,7 +158,10 @@ class Tracker:
         return [(c.file.id, c.position, c.copy, c.missing, c.active) for c in log.cursors]
 
     def _follow_inodes(self, free: dict[FileId, Found]) -> set[Cursor]:
-        """Take from `free` the files that still have their cursor's content. Returns the others."""
+        """Keep each cursor with its inode if the content still fits, and return the lost cursors.
+
+        The files that keep their cursors are removed from `free`.
+        """
         lost, taken = set[Cursor](), set[FileId]()
         for log, cursor in [(each, c) for each in self.logs.values() for c in each.cursors]:
             file = free.get(cursor.file.id)
@@ -132,7 +174,8 @@ class Tracker:
             if cursor.file.live and not (file and file.live):
                 cursor.changed_at = time.monotonic()
             self._place(cursor, file or cursor.file._replace(live=False))
-            if file is None:  # deleted but still open: what is left may turn up in a copy
+            # The file is deleted but still open. Its remaining lines may yet appear in a copy.
+            if file is None:
                 cursor.missing = cursor.active = True
             taken.add(cursor.file.id)
             free.pop(cursor.file.id, None)
@@ -142,13 +185,16 @@ class Tracker:
         return lost
 
     def _stays(self, cursor: Cursor, file: Found | None) -> bool:
+        """Return whether a cursor stays with its inode. `file` is None if that inode was not found."""
         if cursor.reader is not None:
             return cursor.is_intact()
         if file is None:
             return False
         if file.stamp == cursor.file.stamp and (cursor.sample is not None or file.compressed):
             return True
-        if not cursor.position:  # it fits any content, and the inode may be in new use
+        # Position 0 fits any content, and the inode may have been reused for another file. Other
+        # evidence has to decide.
+        if not cursor.position:
             return (
                 file.stamp == cursor.file.stamp
                 or cursor.file.size < 0
@@ -159,7 +205,8 @@ class Tracker:
         try:
             with self.open(file) as reader:
                 return cursor.fits(reader)
-        except (Moved, Unreadable):  # the content is compared again before it is read
+        except (Moved, Unreadable):
+            # The content is compared again before the file is read.
             return not file.compressed
 
     @staticmethod
@@ -169,10 +216,15 @@ class Tracker:
         cursor.unread = file.compressed or file.size != cursor.position + len(cursor.pending)
 
     def _settle(self, log: TailedPath, lost: list[Cursor], new: list[Found]) -> None:
-        """Raises `Moved`. Each step leaves the cursors valid, so the next scan can go on."""
+        """Take steps 2 to 4 of a scan for one log. `new` has its files that have no cursor.
+
+        Raises `Moved` if files have moved meanwhile. Each step leaves the cursors valid, so the
+        next attempt can continue from there.
+        """
         gone = [cursor for cursor in lost if not self._move(log, cursor, lost, new)]
         if sudden := [each for each in gone if each.position and not (each.missing or each.sought)]:
-            for cursor in sudden:  # its content may have moved since the folder was listed
+            # The content may have moved since the folder was listed, so list it once more.
+            for cursor in sudden:
                 cursor.sought = True
             raise Moved
         origins = [
@@ -187,7 +239,9 @@ class Tracker:
         ]
         unknown = [file for file, origin in copies.items() if origin is None]
         for cursor in [each for each in origins if each.file.live and each.position]:
-            # A log that begins with the same lines each time still fits after a truncation.
+            # A log that always begins with the same lines can still fit its cursor after a
+            # truncation. If a rotated file that is not a copy of the live file fits too, the cursor
+            # belongs there.
             live = cursor.file
             if self._take_copy(log, cursor, ended) or self._take_file(cursor, unknown, new):
                 origins.remove(cursor)
@@ -205,7 +259,7 @@ class Tracker:
             log.cursors = sorted([*kept, *added], key=lambda each: each.file.order)
 
     def _move(self, log: TailedPath, cursor: Cursor, lost: list[Cursor], new: list[Found]) -> bool:
-        """Find the content of a cursor in another file."""
+        """Move a lost cursor to another file that has its content. Return whether one was found."""
         if not cursor.position or cursor.digest is None:
             return False
         if cursor.active and self._take_copy(
@@ -220,7 +274,8 @@ class Tracker:
         candidates = [
             file
             for file in new
-            if (file.id[1] == old.id[1] and file.id != old.id)  # the device has another number
+            # The same inode on a renumbered device.
+            if (file.id[1] == old.id[1] and file.id != old.id)
             or not (file.live or (limit and limit < file.modified != old.modified))
         ]
         return self._take_file(cursor, candidates, new) or self._take_short_copy(cursor, new)
@@ -251,7 +306,11 @@ class Tracker:
         return copy is not None
 
     def _take_short_copy(self, cursor: Cursor, new: list[Found]) -> bool:
-        """With copytruncate, the copy lacks the lines that came before the truncation."""
+        """Move a cursor to the end of a copy that is shorter than the cursor's position.
+
+        With copytruncate, lines written between the copy and the truncation are not in the copy.
+        The task may have read them already.
+        """
         if cursor.reader is None or cursor.sample is None or not new or new[0].live:
             return False
         with suppress(Unreadable), self.open(new[0]) as reader:
@@ -263,7 +322,10 @@ class Tracker:
         return False
 
     def _origin_of(self, file: Found, origins: list[Cursor]) -> tuple[Cursor, int] | None:
-        """The cursor whose file begins with all of this file, and the length of that."""
+        """Find the cursor whose file begins with the entire content of `file`.
+
+        Returns that cursor and the content's length, or None if `file` is not such a copy.
+        """
         if not origins:
             return None
         with suppress(Unreadable), self.open(file) as reader:
@@ -273,14 +335,19 @@ class Tracker:
                 else:
                     with self.open(origin.file) as other:
                         size = _common_length(reader, other)
-                # A log that was written after its copy was made, and is no longer, is another one.
+                # A live file that was modified after the copy, yet has the same length, must have
+                # been truncated and written again. It is not the copy's origin.
                 rewritten = size == origin.file.size and origin.file.modified > file.modified
                 if size is not None and not (rewritten and origin.file.live):
                     return origin, size
         return None
 
     def _mirrors(self, cursor: Cursor, origins: list[Cursor]) -> bool:
-        """Whether the file is still a copy. It counts as read once its origin is read that far."""
+        """Return whether a cursor's file is still a copy of the start of one of `origins`.
+
+        Once the origin has been read up to the copy's length, the cursor is moved to the end of the
+        copy.
+        """
         if cursor.done:
             return True
         if (found := self._origin_of(cursor.file, origins)) is None:
@@ -293,7 +360,11 @@ class Tracker:
         return True
 
     def _begin(self, log: TailedPath, file: Found, kept: list[Cursor]) -> Cursor:
-        """The cursor of a file that has none."""
+        """Create the cursor for a new file, at its beginning unless the file is to be skipped.
+
+        A file is skipped if it is excluded, if it was rotated before the log was first followed, or
+        because of `start.position=end`.
+        """
         cursor = Cursor(file, sample=Sample())
         selected = file.live or file.matched
         if log.start is None:
@@ -316,7 +387,7 @@ class Tracker:
     def _report(
         self, log: TailedPath, gone: list[Cursor], kept: list[Cursor], added: list[Cursor]
     ) -> None:
-        """Say which lines may be lost."""
+        """Mark the cursors in `gone` as missing, and warn about lines that may be lost."""
         has_copy = any(each.copy for each in log.cursors)
         has_rotated = any(not each.file.live for each in added)
         for cursor in gone:
@@ -325,7 +396,9 @@ class Tracker:
                 and cursor.position < cursor.file.size
             )
             unsure = cursor.active and not has_copy
-            if cursor.file.size < 0:  # an offset by inode, which outlives its file
+            # This cursor came from an offset keyed by inode, which may be for a file that is long
+            # gone.
+            if cursor.file.size < 0:
                 unsure = bool(added) and not kept
             if (behind or unsure) and not cursor.missing and (cursor.position or not has_rotated):
                 self._warn(
@@ -340,7 +413,7 @@ class Tracker:
 
 
 def _common_length(copy: Reader, origin: Reader) -> int | None:
-    """The length of `copy` if `origin` begins with it."""
+    """Return the length of `copy` if `origin` begins with the same content, or else None."""
     if not origin.read(0, SAMPLE_BYTES).startswith(copy.read(0, SAMPLE_BYTES)):
         return None
     size = copy.size()
@@ -348,7 +421,11 @@ def _common_length(copy: Reader, origin: Reader) -> int | None:
 
 
 def _end_of(file: Found, reader: Reader) -> int:
-    """A position that passes over a file. The beginning of a compressed one identifies it."""
+    """Return the position for the cursor of a file that is skipped.
+
+    For a live file, that is the end of its last complete line. A compressed file is not unpacked to
+    its end, because its beginning is enough to identify it.
+    """
     if file.compressed:
         return len(reader.read(0, HISTORY_BYTES))
     if not file.live:

@@ -1,4 +1,16 @@
-"""What the warehouse sinks share: buffering, table names, primary keys and deletes."""
+"""The common base of the warehouse sinks: DuckDB, Iceberg and dlt.
+
+`WarehouseSink` buffers batches until an offset commit, and then has its subclass write them. It
+requests a commit when the buffer is full or `linger.ms` has passed. Offsets are committed only
+after the write, so no record is lost.
+
+DuckDB and Iceberg also avoid duplicates. They store the offsets in the same transaction as the rows
+(`Transactions`), and skip records that arrive again (`unstored`).
+
+A "patch" is an update that sets only some columns, because change capture left out a large
+unchanged value. An "orphan" is a patch whose row does not exist. It holds back its partition's
+offset for a while, as `exact/orphans.py` explains.
+"""
 
 from __future__ import annotations
 
@@ -24,30 +36,54 @@ MAX_BUFFER_BYTES: Final = 128 << 20
 
 
 def table_settings(linger_ms: int) -> tuple[Setting, ...]:
-    """The settings of a `WarehouseSink`, named as those of the JDBC sink."""
+    """Return the settings of a `WarehouseSink`. They have the same names as the JDBC sink's."""
     return (
-        Setting("table.name.format", default="${topic}", doc="The table of a topic."),
-        Setting("insert.mode", default="insert", doc="How to write.", choices=("insert", "upsert")),
+        Setting(
+            "table.name.format",
+            default="${topic}",
+            doc="The name of the table for a topic's records.",
+        ),
+        Setting(
+            "insert.mode",
+            default="insert",
+            doc="Whether each record adds a row, or replaces the row with the same key.",
+            choices=("insert", "upsert"),
+        ),
         Setting(
             "pk.mode",
             default="none",
             doc="Where the primary key comes from.",
             choices=("none", "record_key", "record_value"),
         ),
-        Setting("pk.fields", "list", (), "Its columns; all fields of the record's key if unset."),
+        Setting(
+            "pk.fields",
+            "list",
+            (),
+            "The columns of the primary key. If unset, all fields of the record's key.",
+        ),
         Setting("delete.enabled", "boolean", False, "Whether a tombstone deletes its row."),
         TRUNCATE,
         NULL_VALUES,
         ADJUSTMENTS,
-        Setting("batch.size", "int", 100_000, "Write at this many records.", minimum=1),
         Setting(
-            "linger.ms", "long", linger_ms, "Write records that have waited so long.", minimum=0
+            "batch.size",
+            "int",
+            100_000,
+            "Write the buffered records when there are this many.",
+            minimum=1,
+        ),
+        Setting(
+            "linger.ms",
+            "long",
+            linger_ms,
+            "Write records that have been buffered for this long.",
+            minimum=0,
         ),
     )
 
 
 class WarehouseSink(Sink):
-    """Buffers batches and hands them to `write`."""
+    """The base of sinks that buffer batches and write them in bulk. Subclasses implement `write`."""
 
     follows_truncates = True
 
@@ -68,7 +104,7 @@ class WarehouseSink(Sink):
         )
 
     def change_policy(self) -> ChangePolicy:
-        """See `Sink`."""
+        """Return which upserts, deletes and truncates the config asks the sink to apply."""
         return ChangePolicy(
             keyed=self.rules.keyed,
             deletes=self.config["delete.enabled"],
@@ -80,7 +116,7 @@ class WarehouseSink(Sink):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Upserts and deletes need a key."""
+        """Check that upserts and deletes have a primary key."""
         del context
         upsert, mode = config["insert.mode"] == "upsert", config["pk.mode"]
         if upsert and mode == "none":
@@ -91,7 +127,7 @@ class WarehouseSink(Sink):
             raise ConfigError("delete.enabled", "needs insert.mode=upsert and pk.mode=record_key")
 
     def write(self, batches: Sequence[Batch]) -> None:
-        """Store batches durably. They are in the order in which they came."""
+        """Store the batches durably. They are in the order in which they arrived."""
         raise NotImplementedError
 
     def table_of(self, topic: str) -> str:
@@ -100,11 +136,15 @@ class WarehouseSink(Sink):
         return name
 
     def table_id(self, topic: str) -> str:
-        """The name of a topic's table, in the form in which the target compares names."""
+        """Return the name of a topic's table, normalised as the target compares names."""
         return self.table_of(topic)
 
     def put(self, batch: Batch) -> None:
-        """Write before buffering, so that a `put` that is repeated adds its batch only once."""
+        """Buffer a batch, and request a commit if the buffer is now full.
+
+        A buffer that is already full is written before the batch is added. If that write fails and
+        `put` is retried, the batch is still added only once.
+        """
         self._owners.check(batch.topic, self.rules)
         if self._is_full():
             self.flush()
@@ -120,7 +160,7 @@ class WarehouseSink(Sink):
         return self._count >= self.config["batch.size"] or self._bytes >= MAX_BUFFER_BYTES
 
     def tick(self) -> None:
-        """A commit flushes."""
+        """Request a commit, which writes the buffer, once `linger.ms` has passed."""
         if not self._batches:
             self.orphans.report_overdue(self.context, monotonic_ms())
         elif (time.monotonic() - self._since) * 1000 >= self.config["linger.ms"]:
@@ -134,17 +174,17 @@ class WarehouseSink(Sink):
         self.orphans.report_overdue(self.context, monotonic_ms())
 
     def pre_commit(self, offsets: Offsets) -> Offsets:
-        """Not past a record that is neither written nor reported."""
+        """Hold back the offsets at the first orphan, which is neither written nor reported yet."""
         return self.orphans.safe(offsets)
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        """Drop their batches."""
+        """Drop the buffered batches and the orphans of revoked partitions."""
         self._batches = [batch for batch in self._batches if batch.origin not in partitions]
         self.orphans.forget((), partitions)
 
 
 def unstored(batches: Iterable[Batch], stored: Offsets) -> Iterator[Batch]:
-    """The batches without the records before the `stored` offsets."""
+    """Yield the batches without the records below the `stored` offsets, which the target has."""
     for batch in batches:
         first = stored.get(batch.origin, 0) if batch.origin else 0
         if batch.offsets[0] >= first:
@@ -159,23 +199,27 @@ def next_offsets(batches: Iterable[Batch]) -> dict[TopicPartition, int]:
 
 
 class MissingRow(DataError):
-    """A patch has no row to change."""
+    """A patch refers to a row that does not exist."""
 
 
 class Net(NamedTuple):
-    """What consecutive changes to one table come to, to be applied in the order of these fields."""
+    """The net effect of consecutive changes to one table. Apply its fields in their order here."""
 
     truncate: bool
     key: tuple[str, ...]
     removed: list[Change]
-    """The rows with these keys go."""
+    """The changes whose keys are deleted from the table, before `rows` are inserted."""
     rows: list[Change]
     patches: list[Change]
-    """Each sets some columns of a stored row, which must exist."""
+    """Updates that set only some columns of a stored row. The row must exist."""
 
 
 def net_changes(changes: Sequence[Change]) -> Iterator[Net]:
-    """An upsert replaces its row, so of each key only the last change counts. Raises `MissingRow`."""
+    """Reduce a table's changes to their net effects, in order.
+
+    An upsert replaces its row, so only the last change for each key counts. A patch is merged into
+    the change before it. Raises `MissingRow` if a patch follows the deletion of its row.
+    """
     for (truncate, key), run in groupby(changes, _group):
         if truncate or not key:
             yield Net(truncate, (), [], [] if truncate else list(run), [])
@@ -211,7 +255,7 @@ def _patched(before: Change, patch: Change) -> Change:
 
 
 def columns_of(changes: Sequence[Change]) -> Mapping[str, Sequence[object]]:
-    """The values of changes by column; None where a change lacks one."""
+    """Return the changes' values column by column, with None where a change lacks a column."""
     shapes = dict.fromkeys(change.columns for change in changes)
     if len(shapes) == 1:
         return dict(
@@ -223,16 +267,18 @@ def columns_of(changes: Sequence[Change]) -> Mapping[str, Sequence[object]]:
 
 
 def keys_of(net: Net, changes: Sequence[Change]) -> Mapping[str, Sequence[object]]:
-    """The keys of changes by column."""
+    """Return the changes' key values column by column."""
     return {name: [change.values[at] for change in changes] for at, name in enumerate(net.key)}
 
 
 class Transactions:
-    """The part of a `Target` that commits changes together with the offsets behind them.
+    """The part of a `Target` that commits changes in one transaction with their Kafka offsets.
 
-    Changes wait until `commit`. Every transaction has all changes of its partitions up to its
-    offsets, so a crash between two of them neither loses nor repeats a record. Only upserts, which
-    can be repeated, are stored ahead of the offsets, while one of `orphans` waits.
+    Changes are held until `commit`. A transaction contains every change up to the offsets that it
+    stores, so a crash between two transactions neither loses nor repeats a record.
+
+    There is one exception. While an orphan holds back an offset, later upserts are stored ahead of
+    that offset. They are safe to repeat.
     """
 
     def __init__(self, context: SinkContext, orphans: Orphans) -> None:
@@ -240,16 +286,22 @@ class Transactions:
         self._pending: list[Change] = []
 
     def transact(self, changes: Sequence[Change], offsets: Offsets) -> None:
-        """One transaction. Raises `DataError`, and stores nothing, if a row is refused."""
+        """Apply the changes and store the offsets in one transaction.
+
+        Raises `DataError`, and stores nothing, if a row is refused.
+        """
         raise NotImplementedError
 
     def write(self, changes: list[Change]) -> None:
-        """See `Target`."""
+        """Hold the changes until the next `commit`."""
         self._pending += changes
 
     def commit(self, end: Offsets | None = None) -> None:
-        """Store what is waiting, and then the offsets `end`. If a row is refused, each half is tried
-        by itself."""
+        """Store the pending changes, and finally the offsets `end`.
+
+        If a row is refused, the changes are split in half and each half is tried separately. The
+        refused row is isolated in this way, and is then reported or kept as an orphan.
+        """
         parts, self._pending = [self._pending], []
         while parts:
             part = parts.pop()

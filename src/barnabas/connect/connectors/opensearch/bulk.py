@@ -1,4 +1,4 @@
-"""Sends one bulk request, and says what became of each of its writes."""
+"""Sends one bulk request, and works out which of its writes failed and which to retry."""
 
 from __future__ import annotations
 
@@ -15,9 +15,12 @@ from barnabas.connect.errors import ConnectError
 _PATH: Final = "/_bulk?filter_path=items.*.status,items.*.error"
 _TOO_LARGE: Final = 413
 _OF_A_DOCUMENT: Final = ("pars", "mapp", "x_content", "illegal_argument", "action_request_valid")
-"""Parts of the names of the errors that a document can cause."""
+"""Substrings of the error types that a single bad document can cause."""
 _OF_THE_TARGET: Final = ("no write index", "op_type of create", "pipeline with id")
-"""These have such names too, but they refuse every document, so skipping would lose them all."""
+"""Phrases that mark an error as a problem of the index, even if its type is one of the above.
+
+Such an error affects every document, so skipping the failed ones would lose them all.
+"""
 
 
 class _Item(msgspec.Struct):
@@ -31,7 +34,7 @@ class _Body(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A write that has failed, its place in the request, and the index that has refused it."""
+    """A failed write, with its position in the request, the error, and the index that refused it."""
 
     at: int
     write: Write
@@ -40,16 +43,18 @@ class Refused:
 
 
 def is_malformed(refusal: Refusal) -> bool:
-    """Whether the document is at fault, so that others may still be written."""
+    """Return whether an error is the document's fault, so that other documents can be written."""
     if refusal.status != 400 or any(text in refusal.reason for text in _OF_THE_TARGET):
         return refusal.status == _TOO_LARGE
     return any(part in refusal.type for part in _OF_A_DOCUMENT)
 
 
 def send(client: Client, writes: Sequence[Write]) -> list[Refused] | None:
-    """The writes that failed. None if one of several has failed the whole request: send fewer.
+    """Send a bulk request, and return the writes that failed.
 
-    Raises `RetriableError` if it is not known which were written.
+    Returns None if the server refused the entire request because of its size or one of several
+    documents. The caller must then send fewer at a time. Raises `RetriableError` if it is unknown
+    which writes succeeded.
     """
     response = client.request("POST", _PATH, b"".join([write.lines for write in writes]))
     if (refusal := response.refusal) is not None:
@@ -75,9 +80,10 @@ def send(client: Client, writes: Sequence[Write]) -> list[Refused] | None:
 
 
 def to_repeat(writes: Sequence[Write], failed: Sequence[Refused]) -> set[int]:
-    """The places of the writes that failed for now, and of all later writes to their documents.
+    """Return the positions of the writes that must be sent again.
 
-    Without the later ones, the retry would put an old update on top of a new one.
+    These are the writes that failed transiently, and all later writes to the same documents.
+    Without the later ones, the retry would put an old update on top of a newer one.
     """
     places = {each.at for each in failed if _may_pass(each)}
     documents = set()
@@ -89,6 +95,6 @@ def to_repeat(writes: Sequence[Write], failed: Sequence[Refused]) -> set[int]:
 
 
 def _may_pass(refused: Refused) -> bool:
-    """An update conflicts only with a write at the same moment."""
+    """Return whether a retry may succeed. A 409 for an update only means a concurrent write."""
     refusal = refused.refusal
     return refusal.passes or (refusal.status == 409 and refused.write.action == "update")

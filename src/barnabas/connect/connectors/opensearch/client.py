@@ -1,4 +1,4 @@
-"""HTTP to the servers of one cluster.
+"""The HTTP client for the servers of one OpenSearch or Elasticsearch cluster.
 
 It uses urllib3, on which both official clients are built. Elastic's client refuses OpenSearch and
 other major versions, and the sink needs only requests that all of them understand.
@@ -24,7 +24,11 @@ from barnabas.security.settings import tls_settings
 
 _LONGEST_READ_S: Final = 120.0
 _MAX_REASON: Final = 800
-"""Leaves the versions in a message about a conflict whole, even after the longest id."""
+"""The most characters that are kept of an error's reason.
+
+A conflict's message gives the versions after the document's id. They must fit even after the
+longest id.
+"""
 
 
 class Refusal(NamedTuple):
@@ -36,7 +40,7 @@ class Refusal(NamedTuple):
 
     @classmethod
     def of(cls, status: int, error: object) -> Refusal:
-        """Reads the `error` of a response, with its innermost cause."""
+        """Parse the `error` field of a response. The reason includes that of the innermost cause."""
         if not isinstance(error, dict):
             return cls(status, "", " ".join(str(error or "").split())[:_MAX_REASON])
         cause = error
@@ -47,7 +51,7 @@ class Refusal(NamedTuple):
 
     @property
     def passes(self) -> bool:
-        """Overload, a restart, or an index that is blocked or closed for now."""
+        """Whether the error is transient: overload, a restart, or a blocked or closed index."""
         blocked = self.type in ("cluster_block_exception", "index_closed_exception")
         return blocked or self.status in (408, 429) or self.status >= 500
 
@@ -56,19 +60,19 @@ class Refusal(NamedTuple):
 
 
 class Response(NamedTuple):
-    """`body` is None unless it is JSON."""
+    """A server's response. `body` is None unless it is JSON, and `refusal` is None on success."""
 
     body: Any
     refusal: Refusal | None
 
     @property
     def status(self) -> int:
-        """200 for any success."""
+        """The HTTP status, with every success reported as 200."""
         return self.refusal.status if self.refusal else 200
 
 
 def tls_context(config: Config, options: Options) -> ssl.SSLContext:
-    """Raises `ConfigError`."""
+    """Build the TLS context from the sink's settings. Raises `ConfigError` if they are unusable."""
     prefix = options.tls_prefix
     given = {key[len(prefix) :]: config[key] for key in config if key.startswith(f"{prefix}ssl.")}
     given["enable.ssl.certificate.verification"] = str(options.verify).lower()
@@ -83,7 +87,7 @@ def _basic(user: str, password: str | None) -> str:
 
 
 class Client:
-    """Stays with one server until it fails, then takes the next."""
+    """Sends requests to one server of the cluster, and moves to the next when that one fails."""
 
     def __init__(self, config: Config, options: Options, context: Context) -> None:
         self._urllib3 = require("urllib3", "opensearch")
@@ -117,7 +121,7 @@ class Client:
         self._pool.clear()
 
     def request(self, method: str, path: str, body: object = None) -> Response:
-        """Send `body` as JSON; bytes are the lines of a bulk request.
+        """Send a request. `body` is sent as JSON, unless it is the bytes of a bulk request.
 
         Raises `RetriableError` if every server fails or is busy, and `ConnectError` if TLS or the
         login is wrong.
@@ -155,7 +159,8 @@ class Client:
         except ValueError:
             found = None
         if got.status == 401:
-            # A login that has worked may be under renewal, and a restart reads the secret again.
+            # If the login has worked before, the password may have been changed. `Unavailable`
+            # restarts the task, which reads the secret again.
             raise (Unavailable if self._logged_in else ConnectError)(
                 f"{url} refuses the login. Check connection.username and connection.password."
             )
@@ -178,7 +183,8 @@ class Client:
                 "the certificate has."
             )
         if isinstance(error, kinds.ReadTimeoutError) and self._read_s:
-            # A request that always takes longer than the limit would be repeated for ever.
+            # Double the timeout. Otherwise a request that always needs longer would be retried for
+            # ever.
             waited = self._read_s
             self._read_s = max(waited, min(2 * waited, _LONGEST_READ_S))
             return RetriableError(f"{url} did not answer within {waited:g} s")

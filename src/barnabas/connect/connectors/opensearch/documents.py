@@ -40,16 +40,19 @@ _TEXT: Final = {"type": "text", "fields": {"keyword": {"type": "keyword", "ignor
 
 
 class Malformed(DataError):
-    """The server refuses a record's document, or would."""
+    """The server has refused a record's document, or would refuse it."""
 
 
 class NotAnObject(Malformed, MismatchError):
-    """No document can be made of the value, which suggests the wrong converter."""
+    """A value is not a JSON object, so it can't be a document. The converter may be wrong."""
 
 
 @dataclass(slots=True)
 class Write:
-    """One action of a bulk request. `ids` says where its id comes from."""
+    """One action of a bulk request, with its record and its encoded `lines`.
+
+    `ids` says where the document's id comes from: `BY_KEY`, `BY_OFFSET` or `BY_SERVER`.
+    """
 
     record: Record
     index: str
@@ -61,7 +64,7 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """How the records of one batch are written."""
+    """How to write the records of one batch: their index, their ids and their conversion to JSON."""
 
     index: str
     ids: str
@@ -72,14 +75,18 @@ class Rule:
 
 
 class _MappedWriter(JsonWriter):
-    """The form that fits `mapping_of`: decimals are numbers, and other maps lists of objects."""
+    """Writes JSON that fits the mapping from `mapping_of`.
+
+    Decimals are numbers. A map is a list of objects with `key` and `value`, unless it has string
+    keys and `compact_maps` is set.
+    """
 
     def __init__(self, *, compact_maps: bool) -> None:
         super().__init__(numeric_decimals=True)
         self._compact_maps = compact_maps
 
     def decimal(self, scale: int) -> Convert:
-        """A double as in Java, unless that would lose digits."""
+        """Write a decimal as a double, as Java does, unless that would lose digits."""
         check = super().decimal(scale)
 
         def convert(value: Any) -> Any:
@@ -89,7 +96,7 @@ class _MappedWriter(JsonWriter):
         return convert
 
     def map(self, schema: Schema) -> Convert:
-        """See the class."""
+        """Write a map as a list of `key` and `value` objects, or as an object if it is compact."""
         inner = super().map(schema)
         assert schema.keys is not None
         if schema.keys.type != "string":
@@ -121,7 +128,7 @@ def mapping_of(schema: Schema) -> dict[str, Any]:
 
 
 class Documents:
-    """Makes the writes of one task."""
+    """Turns a task's records into the writes of bulk requests."""
 
     def __init__(self, config: Config, options: Options) -> None:
         self._config, self._options = config, options
@@ -129,13 +136,14 @@ class Documents:
         self._mapped = _MappedWriter(compact_maps=config["compact.map.entries"])
 
     def rule(self, batch: Batch) -> Rule:
-        """Raises `ConnectError` if the batch's topic has no target."""
+        """Decide how to write a batch. Raises `ConnectError` if its topic has no index to go to."""
         config, options, topic = self._config, self._options, batch.topic
         ignores_key = options.ignores_all_keys or topic in config["topic.key.ignore"]
         mapped = not (config["schema.ignore"] or topic in config["topic.schema.ignore"])
         schema = batch.value_schema
         source, partition = batch.origin or (topic, batch.partition)
-        # If a router sends several topics to one name, their offsets would give the same ids.
+        # A router may give several topics the same name, and their offsets would then give the same
+        # ids. In that case the ids use the original topic.
         merged = len(config["topics"]) != 1 and source not in topic
         return Rule(
             self._index(topic),
@@ -157,7 +165,10 @@ class Documents:
         return options.prefix + (name.replace(".", "dot") if name in (".", "..") else name)
 
     def write(self, rule: Rule, record: Record) -> Write | None:
-        """None for a tombstone that has no effect. Raises `DataError`, or `Malformed`."""
+        """Return the write for a record, or None for a tombstone that has no effect.
+
+        Raises `DataError` or its subclass `Malformed` for a record that can't be written.
+        """
         options = self._options
         if record.value is None:
             if self._config[NULLS] == "fail":
@@ -184,10 +195,13 @@ class Documents:
         return Write(record, rule.index, name, rule.ids, action, lines)
 
     def _version(self, record: Record) -> str:
-        """The version keeps a repeated record from replacing a later one.
+        """Return the version fields, which keep a replayed record from replacing a later one.
 
-        Java's `external` refuses an equal offset too, but in a new topic that is another record.
-        Updates have no such version, so their deletes must not have one.
+        The version is the record's offset, unless a header supplies it. Java's sinks use the
+        version type `external`, which also refuses an equal offset. This sink uses `external_gte`,
+        because in a topic that was created again the same offset is a different record.
+
+        Updates can't have such a version, so in upsert mode deletes must not have one either.
         """
         header = self._options.version_header
         if self._options.upsert:
@@ -223,7 +237,7 @@ class Documents:
 
 
 def is_index_name(name: str) -> bool:
-    """False for a name that a request would take as a pattern or a list of indices."""
+    """Return whether `name` names one index. A request would read others as a pattern or a list."""
     return bool(name) and not name.startswith("_") and not _NOT_IN_A_NAME.search(name)
 
 
@@ -247,7 +261,7 @@ def _id(rule: Rule, record: Record) -> str | None:
             f"{type(key).__name__}. {how} key.converter=StringConverter."
         )
     name = str(key)
-    # The server would refuse the whole request.
+    # One id that is too long would make the server refuse the entire bulk request.
     if len(name) > _MAX_ID_BYTES // 4 and len(name.encode(errors="replace")) > _MAX_ID_BYTES:
         raise Malformed(f"the key is the document's id, and has more than {_MAX_ID_BYTES} bytes")
     return name

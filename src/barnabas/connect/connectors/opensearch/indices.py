@@ -1,4 +1,4 @@
-"""Creates indices, data streams and mappings. It changes none that someone else has set up."""
+"""Creates missing indices, data streams and mappings. Existing ones are never changed."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from barnabas.connect.errors import ConnectError
 
 _TEMPLATE_PRIORITY: Final = 200
 _MAX_HITS: Final = 5000
-"""Half of what a search returns by default."""
+"""The most ids in one search: half of the 10,000 results that a server allows by default."""
 
 
 def _checked(response: Response, what: str) -> Any:
@@ -25,7 +25,10 @@ def _checked(response: Response, what: str) -> Any:
 
 
 class Indices:
-    """Every method may raise `RetriableError`, and may then be called again."""
+    """Prepares a task's indices, and looks up documents in them.
+
+    Every method may raise `RetriableError`, and is then safe to call again.
+    """
 
     def __init__(self, client: Client, options: Options) -> None:
         self._client, self._options = client, options
@@ -33,7 +36,10 @@ class Indices:
         """The indices that exist, and whether each is known to have a mapping."""
 
     def check_server(self) -> None:
-        """Raises `ConnectError` unless it is a server that works. A user need not be allowed to ask."""
+        """Raise `ConnectError` unless the server is OpenSearch, or Elasticsearch 7 or later.
+
+        The check is skipped if the user has no permission to read the version.
+        """
         response = self._client.request("GET", "/")
         if response.status in (403, 404):
             return
@@ -51,7 +57,8 @@ class Indices:
         if name not in self._mapped:
             if not is_index_name(name):
                 raise ConnectError(f"{name!r} can't be the name of an index")
-            # A user who may only write gets 403, and the write shows whether the index is there.
+            # A user with only write permission gets 403 here. The first write then shows whether
+            # the index exists.
             if self._client.request("HEAD", f"/{quote(name)}").status == 404:
                 self._create(name)
             remember(self._mapped, name, False)
@@ -73,7 +80,11 @@ class Indices:
         _checked(response, f"create the data stream {name}")
 
     def _create_template(self, stream: str) -> None:
-        """Only for a stream that no template fits, because this one would hide the user's own."""
+        """Create an index template for a data stream.
+
+        Call this only if no template matches the stream, because this one would override the
+        user's.
+        """
         field = self._options.time_field
         body = {
             "index_patterns": [stream],
@@ -97,9 +108,13 @@ class Indices:
         _checked(self._client.request("PUT", path, {"properties": wanted}), what)
 
     def existing(self, name: str, ids: Sequence[str]) -> set[str]:
-        """Those of `ids` that a search finds in any index behind `name`; none if the user may not search."""
+        """Return those of `ids` that a search finds in any index behind `name`.
+
+        The result is empty if the user has no permission to search.
+        """
         found: set[str] = set()
-        self._client.request("POST", f"/{quote(name)}/_refresh")  # else it misses the newest
+        # Without a refresh, the search would miss the newest documents.
+        self._client.request("POST", f"/{quote(name)}/_refresh")
         path = (
             f"/{quote(name)}/_search?filter_path=hits.hits._id&allow_partial_search_results=false"
         )
@@ -111,7 +126,10 @@ class Indices:
         return found
 
     def sources(self, places: Sequence[tuple[str, str]]) -> list[Any]:
-        """The document for each index and id; None if there is none, or the user may not read it."""
+        """Fetch the document for each pair of index and id.
+
+        An entry is None if the document does not exist, or the user may not read it.
+        """
         docs = [{"_index": index, "_id": name} for index, name in places]
         response = self._client.request("POST", "/_mget", {"docs": docs})
         if response.refusal is not None:

@@ -1,4 +1,4 @@
-"""The settings of Confluent's and Aiven's sinks, and the `Options` that both come down to."""
+"""The settings of Confluent's and Aiven's sinks, and their translation to common `Options`."""
 
 from __future__ import annotations
 
@@ -24,14 +24,17 @@ _BEHAVIORS: Final = ("fail", "warn", "ignore", "report")
 
 
 class Address(NamedTuple):
-    """A server's URL without its login, so that messages may quote it."""
+    """A server's URL and login. They are kept apart, so that messages can quote the URL."""
 
     url: str
     login: tuple[str, str] | None
 
 
 def addresses(urls: Sequence[str]) -> list[Address]:
-    """If one URL has https, all get it. The `ValueError` quotes nothing, as a URL may hold a password."""
+    """Parse the servers' URLs. If any of them uses https, all get https.
+
+    Raises `ValueError` without quoting the URL, which may contain a password.
+    """
     secure = any(url.lower().startswith("https:") for url in urls)
     found: list[Address] = []
     for url in urls:
@@ -42,7 +45,8 @@ def addresses(urls: Sequence[str]) -> list[Address]:
             valid = parts.hostname and parts.port != 0 and not re.search(r"[\s?#]", place)
         except ValueError:
             valid = False
-        if found and login and "://" not in url:  # the rest of a password that has a comma
+        # This is probably the rest of a password that contains a comma.
+        if found and login and "://" not in url:
             raise ValueError("a URL with a login must begin with http; write a comma in it as %2C")
         if not valid or scheme.lower() not in ("http", "https"):
             raise ValueError("expected URLs such as https://host:9200, separated by commas")
@@ -65,45 +69,54 @@ def _pairs(items: Sequence[str]) -> dict[str, str]:
 
 def _tls(prefix: str) -> list[Setting]:
     kinds: dict[str, tuple[SettingType, str]] = {
-        "truststore.location": ("path", "The trusted CAs: PEM, PKCS12 or JKS. Else the system's."),
+        "truststore.location": (
+            "path",
+            "The trusted CAs, as a PEM, PKCS12 or JKS file. If unset, the system's are used.",
+        ),
         "truststore.password": ("password", "The trust store's password."),
         "truststore.certificates": ("string", "The trusted CAs as PEM text."),
-        "keystore.location": ("path", "The sink's own certificate and key."),
+        "keystore.location": ("path", "The file with the sink's client certificate and key."),
         "keystore.password": ("password", "The key store's password."),
-        "keystore.certificate.chain": ("string", "The sink's own certificate as PEM text."),
-        "keystore.key": ("password", "Its key as PEM text."),
-        "key.password": ("password", "The key's password."),
-        "protocol": ("string", "TLSv1.2 rules out TLSv1.3."),
-        "enabled.protocols": ("string", "The versions of TLS."),
-        "cipher.suites": ("string", "The cipher suites."),
+        "keystore.certificate.chain": ("string", "The sink's client certificate as PEM text."),
+        "keystore.key": ("password", "The client certificate's private key as PEM text."),
+        "key.password": ("password", "The password of the private key."),
+        "protocol": ("string", "The TLS version. Setting it to TLSv1.2 rules out TLSv1.3."),
+        "enabled.protocols": ("string", "The TLS versions that may be used."),
+        "cipher.suites": ("string", "The cipher suites that may be used."),
     }
     identification = f"{prefix}ssl.endpoint.identification.algorithm"
     return [
         *(Setting(f"{prefix}ssl.{name}", kind, None, doc) for name, (kind, doc) in kinds.items()),
-        Setting(identification, default="https", doc="Empty turns off the check of the host name."),
+        Setting(
+            identification,
+            default="https",
+            doc="An empty value turns off the check of the server's host name.",
+        ),
     ]
 
 
 def _shared(*, nulls: str, method: str) -> list[Setting]:
     return [
-        Setting(URL, "list", doc="The servers; the next is tried if one fails.", check=addresses),
-        Setting("connection.username", default=None, doc="For basic authentication."),
+        Setting(URL, "list", doc="The servers. If one fails, the next is tried.", check=addresses),
+        Setting("connection.username", default=None, doc="The user name for basic authentication."),
         Setting("connection.password", "password", None, "The user's password."),
         Setting("connection.compression", "boolean", False, "Compress requests with gzip."),
-        Setting("connection.timeout.ms", "int", 1000, "The wait for a connection.", minimum=0),
+        Setting("connection.timeout.ms", "int", 1000, "The timeout for connecting.", minimum=0),
         Setting(
             "read.timeout.ms",
             "int",
             3000,
-            "The wait for a response. It doubles each time that it expires, up to two minutes.",
+            "The timeout for a response. It doubles each time it expires, up to two minutes.",
             minimum=0,
         ),
         Setting("proxy.host", default=None, doc="An HTTP proxy."),
         Setting("proxy.port", "int", 8080, "The proxy's port.", minimum=1, maximum=65535),
-        Setting("proxy.username", default=None, doc="The login at the proxy."),
-        Setting("proxy.password", "password", None, "Its password."),
+        Setting("proxy.username", default=None, doc="The user name for the proxy."),
+        Setting("proxy.password", "password", None, "The password for the proxy."),
         Setting("batch.size", "int", 2000, "The most records in a bulk request.", minimum=1),
-        Setting("bulk.size.bytes", "long", 5 << 20, "Its size; -1 for no limit.", minimum=-1),
+        Setting(
+            "bulk.size.bytes", "long", 5 << 20, "A request's size limit; -1 for none.", minimum=-1
+        ),
         Setting(
             "linger.ms",
             "long",
@@ -115,20 +128,22 @@ def _shared(*, nulls: str, method: str) -> list[Setting]:
             "max.retries",
             "int",
             5,
-            "After so many retries the task's status shows the error. The task keeps trying.",
+            "After this many retries, the task's status shows the error. The task keeps trying.",
             minimum=0,
         ),
-        Setting("retry.backoff.ms", "long", 100, "The first wait; it doubles.", minimum=0),
-        Setting("key.ignore", "boolean", False, "Ids are topic+partition+offset instead of keys."),
+        Setting(
+            "retry.backoff.ms", "long", 100, "The first retry's delay. It then doubles.", minimum=0
+        ),
+        Setting("key.ignore", "boolean", False, "Use topic+partition+offset as ids, not the keys."),
         Setting("topic.key.ignore", "list", (), "The topics for which key.ignore is true."),
-        Setting("schema.ignore", "boolean", False, "Make no mapping from the records' schema."),
+        Setting("schema.ignore", "boolean", False, "Don't create a mapping from the schema."),
         Setting("topic.schema.ignore", "list", (), "The topics for which schema.ignore is true."),
-        Setting("topic.index.map", "list", (), "Pairs of topic:index.", check=_pairs),
+        Setting("topic.index.map", "list", (), "Each topic's index, as topic:index.", check=_pairs),
         Setting(
             "compact.map.entries",
             "boolean",
             True,
-            "A map with string keys is an object, instead of a list of keys and values.",
+            "Write a map with string keys as an object, instead of a list of keys and values.",
         ),
         Setting(
             method,
@@ -136,13 +151,15 @@ def _shared(*, nulls: str, method: str) -> list[Setting]:
             doc="insert replaces a document; upsert changes only the record's fields.",
             choices=("insert", "upsert"),
         ),
-        Setting(NULLS, default=nulls, doc="For tombstones.", choices=("fail", "ignore", "delete")),
+        Setting(
+            NULLS, default=nulls, doc="Action on a tombstone.", choices=("fail", "ignore", "delete")
+        ),
         Setting("drop.invalid.message", "boolean", False, "Skip a record that has no usable id."),
-        Setting(MALFORMED, default="fail", doc="If a document is refused.", choices=_BEHAVIORS),
+        Setting(MALFORMED, default="fail", doc="How to handle a bad document.", choices=_BEHAVIORS),
         Setting(
             CONFLICT,
             default="fail",
-            doc="If a document from elsewhere blocks a record. A repeated record is no conflict.",
+            doc="What to do if another writer's document blocks a record. Replays don't count.",
             choices=_BEHAVIORS,
         ),
         ON_RESTORE,
@@ -151,28 +168,52 @@ def _shared(*, nulls: str, method: str) -> list[Setting]:
 
 CONFLUENT: Final = (
     *_shared(nulls="fail", method="write.method"),
-    Setting("use.autogenerated.ids", "boolean", False, "The server picks ids; a retry doubles."),
-    Setting("external.version.header", default=None, doc="Holds the version; else the offset."),
-    Setting("data.stream.type", default="none", doc="Write to the stream TYPE-DATASET-NAMESPACE."),
-    Setting("data.stream.dataset", default=None, doc="The second part of that name."),
-    Setting("data.stream.namespace", default="${topic}", doc="The third part."),
+    Setting(
+        "use.autogenerated.ids",
+        "boolean",
+        False,
+        "Let the server generate the ids. A retry can then store a document twice.",
+    ),
+    Setting(
+        "external.version.header",
+        default=None,
+        doc="The header that holds a document's version. If unset, the version is the "
+        "record's offset.",
+    ),
+    Setting(
+        "data.stream.type",
+        default="none",
+        doc="Unless none, records go to the data stream TYPE-DATASET-NAMESPACE, and this is "
+        "its TYPE.",
+    ),
+    Setting("data.stream.dataset", default=None, doc="The DATASET in the data stream's name."),
+    Setting(
+        "data.stream.namespace", default="${topic}", doc="The NAMESPACE in the data stream's name."
+    ),
     Setting(
         "data.stream.timestamp.field",
         "list",
         (),
-        "The first of these fields that a value has becomes @timestamp. Unset: the record's time.",
+        "The first of these fields that a value has becomes @timestamp. If unset, the "
+        "record's timestamp is used.",
     ),
     Setting(
         "external.resource.usage",
         default="disabled",
-        doc="Write to existing resources of this type, and create none.",
+        doc="Write only to existing resources of this type, and never create one.",
         choices=("disabled", "index", "datastream", "alias_index", "alias_datastream"),
     ),
-    Setting("topic.to.external.resource.mapping", "list", (), "Pairs of topic:name.", check=_pairs),
+    Setting(
+        "topic.to.external.resource.mapping",
+        "list",
+        (),
+        "The existing resource of each topic, as pairs of topic:name.",
+        check=_pairs,
+    ),
     Setting(
         "elastic.security.protocol",
         default="PLAINTEXT",
-        doc="SSL insists on https, which works without it too.",
+        doc="With SSL, the URLs must use https. They may use it with PLAINTEXT too.",
         choices=("PLAINTEXT", "SSL"),
     ),
     *_tls("elastic.https."),
@@ -182,7 +223,8 @@ AIVEN: Final = (
     Setting(
         "key.ignore.id.strategy",
         default=BY_OFFSET,
-        doc="The ids where keys are ignored. With none the server picks them, and a retry doubles.",
+        doc="Where ids come from if keys are ignored. With none, the server generates them, "
+        "and a retry can store a document twice.",
         choices=(BY_OFFSET, BY_KEY, BY_SERVER),
     ),
     Setting("data.stream.enabled", "boolean", False, "Write to data streams."),
@@ -200,11 +242,22 @@ AIVEN: Final = (
     Setting(
         "existing.resource.type",
         default="none",
-        doc="Write to existing resources of this type, and create none.",
+        doc="Write only to existing resources of this type, and never create one.",
         choices=("none", "index", "index_alias", "data_stream"),
     ),
-    Setting("topic.to.existing.resource.mapping", "list", (), "Pairs of topic:name.", check=_pairs),
-    Setting("connection.trust.all.certificates", "boolean", False, "Check no certificate."),
+    Setting(
+        "topic.to.existing.resource.mapping",
+        "list",
+        (),
+        "The existing resource of each topic, as pairs of topic:name.",
+        check=_pairs,
+    ),
+    Setting(
+        "connection.trust.all.certificates",
+        "boolean",
+        False,
+        "Accept any server certificate without checking it.",
+    ),
     *_tls("connection."),
 )
 UNUSED: Final = (
@@ -226,7 +279,7 @@ REFUSED: Final = (
 
 @dataclass(frozen=True, kw_only=True)
 class Options:
-    """What the two classes say in different words."""
+    """The options that Confluent's and Aiven's sinks both have, but under different settings."""
 
     upsert: bool
     ids: str
@@ -239,11 +292,11 @@ class Options:
     """What precedes the topic or the namespace in a data stream's name."""
     namespace: str | None = None
     names: Mapping[str, str]
-    """The topics whose targets have chosen names."""
+    """The name of the index or data stream, for each topic that the config maps explicitly."""
     existing: str | None
-    """The setting that has filled `names`, if all targets must exist already."""
+    """The name of the setting that lists the targets, if they must all exist already."""
     time_sources: Sequence[str] | None = None
-    """Confluent's rule for @timestamp; None for Aiven's."""
+    """For Confluent's sink, the fields that may supply @timestamp. None selects Aiven's rule."""
     time_field: str = TIMESTAMP
     template: str | None = None
     tls_prefix: str
@@ -251,7 +304,7 @@ class Options:
 
 
 def confluent_options(config: Config) -> Options:
-    """Raises `ConfigError` if the settings contradict each other."""
+    """Read the options from Confluent's settings. Raises `ConfigError` for contradictions."""
     kind, dataset = config["data.stream.type"].lower(), config["data.stream.dataset"]
     usage, mapping = config["external.resource.usage"], "topic.to.external.resource.mapping"
     if (kind not in ("none", "")) != bool(dataset):
@@ -280,7 +333,7 @@ def confluent_options(config: Config) -> Options:
 
 
 def aiven_options(config: Config) -> Options:
-    """Raises `ConfigError` if the settings contradict each other."""
+    """Read the options from Aiven's settings. Raises `ConfigError` for contradictions."""
     usage, mapping = config["existing.resource.type"], "topic.to.existing.resource.mapping"
     stream = config["data.stream.enabled"] or usage == "data_stream"
     prefix = config["data.stream.prefix"]

@@ -1,7 +1,18 @@
-"""The task: gathers writes, sends them in order, and decides what a refusal means.
+"""The sink's task: buffers writes, sends them in order, and handles the server's refusals.
 
-Offsets are committed only when the buffer is empty, so a restart repeats records and loses none.
-A repeated record has the same id as before, and so doubles nothing.
+The position is the consumer group's offset, which is committed only when the buffer is empty. A
+restart therefore replays some records, and loses none. What makes a replay harmless depends on the
+ids:
+
+- With ids from keys, the offset is the document's version, so an old record can't replace a newer
+  one (see `versions.py`). Upserts have no version, and are simply applied again in order.
+- With ids from offsets, a replayed record gets the same id as before, and adds no document.
+- A data stream detects a repeated id only in its newest index. After a start or a failure, the task
+  therefore searches for ids made from offsets before it writes them.
+- With ids that the server generates, a replay does store duplicates.
+
+A topic that is created again or restored reuses offsets, so ids from offsets could overwrite
+unrelated documents. The task checks for this, and fails unless `on.topic.restore=resume`.
 """
 
 from __future__ import annotations
@@ -53,7 +64,7 @@ def _size(writes: list[Write]) -> int:
 
 
 class _SearchSink(Sink):
-    """What the two classes share."""
+    """The task that `ElasticsearchSink` and `OpenSearchSink` share. They differ only in settings."""
 
     unused = UNUSED
     refused = REFUSED
@@ -61,19 +72,19 @@ class _SearchSink(Sink):
 
     @staticmethod
     def read_options(config: Config) -> Options:
-        """Translate the class's own settings. Raises `ConfigError`."""
+        """Translate the subclass's settings to `Options`. Raises `ConfigError`."""
         raise NotImplementedError
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """See `Connector`."""
+        """Check that the settings are consistent, and that the TLS settings can be loaded."""
         del context
         options = cls.read_options(config)
         if addresses(config[URL])[0].url.startswith("https:"):
             tls_context(config, options)
 
     def start(self) -> None:
-        """See `Connector`."""
+        """Create the client, and check the server's version."""
         config = self.config
         self._options = options = self.read_options(config)
         self._client = Client(config, options, self.context)
@@ -83,12 +94,12 @@ class _SearchSink(Sink):
         self._buffer: list[Write] = []
         self._bytes = self._oldest_ms = self._skipped = 0
         self._taken: Batch | None = None
-        """The batch that is in the buffer already, in case the worker repeats `put`."""
+        """The last batch added to the buffer, so that a retried `put` doesn't add it again."""
         self._invalid: list[tuple[Record, DataError]] = []
         self._reused: dict[TopicPartition, tuple[int, str]] = {}
-        """For a partition whose offsets were used before: up to which, and why."""
+        """For each partition that reuses old offsets, the old committed offset and the reason."""
         self._new: Counter[TopicPartition | None] = Counter()
-        """How many records in a row a data stream did not have yet."""
+        """For each partition, how many consecutive records were not found in their data stream."""
         self._ignores_keys = options.ids != BY_KEY and bool(
             options.ignores_all_keys or config["topic.key.ignore"]
         )
@@ -97,7 +108,7 @@ class _SearchSink(Sink):
         self._indices.check_server()
 
     def stop(self) -> None:
-        """See `Connector`."""
+        """Close the client's connections."""
         if self._client is not None:
             self._client.close()
 
@@ -112,7 +123,7 @@ class _SearchSink(Sink):
                     self._reused[name] = commit.offset, verdict.reason
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        """See `Sink`."""
+        """Drop the buffered writes and all other state of revoked partitions."""
         kept = [each for each in self._buffer if each.record.origin not in partitions]
         self._replace(len(self._buffer), kept)
         self._versions.forget(partitions)
@@ -121,7 +132,11 @@ class _SearchSink(Sink):
             del self._new[name]
 
     def put(self, batch: Batch) -> None:
-        """See `Sink`. The records before an invalid one are written before it can stop the task."""
+        """Buffer a batch, and send the requests that are full.
+
+        If the batch has invalid records, the valid ones are written first, because an invalid
+        record may stop the task.
+        """
         if batch is not self._taken:
             self._take(batch)
             self._taken = batch
@@ -135,20 +150,21 @@ class _SearchSink(Sink):
             )
 
     def tick(self) -> None:
-        """See `Sink`."""
+        """Send the buffer once its oldest write has waited for `linger.ms`."""
         if self._buffer and monotonic_ms() - self._oldest_ms >= self.config["linger.ms"]:
             try:
                 self.flush()
             except RetriableError:
-                self.context.request_commit()  # the worker repeats a flush, but not a tick
+                # The worker retries the flush of a commit, but it does not retry a tick.
+                self.context.request_commit()
 
     def flush(self) -> None:
-        """See `Sink`."""
+        """Send everything in the buffer."""
         while self._buffer:
             self._write_some()
 
     def pre_commit(self, offsets: Offsets) -> Offsets:
-        """See `Sink`."""
+        """Hold back the offsets at records whose version conflict is still undecided."""
         return self._versions.safe(offsets)
 
     def _take(self, batch: Batch) -> None:
@@ -170,7 +186,10 @@ class _SearchSink(Sink):
         self._invalid = invalid
 
     def _check_offsets(self, rule: Rule, writes: list[Write]) -> None:
-        """A topic that was created again or restored gives new records the ids of old ones."""
+        """Fail if new records would overwrite documents that have the same offsets in their ids.
+
+        That happens when a topic was created again or restored.
+        """
         first = writes[0].record
         if rule.ids != BY_OFFSET or first.origin not in self._reused:
             return
@@ -180,7 +199,9 @@ class _SearchSink(Sink):
             del self._reused[first.origin]
             return
         if not self._indices.existing(rule.index, ids):
-            self.context.request_commit()  # a commit records the topic as it is now
+            # No id collides. A commit records the topic's current history, so the next start need
+            # not check again.
+            self.context.request_commit()
             return
         found = (
             f"{rule.index} has documents whose ids the new records of {first.origin[0]}-"
@@ -201,12 +222,12 @@ class _SearchSink(Sink):
         return bool(by_size or len(self._buffer) >= self.config["batch.size"])
 
     def _replace(self, count: int, writes: list[Write]) -> None:
-        """Put `writes` in the place of the buffer's first `count`."""
+        """Replace the first `count` writes of the buffer with `writes`."""
         self._bytes += _size(writes) - _size(self._buffer[:count])
         self._buffer[:count] = writes
 
     def _request_size(self) -> int:
-        """How many writes from the start of the buffer go into one request."""
+        """Return how many writes from the start of the buffer fit into one request."""
         size, most_bytes = 0, self.config["bulk.size.bytes"]
         for count, write in enumerate(self._buffer[: self.config["batch.size"]]):
             size += len(write.lines)
@@ -215,7 +236,10 @@ class _SearchSink(Sink):
         return min(len(self._buffer), int(self.config["batch.size"]))
 
     def _write_some(self) -> None:
-        """Write one request's worth of the buffer. After `RetriableError` the rest is still there."""
+        """Send one request's worth of the buffer, with retries, and in smaller parts if necessary.
+
+        If it raises `RetriableError`, the unsent writes are still in the buffer.
+        """
         attempt, after = 0, len(self._buffer) - self._request_size()
         most = len(self._buffer)
         while (left := len(self._buffer) - after) > 0:
@@ -235,7 +259,10 @@ class _SearchSink(Sink):
                 attempt += 1
 
     def _send(self, count: int) -> bool:
-        """Send the first writes of the buffer, and remove those that are settled. False: send fewer."""
+        """Send the first `count` writes, and remove from the buffer those that need no retry.
+
+        Returns False if the server refused the request as a whole, and fewer writes must be sent.
+        """
         assert self._client is not None
         writes = self._not_in_streams(self._buffer[:count])
         failed = bulk.send(self._client, writes) if writes else []
@@ -257,9 +284,11 @@ class _SearchSink(Sink):
         return True
 
     def _not_in_streams(self, writes: list[Write]) -> list[Write]:
-        """A data stream knows only the ids of its newest index, and may have rolled over since a failure.
+        """Leave out the writes whose ids a data stream already has.
 
-        So writes are looked up until a whole request's worth of each partition was new.
+        A data stream detects a repeated id only in its newest index, and it may have rolled over
+        since the first attempt. The ids of a partition are therefore searched for until
+        `batch.size` consecutive records were new.
         """
         doubtful: dict[str, list[str]] = {}
         for write in writes if self._options.stream else ():
@@ -281,7 +310,11 @@ class _SearchSink(Sink):
         return rest
 
     def _not_repeated(self, failed: list[bulk.Refused]) -> list[bulk.Refused]:
-        """Without the writes that a data stream has already: by offset, or by key with equal content."""
+        """Leave out the failures that only mean that a data stream already has the record.
+
+        That is the case if the existing id was made from the offset, or from the key and the stored
+        document is equal.
+        """
         taken = [f for f in failed if (f.write.action, f.refusal.status) == ("create", 409)]
         repeated = {each.at for each in taken if each.write.ids == BY_OFFSET}
         if keyed := [each for each in taken if each.at not in repeated]:
@@ -306,7 +339,8 @@ class _SearchSink(Sink):
                 "can't replace it. For ids made of offsets set key.ignore=true."
             )
             self._bad(write.record, MismatchError(text), self.config[CONFLICT])
-        elif self._options.version_header is None:  # else the user wants the higher version to win
+        elif self._options.version_header is None:
+            # With a version header, the higher version is meant to win, so a conflict is no error.
             version = current_version(refusal.reason)
             end = end_of(write.record.origin) if write.record.origin else None
             if version is None or (end is not None and version >= end):
@@ -325,7 +359,11 @@ class _SearchSink(Sink):
         self._bad(write.record, MismatchError(text), self.config[CONFLICT])
 
     def _bad(self, record: Record, error: DataError, behavior: str) -> None:
-        """`fail` goes on only if a dead letter keeps the record. `warn` and `ignore` never stop."""
+        """Handle a bad record as `behavior` says: `fail`, `report`, `warn` or `ignore`.
+
+        `fail` lets the task continue only if the record goes to a dead-letter topic. `warn` and
+        `ignore` never stop the task.
+        """
         tolerant, has_letters = self.config["errors.tolerance"] == "all", self.config[_DEAD_LETTERS]
         topic, partition = record.origin or (record.topic, record.partition)
         place = f"{topic}-{partition} at offset {record.offset}"
@@ -346,8 +384,9 @@ class _SearchSink(Sink):
 class ElasticsearchSink(_SearchSink):
     """Writes documents to Elasticsearch 7 or later, or to OpenSearch, with Confluent's settings.
 
-    The index has the topic's name in lower case. A document's id is the record's key, and its version
-    the offset. A tombstone fails the task unless `behavior.on.null.values` says otherwise.
+    The index has the topic's name in lower case. A document's id is the record's key, and its
+    version is the record's offset. A tombstone fails the task unless `behavior.on.null.values` says
+    otherwise.
     """
 
     settings = CONFLUENT
@@ -357,8 +396,9 @@ class ElasticsearchSink(_SearchSink):
 class OpenSearchSink(_SearchSink):
     """Writes documents to OpenSearch, or to Elasticsearch 7 or later, with Aiven's settings.
 
-    The index has the topic's name in lower case. A document's id is the record's key, and its version
-    the offset. Tombstones are skipped unless `behavior.on.null.values` says otherwise.
+    The index has the topic's name in lower case. A document's id is the record's key, and its
+    version is the record's offset. Tombstones are skipped unless `behavior.on.null.values` says
+    otherwise.
     """
 
     settings = AIVEN

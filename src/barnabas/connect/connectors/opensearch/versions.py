@@ -1,12 +1,15 @@
-"""Tells a repeated record from a real conflict of versions.
+"""Decides whether a version conflict is just a replayed record, or a real conflict.
 
-A document's version is the offset of its record. After a restart the server therefore refuses the
-repeated records that a later one has replaced, which is right. But it refuses new records in the same
-way if the version is from elsewhere: from a topic that was deleted, from the key's earlier partition,
-or from another writer. To ignore those would lose them.
+A document's version is the offset of its record. After a restart, the server therefore refuses each
+replayed record that a later one has already replaced. That is harmless.
 
-The partition itself decides. A record that version N blocks is only repeated if the record at offset
-N has the same id. So it waits until the task has read that far, and no commit passes it meanwhile.
+The server refuses new records in the same way if the stored version came from elsewhere: from a
+deleted topic, from the key's earlier partition, or from another writer. Ignoring those refusals
+would lose records.
+
+The partition's content tells the two cases apart. A record that is blocked by version N is a replay
+only if the record at offset N has the same id. The blocked record therefore waits until the task
+has read offset N. No offset commit moves past it in the meantime.
 """
 
 from __future__ import annotations
@@ -21,32 +24,35 @@ from barnabas.connect.connectors.opensearch.documents import Write
 from barnabas.wire.partitions import TopicPartition
 
 MAX_WAITING: Final = 100_000
-"""Bounds memory when a whole topic is read again. Further records count as repeated."""
+"""The most blocked records that may wait. Any further ones are assumed to be replays.
+
+This bounds memory when an entire topic is read again.
+"""
 _CURRENT: Final = re.compile(r"current version \[(\d+)\] is higher[^\[]*\[\d+\]$")
 
 
 class Blocked(NamedTuple):
-    """A write without its content, and the version that the server has."""
+    """A refused write, stripped of its content, and the stored version that blocked it."""
 
     write: Write
     version: int
 
 
 def current_version(reason: str) -> int | None:
-    """The version that the server's message about a conflict names."""
+    """Extract the stored version from the server's conflict message. None if it has none."""
     found = _CURRENT.search(reason)
     return int(found[1]) if found else None
 
 
 class Versions:
-    """The blocked records that wait, by partition and by the version that blocks them."""
+    """Holds the blocked records, by partition and by the version that blocks them."""
 
     def __init__(self) -> None:
         self._waiting: dict[TopicPartition, dict[int, list[Blocked]]] = {}
         self._count = 0
 
     def wait(self, write: Write, version: int) -> None:
-        """Keep a refused write until the offset `version` is read."""
+        """Keep a refused write until the task has read the record at offset `version`."""
         if self._count < MAX_WAITING and write.record.origin is not None:
             light = replace(write, record=write.record.replace(value=None), lines=b"")
             waiting = self._waiting.setdefault(write.record.origin, {})
@@ -54,7 +60,10 @@ class Versions:
             self._count += 1
 
     def conflicts(self, sent: Iterable[Write]) -> Iterator[Blocked]:
-        """The waiting records that the writes at their versions' offsets don't explain."""
+        """Release the records that waited for the offsets in `sent`, and yield real conflicts.
+
+        A conflict is real if the write at the blocking offset is for a different document.
+        """
         for write in sent if self._count else ():
             origin, offset = write.record.origin, write.record.offset
             if origin in self._waiting and offset is not None:
@@ -64,9 +73,11 @@ class Versions:
                         yield blocked
 
     def safe(self, positions: Offsets) -> Offsets:
-        """The offsets to commit, once everything below `positions` is sent.
+        """Return the offsets to commit, given that everything below `positions` is sent.
 
-        An offset that was passed without a write was compacted away, so a later record has its key.
+        A partition's offset is held at its first waiting record. If the task has passed a blocking
+        offset without a write, that record was compacted away, so a later record has its key. The
+        records that waited for it count as replays.
         """
         held = {}
         for name, waiting in self._waiting.items():
@@ -77,6 +88,6 @@ class Versions:
         return {**positions, **held}
 
     def forget(self, partitions: Iterable[TopicPartition]) -> None:
-        """Another task reads these partitions now."""
+        """Drop the waiting records of revoked partitions."""
         for name in partitions:
             self._count -= sum(map(len, self._waiting.pop(name, {}).values()))

@@ -1,11 +1,14 @@
-"""Finds the present time in a column whose timestamps have no zone.
+"""Works out the current time for a column whose timestamps have no time zone.
 
-The source reads rows up to the present. If its clock is behind the column's, rows come hours late. If
-it is ahead, it passes a second whose rows are still being written, and loses them.
+The source reads rows up to the current time. If it takes that time to be earlier than the column's
+writers do, rows arrive hours late. If it takes it to be later, it moves past a second whose rows
+are still being written, and loses them.
 
-Two clocks may fill such a column: that of `db.timezone`, or the server's, as with `DEFAULT now()`. Where
-they differ, the earlier one counts, which loses nothing. Rows between the two lie in its future, and so
-show that the column goes by the later one. From then on that one counts.
+The column may be filled in `db.timezone`, or in the server's zone, as with `DEFAULT now()`. If the
+two differ, the source assumes the zone with the earlier local time, which can't lose rows.
+
+A row with a timestamp between the two local times would be in the future under that assumption.
+Such a row proves that the column uses the later zone, and the source uses that zone from then on.
 """
 
 from __future__ import annotations
@@ -20,11 +23,11 @@ from barnabas.connect.temporal import Timestamp
 _SECOND: Final = 1_000_000
 _HOUR: Final = 3600 * _SECOND
 _SKEW: Final = 300 * _SECOND
-"""How far an application's clock may be ahead of the server's. Zones differ by more."""
+"""How far an application's clock may be ahead of the server's. Any two zones differ by more."""
 
 
 class ColumnClock:
-    """Call its methods in a transaction."""
+    """The clock of one timestamp column. Its methods must be called inside a transaction."""
 
     def __init__(
         self,
@@ -35,7 +38,7 @@ class ColumnClock:
     ) -> None:
         self._db, self._zone, self._has_rows_between, self._warn = db, zone, has_rows_between, warn
         self._proven: bool | None = None
-        """Whether the column goes by the server's clock, once rows have shown it."""
+        """Whether the column uses the server's zone. None until a row has proved it either way."""
 
     def _is_servers(self, now: Timestamp) -> bool:
         if self._proven is not None:
@@ -55,14 +58,15 @@ class ColumnClock:
         return self._proven
 
     def time_at(self, now: Timestamp) -> Timestamp:
-        """The column's present time."""
+        """Return the instant `now` as a local time in the column's zone."""
         servers = self._db.server_time(now) if self._is_servers(now) else None
         return servers or now.in_zone(self._zone, zoned=False)
 
     def passed_at(self, instant: Timestamp, now: Timestamp) -> Timestamp:
-        """A time of the column that no row written after `instant` can be before.
+        """Return a local time that no row written after `instant` can precede.
 
-        While the clocks are about to be set back, it stays before the hour that will come again.
+        Shortly before the clocks are set back, the result stays before the hour that will be
+        repeated.
         """
         if self._is_servers(now):
             later = self._db.server_time(Timestamp(instant.micros + _HOUR, True))

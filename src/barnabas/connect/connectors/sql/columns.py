@@ -1,4 +1,4 @@
-"""A column as a field of the source's records: its schema, and its value from the driver's."""
+"""Maps a database column to a field of the source's records: its schema and value conversion."""
 
 from __future__ import annotations
 
@@ -28,23 +28,27 @@ _ADAPTIVE: Final = "set time.precision.mode=adaptive"
 
 
 class FieldSettings(NamedTuple):
-    """The settings that shape fields."""
+    """The settings that decide the schemas and values of fields."""
 
     zone: tzinfo
     numbers: str
-    """`numeric.mapping`."""
+    """The value of `numeric.mapping`."""
     times: str | None
-    """`time.precision.mode`."""
+    """The value of `time.precision.mode`."""
     granularity: str
     zero_dates: str
     scale: int | None = None
-    """`numeric.unbounded.scale`."""
+    """The value of `numeric.unbounded.scale`."""
     java_scale: int | None = None
-    """What the Java class takes in its place."""
+    """The scale that the Java connector gives a NUMERIC without one, used if `scale` is not set."""
 
 
 class Field(NamedTuple):
-    """`read` takes a value that is not null, and raises `ValueError` if the field can't hold it."""
+    """One field of the source's records.
+
+    `read` converts a value from the driver, and is None if no conversion is needed. It is never
+    called with null, and raises `ValueError` if the field can't hold the value.
+    """
 
     name: str
     schema: Schema
@@ -52,7 +56,7 @@ class Field(NamedTuple):
 
 
 def field_of(column: Column, reading: FieldSettings) -> Field:
-    """Types that Connect lacks are the database's own text."""
+    """Return the field for a column. A type that Connect lacks is sent as the database's text."""
     kind, read = column.type, None
     if kind.kind in ("date", "time", "timestamp"):
         schema, read = _temporal(column, reading)
@@ -80,7 +84,7 @@ def field_of(column: Column, reading: FieldSettings) -> Field:
 
 
 def _mysql_float(kind: Type) -> Convert | None:
-    """A FLOAT is read as the double that it equals."""
+    """Return the reader for a float column. A FLOAT becomes the double with exactly its value."""
     return logical.to_float32 if kind.kind == "float32" else None
 
 
@@ -96,7 +100,10 @@ def _whole(value: Any) -> int:
 
 
 def at_scale(scale: int, *, rounds: bool) -> Convert:
-    """Reads a number for a Decimal with this many places."""
+    """Return a function that reads a number as a Decimal with `scale` decimal places.
+
+    Unless `rounds` is set, the function raises `ValueError` for a number with more places.
+    """
     step, context = Decimal(1).scaleb(-scale), Context(MAX_PREC, ROUND_HALF_UP)
 
     def read(value: Any) -> Decimal:
@@ -118,14 +125,14 @@ def _exact_float(value: Any) -> float:
 
 
 def numeric(kind: Type, reading: FieldSettings) -> tuple[Schema, Convert]:
-    """The schema of a NUMERIC, and what reads it."""
+    """Return the schema for a NUMERIC column, and the function that reads its values."""
     precision, scale, mapping = kind.precision, kind.scale or 0, reading.numbers
     if mapping == "string":
         return Schema.STRING, as_text
     if precision is None and reading.scale is not None:
         return Schema.decimal(reading.scale), at_scale(reading.scale, rounds=True)
     fits = mapping.startswith("best_fit")
-    if precision is None:  # each value has its own scale
+    if precision is None:  # no declared scale, so values may differ in scale
         return (Schema.FLOAT64, _exact_float) if fits else (Schema.STRING, as_text)
     if mapping != "none" and scale <= 0 and precision - scale <= 18:
         return Schema.INT32 if precision - scale < 10 else Schema.INT64, _whole
@@ -166,7 +173,7 @@ def _temporal(column: Column, reading: FieldSettings) -> tuple[Schema, Convert]:
 
 
 def stamp_of(text: str, kind: Type) -> Timestamp:
-    """A timestamp as the driver gives it. That of a column with a zone is in UTC if it names none."""
+    """Parse a timestamp from the driver. In a column with a zone, text without an offset is UTC."""
     stamp = Timestamp.parse(text)
     return Timestamp(stamp.micros, True) if kind.zoned and not stamp.zoned else stamp
 
@@ -215,5 +222,9 @@ def _connect_time(value: Time, reading: FieldSettings) -> Any:
 
 
 def _native(value: Time | Timestamp, reading: FieldSettings) -> Any:
-    """The runtime sends microseconds in a header, unless the config asks to cut them."""
+    """Convert a time to Python's type, keeping its microseconds.
+
+    The runtime sends them in a header. `time.precision.mode=connect` truncates to milliseconds
+    instead.
+    """
     return (cut(value) if reading.times == "connect" else value).native()

@@ -1,4 +1,4 @@
-"""Opens the connection of a task."""
+"""Opens a task's database connection, and wraps it in the right dialect."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _DIALECTS: Final = {each.name: each for each in (PostgreSql, MySql, Sqlite)}
 
 
 def connect(config: Config, context: Context) -> Dialect:
-    """Raises `Unavailable`, or `ConnectError` for a cause that will last."""
+    """Connect to the database. Raises `Unavailable` if a retry may help, or else `ConnectError`."""
     with explained():
         connection = open_engine(config, context).connect()
     return _DIALECTS[connection.dialect.name](connection)

@@ -1,4 +1,4 @@
-"""The settings of a connection, and the engine that opens it."""
+"""The connection settings of the SQL source and sink, and the SQLAlchemy engine built from them."""
 
 from __future__ import annotations
 
@@ -38,15 +38,19 @@ def _check_zone(name: str) -> None:
 
 CONNECTION: Final = (
     Setting(
-        "connection.url", doc="jdbc:postgresql://host/db, jdbc:mariadb://..., jdbc:sqlite:FILE."
+        "connection.url",
+        doc="The database's URL, such as jdbc:postgresql://host/db, jdbc:mariadb://host/db or "
+        "jdbc:sqlite:FILE.",
     ),
-    Setting("connection.user", "string", None, "The user.", aliases=("connection.username",)),
-    Setting("connection.password", "password", None, "The password."),
+    Setting(
+        "connection.user", "string", None, "The database user.", aliases=("connection.username",)
+    ),
+    Setting("connection.password", "password", None, "The database user's password."),
     Setting(
         "db.timezone",
         "string",
         "UTC",
-        "The zone of times that have none.",
+        "The time zone of timestamps that are stored without one.",
         check=_check_zone,
         aliases=("use.time.zone", "database.time_zone"),
     ),
@@ -54,7 +58,7 @@ CONNECTION: Final = (
         "quote.sql.identifiers",
         "string",
         "always",
-        "With never, PostgreSQL's names are in lower case, as unquoted names are.",
+        "With never, names in PostgreSQL are folded to lower case, as unquoted names are.",
         choices=("always", "never"),
     ),
 )
@@ -74,7 +78,7 @@ REFUSED: Final = (
 
 
 class Address(NamedTuple):
-    """How to connect."""
+    """A parsed URL, with the driver's arguments for connecting to it."""
 
     url: DatabaseUrl
     attempts: list[dict[str, Any]]
@@ -82,7 +86,7 @@ class Address(NamedTuple):
 
 
 def address_of(config: Config, context: Context) -> Address:
-    """Raises `ConfigError`."""
+    """Parse the connection settings, and check that the driver is installed. Raises `ConfigError`."""
     try:
         url = parse_url(
             config["connection.url"], config["connection.user"], config["connection.password"]
@@ -94,7 +98,7 @@ def address_of(config: Config, context: Context) -> Address:
 
 
 def open_engine(config: Config, context: Context) -> Any:
-    """An engine without a pool. Its errors do not quote the values of statements."""
+    """Create an engine without a connection pool. Its errors never quote a statement's values."""
     url, servers = address_of(config, context)
     database = str(context.path(url.database or "")) if url.backend == "sqlite" else url.database
     if url.backend == "postgresql":
@@ -133,7 +137,11 @@ def open_engine(config: Config, context: Context) -> Any:
 def _first_connection(
     connect: Callable[[dict[str, Any]], Any], servers: list[dict[str, Any]], kind: type[Exception]
 ) -> Any:
-    """If all servers fail, an error that may pass goes first: that server may be the primary."""
+    """Try the servers in order, and return the first connection that succeeds.
+
+    If all fail, a transient error is raised in preference to others, because that server may be the
+    primary.
+    """
     errors = []
     for options in servers:
         try:
@@ -144,9 +152,9 @@ def _first_connection(
 
 
 def _earlier_login(config: Config, url: DatabaseUrl) -> dict[str, Any] | None:
-    """Earlier releases decoded the parameters of every URL, and let the settings override them.
+    """Return the login as earlier releases read it, or None if that is the same login.
 
-    None if that gives the same login.
+    They URL-decoded the parameters for every database, and let the settings override the URL.
     """
     given = dict(parse_qsl(config["connection.url"].partition("?")[2]))
     user = config["connection.user"] or given.get("user", url.user)
@@ -158,7 +166,7 @@ def _earlier_login(config: Config, url: DatabaseUrl) -> dict[str, Any] | None:
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """Turn the library's errors into `Unavailable`, which restarts the task, or `ConnectError`."""
+    """Turn SQLAlchemy's errors into `Unavailable`, which restarts the task, or `ConnectError`."""
     try:
         yield
     except sa.exc.SQLAlchemyError as error:

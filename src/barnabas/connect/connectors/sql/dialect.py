@@ -1,6 +1,7 @@
-"""What differs between the databases: catalogs, types, statements and error codes.
+"""The interface to what differs between databases: catalogs, types, statements and error codes.
 
-Statements go straight to the driver. SQLAlchemy's types would convert values on the way.
+Statements go straight to the driver, because SQLAlchemy's types would convert values on the way. A
+"checked value" is one that `exact.values` has already converted for its column.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _PLAIN: Final = frozenset((int, str, bool, bytes, type(None)))
 
 
 class TableName(NamedTuple):
-    """A table, in the connection's own schema unless one is given."""
+    """A table's name. Without a `schema`, the table is in the connection's default schema."""
 
     schema: str | None
     name: str
@@ -29,7 +30,7 @@ class TableName(NamedTuple):
 
 
 def name_parts(text: str) -> list[str]:
-    """The parts of a qualified name such as `shop."Sales.EU".orders`, without their quotes."""
+    """Split a qualified name such as `shop."Sales.EU".orders` into its parts, without quotes."""
     found = re.findall(r'"((?:[^"]|"")+)"|`((?:[^`]|``)+)`|([^.]+)', text)
     return [
         double.replace('""', '"') + back.replace("``", "`") + bare for double, back, bare in found
@@ -37,23 +38,23 @@ def name_parts(text: str) -> list[str]:
 
 
 class Traits(NamedTuple):
-    """How freely the changes to a table may be combined without changing the outcome."""
+    """The properties of a table that limit how changes may be combined without altering the result."""
 
     independent: bool = False
     """Rows with different keys don't affect each other, so only each key's last change counts."""
     native_upsert: bool = True
-    """The database's own upsert finds rows by the key, and by nothing else."""
+    """The database's upsert statement can be used, because it matches rows by the key alone."""
     one_by_one: bool = False
-    """Each change needs a transaction of its own."""
+    """Each change needs a separate transaction."""
     warning: str | None = None
     secured: bool = False
     """Row security can make a delete or an update skip a row without an error."""
     checks_late: bool = False
-    """A constraint sees the other rows of a statement or transaction."""
+    """A constraint is checked late, and so sees the other rows of the statement or transaction."""
 
 
 class Violation(NamedTuple):
-    """A constraint that refuses a row. Only NOT NULL has a `column`."""
+    """The kind of constraint that a row has violated. `column` is set only for NOT NULL."""
 
     kind: Literal["not null", "foreign key", "unique", "check"]
     column: str = ""
@@ -63,14 +64,17 @@ class Cursor(Protocol):
     """The part of a driver's cursor that reads rows."""
 
     def fetchmany(self, size: int, /) -> Sequence[Sequence[Any]]:
-        """The next rows."""
+        """Return up to `size` further rows."""
 
     def close(self) -> None:
-        """Drop the rest."""
+        """Discard the remaining rows."""
 
 
 class Dialect:
-    """One connection. Statements have `mark` for each value, and names as `quote` gives them."""
+    """One connection to a database. Each database has a subclass.
+
+    In statements, write `mark` for each value, and pass names through `quote`.
+    """
 
     name: ClassVar[str]
     mark: ClassVar[str] = "%s"
@@ -82,7 +86,7 @@ class Dialect:
     """The statement that suspends foreign keys."""
 
     def __init__(self, connection: Any) -> None:
-        """`connection` is SQLAlchemy's."""
+        """`connection` is an SQLAlchemy connection."""
         self.connection = connection
         self.driver = connection.connection.driver_connection
         self.error: type[Exception] = connection.dialect.loaded_dbapi.Error
@@ -103,7 +107,7 @@ class Dialect:
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """Commit after the block, or roll back."""
+        """Commit at the end of the block, or roll back if it raises."""
         try:
             yield
             self.driver.commit()
@@ -113,11 +117,11 @@ class Dialect:
             raise
 
     def text(self, sql: str) -> str:
-        """SQL from elsewhere as part of a statement."""
+        """Escape SQL from elsewhere, such as a user's query, for use inside a statement."""
         return sql.replace("%", "%%") if self.mark == "%s" else sql
 
     def quote(self, name: str | TableName) -> str:
-        """Any text as an identifier in a statement."""
+        """Quote any text, or a table's name, as an identifier."""
         if isinstance(name, TableName):
             return ".".join(self.quote(part) for part in name if part)
         return self.text('"' + name.replace('"', '""') + '"')
@@ -135,122 +139,135 @@ class Dialect:
             return int(cursor.rowcount)
 
     def query(self, statement: str, *values: Any) -> list[Any]:
-        """All rows of a query."""
+        """Run a query, and return all its rows."""
         with closing(self.driver.cursor()) as cursor:
             self._send(cursor, statement, values)
             return list(cursor.fetchall())
 
     def bound_all(self, values: Sequence[Any]) -> tuple[Any, ...]:
-        """`bound` for those values that need it."""
+        """Convert values for the driver, with `bound` for those that are not of a plain type."""
         return tuple([value if type(value) in _PLAIN else self.bound(value) for value in values])
 
     def bound(self, value: Any) -> Any:
-        """A checked value as the driver must get it."""
+        """Convert a checked value to what the driver must receive."""
         raise NotImplementedError
 
     def columns(self, table: TableName) -> list[Column] | None:
-        """A table's columns; None if there is no such table."""
+        """Return a table's columns, or None if there is no such table."""
         raise NotImplementedError
 
-    # For the sink.
+    # The sink uses the methods below.
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """See `Target`. The result's name is what to write in CREATE TABLE."""
+        """Return the type of the column to create for values of `kind`.
+
+        The result's `name` is the SQL to write in CREATE TABLE.
+        """
         raise NotImplementedError
 
     def named_type(self, spelled: str) -> Type:
-        """The type that `java_tables` spells like this."""
+        """Return the type for an SQL type name, as `java_tables` writes it."""
         raise NotImplementedError
 
     def literal(self, kind: Type, value: Any) -> str:
-        """A checked value as a column's default, where a statement takes no parameter."""
+        """Format a checked value as a literal, because a DEFAULT clause takes no parameters."""
         raise NotImplementedError
 
     def broken_rule(self, error: Exception) -> Violation | None:
-        """The constraint that an error of a write is about."""
+        """Return the constraint violation that a write's error reports, or None if it reports none."""
         raise NotImplementedError
 
     def traits(self, table: TableName, key: Sequence[str]) -> Traits:
-        """For changes with these key columns."""
+        """Return the table's traits, for changes that have these key columns."""
         raise NotImplementedError
 
     def check_rights(self, table: TableName, rights: Sequence[str]) -> None:
-        """Raise `ConnectError` if the user lacks one of INSERT, UPDATE and DELETE on a table."""
+        """Raise `ConnectError` if the user lacks one of `rights`, such as INSERT, on a table."""
 
     def suspend_foreign_keys(self) -> None:
-        """For all later writes of this connection, and for nobody else's."""
+        """Turn off foreign key checks for this connection's later writes. Other clients keep them."""
         self.execute(self.no_foreign_keys)
 
     def follow_server_zone(self) -> None:
-        """Let defaults and triggers see the local time that the server's other clients see."""
+        """Make defaults and triggers use the same local time as for the server's other clients."""
 
     def lock(self, table: TableName) -> None:
         """Keep other tasks from changing the table's columns until the transaction ends."""
 
     def definition(self, column: Column) -> str:
-        """A new column in CREATE TABLE or ADD COLUMN."""
+        """Return the definition of a new column, for CREATE TABLE or ADD COLUMN."""
         return f"{self.quote(column.name)} {column.type.name}"
 
     def claim(self, table: TableName, column: Column) -> None:
-        """Mark a new column as ours, where `definition` can't."""
+        """Mark a new column as created by the sink, if `definition` can't include that mark."""
 
     def widen(self, table: TableName, old: Column, new: Column) -> None:
         """Change a column's type. Raises `DataError` if a value would change."""
         raise NotImplementedError
 
     def on_conflict(self, key: Sequence[str], others: Sequence[str]) -> str:
-        """What makes an INSERT an upsert; the names are quoted."""
+        """Return the clause that makes an INSERT an upsert. The names must already be quoted."""
         changed = ", ".join(f"{name} = excluded.{name}" for name in others)
         return (
             f"ON CONFLICT ({', '.join(key)}) DO {f'UPDATE SET {changed}' if others else 'NOTHING'}"
         )
 
     def is_about_row(self, error: Exception) -> bool:
-        """Whether an error of a write says that a row is bad, rather than the table or the server."""
+        """Return whether a write failed because of a row, rather than the table or the server."""
         raise NotImplementedError
 
-    # For the source.
+    # The source uses the methods below.
 
     def read_columns(self, table: TableName) -> list[Column] | None:
-        """`columns`, with the types that their values are read as."""
+        """Return a table's columns, with the types in which the source reads their values."""
         return self.columns(table)
 
     def query_columns(self, query: str) -> list[Column]:
-        """The columns of a SELECT."""
+        """Return the columns of a SELECT statement's result."""
         raise NotImplementedError
 
     def selected(self, column: Column) -> str:
-        """The expression that reads a column."""
+        """Return the expression that selects a column."""
         return self.quote(column.name)
 
     def stream(self, statement: str, values: Sequence[Any]) -> Cursor:
-        """Start a query. Only booleans, integers, floats and bytes are converted; the rest is text."""
+        """Start a query, and return a cursor over its rows.
+
+        Booleans, integers, floats and bytes arrive as Python values. Everything else arrives as
+        text.
+        """
         raise NotImplementedError
 
     def comparable(self, stamp: str) -> str:
-        """An expression of a timestamp in the form that compares by time."""
+        """Wrap a timestamp expression, if necessary, so that it compares in order of time."""
         return stamp
 
     def now(self) -> Timestamp:
-        """The database's clock."""
+        """Return the current time by the database's clock."""
         raise NotImplementedError
 
     def server_time(self, at: Timestamp) -> Timestamp | None:
-        """What a clock in the server's own zone shows at an instant; None without a server."""
+        """Convert an instant to local time in the server's zone. None if there is no server."""
 
     def is_named(self, name: str) -> bool:
-        """Whether this is the name of the connection's database."""
+        """Return whether `name` is the name of the connected database."""
         return bool(name == self.connection.engine.url.database)
 
     def identity(self, table: TableName | None) -> str:
-        """What tells this database, and this table in it, from another."""
+        """Return a text that distinguishes this database, and this table in it, from others.
+
+        Offsets store it, so that a position is not applied to different data.
+        """
         raise NotImplementedError
 
     def was_upgraded(self, before: str, now: str) -> bool:
-        """Whether two texts that end in an `identity` differ only because of an upgrade in place."""
+        """Return whether two identities differ only because the database was upgraded in place.
+
+        Each argument is a text that ends in a result of `identity`.
+        """
         del before, now
         return False
 
     def next_number(self, table: TableName, column: str) -> int | None:
-        """The next value of a column that counts by itself; None for any other."""
+        """Return the next value of an auto-incrementing column, or None for any other column."""
         raise NotImplementedError

@@ -1,8 +1,9 @@
-"""Which errors of psycopg2, PyMySQL and sqlite3 pass by themselves.
+"""Decides which errors of psycopg2, PyMySQL and sqlite3 are transient ("passing").
 
-An error passes if the same statement can succeed later without a change to the config, the rights or
-the data: the server restarts, fails over, is read-only for a while, is overloaded, or has chosen this
-session as the loser of a conflict. The task then restarts, which also finds a new primary.
+An error is transient if the same statement can succeed later without a change to the config, the
+permissions or the data. For example, the server restarts, fails over, is read-only for a while, is
+overloaded, or has aborted this session in a conflict. The task then restarts, which also finds a
+new primary.
 """
 
 from __future__ import annotations
@@ -13,22 +14,26 @@ from typing import Any, Final
 from barnabas.connect.errors import ConnectError, Unavailable
 
 _POSTGRES_PASSING: Final = (
-    "08",  # the connection; PgBouncer reports all its own errors in this class
+    "08",  # connection errors, which include all of PgBouncer's own errors
     *("40", "55006", "55P03", "72000"),  # conflicts, deadlocks, locks, a snapshot that is too old
     *("53000", "53100", "53200", "53300"),  # no disk space, memory or connection is left
     *("57", "25P03", "25P04"),  # shutdowns, cancellations and time-outs
     "25006",  # read-only: a standby, or a primary during a switchover
 )
-"""SQLSTATEs, and classes of them."""
+"""The SQLSTATE codes, and prefixes of codes, of PostgreSQL's transient errors."""
 _POSTGRES_LASTING: Final = re.compile(
     "authentication failed|does not exist|no password supplied|pg_hba.conf|permission denied"
     "|must be superuser|not permitted to log in|certificate|private key|does not support SSL"
     "|invalid |no such (database|user)|unsupported startup parameter|SSL required"
 )
-"""libpq gives no SQLSTATE for a connection that the server or a pooler refuses."""
+"""Matches the messages of permanent connection errors.
+
+libpq gives no SQLSTATE when the server or a pooler refuses a connection, so only the text can be
+used.
+"""
 _MYSQL_PASSING: Final = frozenset(
     (
-        *(0, 1152, 1158, 1159, 1160, 1161, 1184, 2002, 2003, 2006, 2013, 2055),  # the connection
+        *(0, 1152, 1158, 1159, 1160, 1161, 1184, 2002, 2003, 2006, 2013, 2055),  # connection errors
         *(1053, 1317, 1927, 1969, 3024, 3169, 4031),  # shutdowns, KILL and time-outs
         *(1021, 1037, 1040, 1041, 1114, 1135, 1203, 1226, 1637),  # a resource is used up
         *(1205, 1213, 1020, 1412, 1614, 3058, 3572),  # locks and conflicts
@@ -38,16 +43,19 @@ _MYSQL_PASSING: Final = frozenset(
     )
 )
 _MYSQL_OPTION_PREVENTS: Final = 1290
-"""The option is read_only, or one that lasts, such as secure_file_priv."""
+"""MySQL's error for a statement that a server option forbids.
+
+It is transient only if the option is read_only. Others, such as secure_file_priv, are permanent.
+"""
 
 
 def reason(error: Any) -> str:
-    """The first line of the driver's message; later ones quote rows."""
+    """Return the first line of the driver's message. Later lines may quote a row's data."""
     return str(getattr(error, "orig", None) or error).strip().partition("\n")[0]
 
 
 def is_passing(error: Any) -> bool:
-    """Whether a driver's error, or SQLAlchemy's around it, is worth a restart of the task."""
+    """Return whether an error is transient. It may be a driver's, or SQLAlchemy's wrapper of one."""
     if getattr(error, "connection_invalidated", False):
         return True
     error = getattr(error, "orig", None) or error
@@ -67,13 +75,13 @@ def is_passing(error: Any) -> bool:
 
 
 def is_refused_login(error: Exception) -> bool:
-    """Whether the server does not take the user or the password."""
+    """Return whether the server has rejected the user name or the password."""
     is_mysqls = error.args[:1] in ((1044,), (1045,), (1698,))
     return is_mysqls or bool(re.search('authentication failed|role ".*" does not', str(error)))
 
 
 def explain(error: Exception) -> ConnectError:
-    """`Unavailable`, which restarts the task, or a `ConnectError`, which fails it."""
+    """Translate an error to `Unavailable`, which restarts the task, or to a fatal `ConnectError`."""
     if is_passing(error):
         return Unavailable(f"the database is not available: {reason(error)}")
     return ConnectError(f"the database refuses: {reason(error)}")

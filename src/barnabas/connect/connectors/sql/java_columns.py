@@ -1,6 +1,7 @@
-"""The fields that the Java JDBC sources make of columns, where they differ from Barnabas's.
+"""Maps columns to fields as the Java JDBC sources do, where that differs from `columns.py`.
 
-They go by the type that the JDBC driver reports, and leave out the types that JDBC has no name for.
+The Java sources use the type that the JDBC driver reports. They leave out columns whose type JDBC
+has no name for.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _DIGITS: Final = {2: Schema.INT8, 4: Schema.INT16, 9: Schema.INT32, 18: Schema.I
 
 
 def of_query(db: Dialect, query: str, found: Sequence[Column]) -> list[Column]:
-    """A query's columns with the sizes and the NOT NULL of the table columns that they come from."""
+    """Give a query's columns the sizes and NOT NULL flags of the table columns behind them."""
     with closing(db.driver.cursor()) as cursor:
         cursor.execute(f"SELECT * FROM ({query}\n) q LIMIT 0" % ())
         fields = list(cursor._result.fields if db.name == "mysql" else cursor.description)
@@ -47,7 +48,7 @@ def of_query(db: Dialect, query: str, found: Sequence[Column]) -> list[Column]:
             elif kind.kind == "decimal":  # the length counts the sign and the point
                 kind = kind.but(precision=field.length - (not unsigned) - bool(field.scale))
         else:
-            if kind.carries == "bit":  # the driver reports the length less 4
+            if kind.carries == "bit":  # the driver reports the length minus 4
                 kind = kind.but(name=f"bit({field.internal_size + 4})")
             is_plain = field.table_oid and not _MAKES_NULLS.search(query)
             required = is_plain and db.query(_NOT_NULL, field.table_oid, field.table_column)
@@ -56,7 +57,7 @@ def of_query(db: Dialect, query: str, found: Sequence[Column]) -> list[Column]:
 
 
 def field_of(column: Column, reading: FieldSettings, database: str) -> Field | None:
-    """None for a column that Java leaves out."""
+    """Return the field that Java's source makes of a column, or None if it leaves the column out."""
     kind = column.type
     if found := _different(kind, reading, database):
         return Field(column.name, found[0].as_optional(column.nullable), found[1])
@@ -68,9 +69,10 @@ def field_of(column: Column, reading: FieldSettings, database: str) -> Field | N
 
 def _different(kind: Type, reading: FieldSettings, database: str) -> tuple[Schema, Convert] | None:
     if kind.kind == "decimal" and reading.numbers != "string":
-        # MySQL's driver reports DECIMAL, which numeric.mapping leaves alone.
+        # MySQL's JDBC driver reports the type DECIMAL, to which numeric.mapping does not apply.
         return _numeric(kind, reading._replace(numbers="none") if database == "mysql" else reading)
-    if database == "sqlite":  # its driver's types depend on the first row
+    # Java's types are not imitated here: SQLite's JDBC driver derives them from the first row.
+    if database == "sqlite":
         return None
     if bits := re.fullmatch(r"bit\((\d+)\)", kind.name):
         return (Schema.INT8, _byte) if database == "mysql" else _bit_string(int(bits[1]))
@@ -94,7 +96,7 @@ def _numeric(kind: Type, reading: FieldSettings) -> tuple[Schema, Convert]:
         digits = (kind.precision or 0) - (kind.scale or 0)
         return next(each for most, each in _DIGITS.items() if digits <= most), read
     if schema.type == "string" and reading.java_scale is not None:
-        # The precision leaves room for whole digits, which Avro's readers check.
+        # The precision must allow for digits before the point, because Avro's readers check it.
         precision = reading.java_scale + 64 if reading.java_scale else None
         return Schema.decimal(reading.java_scale, precision), columns.at_scale(
             reading.java_scale, rounds=False
@@ -103,21 +105,28 @@ def _numeric(kind: Type, reading: FieldSettings) -> tuple[Schema, Convert]:
 
 
 def _shifted(field: Field, reading: FieldSettings) -> Field:
-    """Java moves a time from db.timezone to UTC as of 1970. Past midnight it fails; this wraps."""
+    """Shift a time of day from `db.timezone` to UTC, with the zone's offset in 1970, as Java does.
+
+    Java fails if the result crosses midnight. Here it wraps around.
+    """
     read, shift = field.read, reading.zone.utcoffset(EPOCH.replace(tzinfo=None))
     if read is None or not shift or field.schema.name != Schema.TIME.name:
         return field
     micros = int(shift.total_seconds()) * 1_000_000
 
     def in_utc(text: str) -> object:
-        read(text)  # refuses what is no time of day
+        read(text)  # raises if the text is not a valid time of day
         return read(str(Time((Time.parse(text).micros - micros) % DAY_US)))
 
     return field._replace(read=in_utc)
 
 
 def _bit_string(length: int) -> tuple[Schema, Convert]:
-    """PostgreSQL's JDBC driver reads the digits as a decimal number, or as text."""
+    """Return the schema and reader for a PostgreSQL bit string, as Java's source has them.
+
+    The JDBC driver reads up to 8 bits as if their digits were a decimal number, and longer strings
+    as text.
+    """
     if length == 1:
         return Schema.BOOLEAN, "1".__eq__
     if length > 8:

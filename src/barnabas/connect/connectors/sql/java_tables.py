@@ -1,7 +1,8 @@
-"""The columns that Java's JDBC sinks create, as the database spells their types.
+"""The column types that Java's JDBC sinks create, under each database's names for them.
 
-Confluent's and Aiven's sinks know only Connect's own logical types, so a date of Debezium is an
-integer to them. Where a Java sink has no type for a field, and fails, the field gets Barnabas's.
+Confluent's and Aiven's sinks know only Connect's logical types, so they store a Debezium date as an
+integer. If a Java sink has no type for a field and would fail, the field gets the type that
+Barnabas normally uses.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ _DEBEZIUM: Final[dict[str | None, tuple[str, ...]]] = {
     },
 }
 _PROPAGATED: Final = re.compile("jsonb|citext|cidr|inet|macaddr|(int4|int8|num|ts|tstz|date)range")
-"""PostgreSQL's types that Debezium's sink takes over if the schema names the source's type."""
+"""The PostgreSQL types that Debezium's sink reuses if a schema names the source column's type."""
 _MYSQL_KEYS: Final = {
     "text": "varchar(256)",
     "longtext": "varchar(255)",
@@ -61,7 +62,7 @@ _MYSQL_KEYS: Final = {
 
 
 def java_column(vendor: Vendor, dialect: str, schema: Schema, *, key: bool) -> str | None:
-    """The type of a new column for `schema`; None where Java's sink has none."""
+    """Return the SQL type that a Java sink creates for `schema`, or None if it has none."""
     if vendor == "debezium" and dialect == "sqlite":
         return None
     if schema.type == "array" and schema.values and dialect == "postgresql":
@@ -95,7 +96,10 @@ def _size(schema: Schema, parameter: str) -> int:
 
 
 def _by_parameters(dialect: str, schema: Schema) -> str | None:
-    """Parameters come from records, so only checked ones reach a statement."""
+    """Return the type that Debezium's sink derives from a schema's parameters, if any.
+
+    The parameters come from records, so they are validated before they can reach a statement.
+    """
     source = schema.parameters.get("__debezium.source.column.type", "").lower()
     length, labels = (
         _size(schema, "__debezium.source.column.length"),

@@ -1,8 +1,9 @@
 """A PostgreSQL connection whose settings last only as long as each of its transactions.
 
-Behind a pooler such as PgBouncer, each transaction may run in another session of the server, and other
-programs get that session next. A setting of the session would be lost to us, and would change their
-results. So the settings are made anew, and locally, when a transaction begins.
+Behind a pooler such as PgBouncer, each transaction may run in a different server session, which
+other programs use afterwards. A session-wide setting would be missing from our next transaction,
+and would change those programs' results. The settings are therefore applied locally at the start of
+every transaction.
 """
 
 from __future__ import annotations
@@ -15,15 +16,18 @@ _extensions: Any = require("psycopg2.extensions", "postgres")
 
 
 class LocalSettingsConnection(_extensions.connection):  # type: ignore[misc]
-    """psycopg2's `connection_factory`. A cursor must not be used beyond its transaction."""
+    """A connection class for psycopg2's `connection_factory`.
+
+    The settings are applied when a cursor is created, so a cursor must not outlive its transaction.
+    """
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self.settings: dict[str, str] = {}
-        """By their names in PostgreSQL. A change counts from the next transaction on."""
+        """The settings, by their PostgreSQL names. A change applies from the next transaction."""
 
     def cursor(self, *arguments: Any, **options: Any) -> Any:
-        """Begins a transaction with the settings, unless one is open."""
+        """Create a cursor. If no transaction is open, first begin one and apply the settings."""
         if self.settings and self.status == _extensions.STATUS_READY and not self.autocommit:
             calls = ", ".join(["set_config(%s, %s, true)"] * len(self.settings))
             with super().cursor() as cursor:

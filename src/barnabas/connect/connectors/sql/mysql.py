@@ -1,4 +1,4 @@
-"""MariaDB and MySQL for the SQL source and sink."""
+"""The dialect of MariaDB and MySQL, for the SQL source and sink."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _BITS: Final = {"tinyint": 8, "smallint": 16, "mediumint": 24, "int": 32, "bigin
 _SIZES: Final = {"tiny": 2**8 - 1, "": 2**16 - 1, "medium": 2**24 - 1, "long": 2**32 - 1}
 _SECOND: Final = 1_000_000
 _ZONE_MINUTES: Final = range(-779, 781)
-"""The offsets that every version takes as a session's zone."""
+"""The UTC offsets, in minutes, that every server version accepts as a session's time zone."""
 _LONGEST_TIME: Final = 839 * 3_600_000_000 - 1
 _TYPES: Final = {
     "year": Type("integer", 1901, 2155, carries="year"),
@@ -51,14 +51,18 @@ _BY_CODE: Final = {
     11: "time(6)",
     12: "datetime(6)",
 }
-"""The types of a result's columns, by the protocol's numbers."""
+"""The SQL type of a result column, by the protocol's type code."""
 _DECIMAL_CODES, _TEMPORAL_CODES = (0, 246), (7, 10, 11, 12)
 _BINARY_CHARSET, _NO_SUCH_TABLE = 63, 1146
 _NOT_THE_ROW: Final = (
     *(1030, 1036, 1044, 1045, 1046, 1049, 1054, 1064, 1142, 1143, _NO_SUCH_TABLE),
     *(1227, 1288, 1290, 1449, 1471),
 )
-"""Rights, a missing table or column, a table that is broken or can't be written."""
+"""Error codes that are not a row's fault.
+
+They report missing privileges, a missing table or column, or a table that is broken or not
+writable.
+"""
 _ZONE_OFFSET: Final = """
 SELECT timestampdiff(MINUTE, utc_timestamp(), convert_tz(utc_timestamp(), '+00:00', @@global.time_zone))"""
 _TRIGGERS_AND_REFERENCES: Final = """
@@ -69,7 +73,7 @@ WHERE constraint_schema = coalesce(%s, database()) AND %s IN (table_name, refere
 
 
 def _type(spelled: str) -> Type:
-    """From a type as SHOW COLUMNS spells it."""
+    """Parse a type as SHOW COLUMNS prints it."""
     name = re.split(r"\W", spelled)[0]
     sizes = (
         []
@@ -102,8 +106,11 @@ def _type(spelled: str) -> Type:
 
 
 class MySql(Dialect):
-    """The session is strict. Its zone is a fixed offset, so that a TIMESTAMP is an instant in every
-    hour of the year: UTC for the source, and the server's present offset for the sink."""
+    """A connection to MariaDB or MySQL, in strict mode.
+
+    The session's time zone is a fixed offset, so that a TIMESTAMP is unambiguous even when the
+    clocks change. The source uses UTC, and the sink uses the server's current offset.
+    """
 
     name = "mysql"
     max_name_bytes = 64
@@ -127,13 +134,16 @@ class MySql(Dialect):
             self.driver.decoders.pop(code, None)
 
     def quote(self, name: str | TableName) -> str:
-        """See `Dialect`."""
+        """Quote an identifier with backticks."""
         if isinstance(name, TableName):
             return super().quote(name)
         return self.text("`" + name.replace("`", "``") + "`")
 
     def _send(self, cursor: Any, statement: str, values: Sequence[Any]) -> None:
-        """The server drops the connection of a statement that is too large."""
+        """Run a statement, or raise `DataError` if it exceeds `max_allowed_packet`.
+
+        The server would respond to such a statement by dropping the connection.
+        """
         text = cursor.mogrify(statement, self.bound_all(values))
         if len(text) * 4 > self._packet <= len(text.encode(errors="replace")) + 1:
             raise DataError(
@@ -142,7 +152,7 @@ class MySql(Dialect):
         cursor.execute(text)
 
     def bound(self, value: Any) -> Any:
-        """See `Dialect`."""
+        """Pass numbers as they are, and other values as text. Instants use the session's zone."""
         if isinstance(value, float | Decimal):
             return value
         if self._zone_minutes and isinstance(value, Timestamp) and value.zoned:
@@ -150,7 +160,7 @@ class MySql(Dialect):
         return str(value).removesuffix("Z")
 
     def columns(self, table: TableName) -> list[Column] | None:
-        """See `Dialect`."""
+        """Return a table's columns from SHOW FULL COLUMNS, or None if there is no such table."""
         try:
             found = self.query(f"SHOW FULL COLUMNS FROM {self.quote(table)}")
         except self.error as error:
@@ -168,7 +178,7 @@ class MySql(Dialect):
         return columns
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """Keys compare by their bytes, as they do in Kafka."""
+        """Return the type for a new column. Key columns compare byte by byte, as keys do in Kafka."""
         if kind.kind == "integer":
             fitting = (
                 n for n in ("smallint", "int", "bigint") if (kind.high or 0) < 2 ** (_BITS[n] - 1)
@@ -188,19 +198,19 @@ class MySql(Dialect):
         return made.but(name=f"{made} {text}")
 
     def named_type(self, spelled: str) -> Type:
-        """See `Dialect`."""
+        """Parse a type name, and apply this server version's range and rounding of times."""
         kind = _type(spelled)
         if kind.zoned and self._stamps_until_2106:
             kind = kind.but(high=2**32 * _SECOND - 1)
         return kind.but(floors=True) if self._floors and kind.step > 1 else kind
 
     def literal(self, kind: Type, value: Any) -> str:
-        """MySQL's long types take only an expression."""
+        """Format a default value. TEXT, BLOB and JSON columns accept it only as an expression."""
         text = self.text(self.driver.escape(self.bound_all([value])[0]))
         return f"({text})" if kind.name.endswith(("text", "blob", "json")) else text
 
     def broken_rule(self, error: Exception) -> Violation | None:
-        """See `Dialect`."""
+        """Return the kind of violated constraint, by MySQL's error code."""
         if error.args[0] in (1048, 1364) and (named := re.search("'(.*?)' ", error.args[1])):
             return Violation("not null", named[1])
         if error.args[0] in (1062, 1586):
@@ -210,7 +220,11 @@ class MySql(Dialect):
         return Violation("foreign key") if error.args[0] in (1216, 1217, 1451, 1452) else None
 
     def traits(self, table: TableName, key: Sequence[str]) -> Traits:
-        """ON DUPLICATE KEY UPDATE changes whichever row any unique index finds."""
+        """Derive a table's traits from its indexes, collations, engine, triggers and foreign keys.
+
+        ON DUPLICATE KEY UPDATE changes a row that any unique index matches. It is therefore used
+        only if the key is the table's sole unique index.
+        """
         name, unique = self.quote(table), dict[str, set[str]]()
         for row in self.query(f"SHOW INDEX FROM {name}"):
             if not int(row[1]):
@@ -231,12 +245,15 @@ class MySql(Dialect):
         return Traits(native and exact and not bound, native, not transactional, warning)
 
     def check_rights(self, table: TableName, rights: Sequence[str]) -> None:
-        """EXPLAIN needs the rights of its statement."""
+        """Check the DELETE privilege with EXPLAIN, which needs its statement's privileges."""
         if "DELETE" in rights:
             self.execute(f"EXPLAIN DELETE FROM {self.quote(table)} WHERE false")
 
     def follow_server_zone(self) -> None:
-        """The offset changes with daylight saving time, so the sink calls this for each batch."""
+        """Set the session's time zone to the server's current UTC offset.
+
+        The offset changes with daylight saving time, so the sink calls this for each batch.
+        """
         minutes = self.query(_ZONE_OFFSET)[0][0]
         minutes = minutes if minutes in _ZONE_MINUTES else 0
         if minutes != self._zone_minutes:
@@ -245,11 +262,11 @@ class MySql(Dialect):
             self._zone_minutes = minutes
 
     def definition(self, column: Column) -> str:
-        """See `Dialect`."""
+        """Return a column's definition, with the comment that marks it as created by the sink."""
         return f"{super().definition(column)} COMMENT '{OURS}'"
 
     def widen(self, table: TableName, old: Column, new: Column) -> None:
-        """See `Dialect`."""
+        """Check that every stored value fits the new type, and then change the column's type."""
         name, source = self.quote(old.name), self.quote(table)
         with closing(self.stream(f"SELECT {name} FROM {source}", ())) as cursor:
             while rows := cursor.fetchmany(10_000):
@@ -260,20 +277,21 @@ class MySql(Dialect):
         self.execute(f"ALTER TABLE {source} MODIFY COLUMN {self.definition(new)}")
 
     def on_conflict(self, key: Sequence[str], others: Sequence[str]) -> str:
-        """See `Dialect`."""
+        """Return the ON DUPLICATE KEY UPDATE clause."""
         return f"ON DUPLICATE KEY UPDATE {', '.join(f'{n} = VALUES({n})' for n in others or key)}"
 
     def is_about_row(self, error: Exception) -> bool:
-        """See `Dialect`."""
+        """Blame the row for any server error that is neither transient nor in `_NOT_THE_ROW`."""
         code = error.args[0] if error.args else None
         is_client = not isinstance(code, int) or 2000 <= code < 3000
         return not (is_client or is_passing(error) or code in _NOT_THE_ROW)
 
     def query_columns(self, query: str) -> list[Column]:
-        """See `Dialect`."""
+        """Return a query's columns, found by running it with LIMIT 0."""
         with closing(self.driver.cursor()) as cursor:
             self._send(cursor, f"SELECT * FROM ({query}\n) q LIMIT 0", ())
-            fields = cursor._result.fields  # the description lacks the character sets
+            # `cursor.description` lacks the character sets.
+            fields = cursor._result.fields
         columns = []
         for each in fields:
             spelled = "longblob" if each.charsetnr == _BINARY_CHARSET else "longtext"
@@ -285,38 +303,45 @@ class MySql(Dialect):
         return columns
 
     def selected(self, column: Column) -> str:
-        """The text of a FLOAT has only six digits, and BIT is sent as bytes."""
+        """Return the expression that selects a column.
+
+        FLOAT and BIT columns are converted by adding zero. Otherwise a FLOAT would arrive with only
+        six digits, and a BIT as bytes.
+        """
         name = self.quote(column.name)
         if column.type.kind == "float32":
             return f"{name} + 0e0"
         return f"{name} + 0" if column.type.name.startswith("bit") else name
 
     def stream(self, statement: str, values: Sequence[Any]) -> Cursor:
-        """See `Dialect`."""
+        """Start a query with an unbuffered cursor."""
         cursor = self.driver.cursor(require("pymysql.cursors", "mysql").SSCursor)
         self._send(cursor, statement, values)
         return cursor  # type: ignore[no-any-return]
 
     def now(self) -> Timestamp:
-        """See `Dialect`."""
+        """Return the server's current time."""
         return Timestamp.parse(self.query("SELECT utc_timestamp(6)")[0][0] + "Z")
 
     def server_time(self, at: Timestamp) -> Timestamp | None:
-        """See `Dialect`."""
+        """Convert an instant to local time in the server's global time zone."""
         text = self.query("SELECT convert_tz(%s, '+00:00', @@global.time_zone)", at)[0][0]
         return Timestamp.parse(text) if text else None
 
     def from_server_time(self, wall: Timestamp) -> Timestamp:
-        """The instant at which a clock in the server's own zone shows `wall`."""
+        """Convert a local time in the server's global time zone to an instant."""
         text = self.query("SELECT convert_tz(%s, @@global.time_zone, '+00:00')", wall)[0][0]
         return Timestamp.parse(f"{text or wall}Z")
 
     def identity(self, table: TableName | None) -> str:
-        """The server has no id that its replicas share."""
+        """Identify the database by its name only, because a server and its replicas share no id."""
         return f"database {(table and table.schema) or self.query('SELECT database()')[0][0]}"
 
     def next_number(self, table: TableName, column: str) -> int | None:
-        """information_schema may answer from a cache, and SHOW CREATE TABLE does not."""
+        """Return the table's next AUTO_INCREMENT value, or None if `column` is not that column.
+
+        It is read from SHOW CREATE TABLE, because information_schema may return a cached value.
+        """
         created = self.query(f"SHOW CREATE TABLE {self.quote(table)}")[0][1]
         if not re.search(rf"\n  {re.escape(self.quote(column) % ())} .* AUTO_INCREMENT", created):
             return None

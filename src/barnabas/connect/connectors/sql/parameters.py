@@ -1,6 +1,7 @@
-"""The parameters of a JDBC URL as options of the Python drivers.
+"""Translates the parameters of a JDBC URL to options of the Python drivers.
 
-Each works, is harmless tuning of a Java driver, or is refused: others can read files or load code.
+A parameter is either translated, or ignored as harmless tuning of a Java driver. All others are
+refused, because they could read files or load code.
 """
 
 from __future__ import annotations
@@ -46,9 +47,13 @@ _HARMLESS: Final = (
     *("testOnBorrow", "testOnReturn", "testWhileIdle", "validationQuery", "keepaliveTime"),
     *("timeBetweenEvictionRunsMillis", "minEvictableIdleTimeMillis"),
 )
-"""The zones tell a Java driver how to read a TIMESTAMP; here it is read as an instant."""
+"""The parameters that are ignored.
+
+They include the time zone parameters. A Java driver needs those to read a TIMESTAMP, but here it is
+always read as an instant.
+"""
 _OFF: Final = ("useSSL", "ssl", "requireSSL", "verifyServerCertificate", "tinyInt1isBit")
-"""With the value false, any database takes these."""
+"""Parameters that are accepted for any database if their value is false."""
 _POSTGRES_FILES: Final = ("sslrootcert", "sslcert", "sslkey")
 _POSTGRES_NAMES: Final = {
     **{
@@ -67,8 +72,10 @@ _SERVER_TYPES: Final = {
     "preferprimary": ("read-write", "any"),
     **dict.fromkeys(("prefersecondary", "preferslave"), ("read-only", "any")),
 }
-"""libpq's target_session_attrs for each round over the hosts. As pgjdbc does, these go by whether
-the session may write."""
+"""For each `targetServerType`, libpq's `target_session_attrs` in each pass over the hosts.
+
+As in pgjdbc, a server counts as a primary if the session may write.
+"""
 _NO_VALIDATION: Final = "org.postgresql.ssl.NonValidatingFactory"
 _MYSQL_MODES: Final = {
     "disabled": "disable",
@@ -109,7 +116,7 @@ NAMES: Final = sorted({ZERO_DATES, *(name for names in _KNOWN.values() for name 
 
 
 def unused_parameters(raw: Mapping[str, str]) -> dict[str, str]:
-    """What has no effect in a config's URL, or because of it, each with the reason."""
+    """Return the URL's ignored parameters, and the login settings that it overrides, with reasons."""
     login = {name: raw.get(f"connection.{name}", "").strip() for name in ("user", "password")}
     try:
         url = parse_url(raw.get("connection.url", "").strip(), *login.values())
@@ -124,7 +131,7 @@ def unused_parameters(raw: Mapping[str, str]) -> dict[str, str]:
 
 
 def _spelled(url: DatabaseUrl) -> dict[str, str]:
-    """The parameters under their usual names. MariaDB's driver ignores their case."""
+    """Return the parameters with their names in the usual case. MariaDB's driver ignores case."""
     if url.backend != "mariadb":
         return url.parameters
     usual = {name.lower(): name for name in (*_HARMLESS, *_OFF, *_KNOWN["mysql"])}
@@ -154,7 +161,7 @@ def _choice(given: Mapping[str, str], name: str, choices: Mapping[str, T]) -> T:
 
 
 def zero_dates(given: Mapping[str, str]) -> str:
-    """What a date of 0000-00-00 becomes: "null", "round" (0001-01-01) or "exception"."""
+    """Return what to do with a date of 0000-00-00: "null", "round" (to 0001-01-01) or "exception"."""
     choices = {"converttonull": "null", "round": "round", "exception": "exception"}
     return _choice(given, ZERO_DATES, choices) if ZERO_DATES in given else "exception"
 
@@ -169,24 +176,28 @@ def _postgresql(given: Mapping[str, str], context: Context) -> dict[str, Any]:
     if "sslmode" in given:
         options["sslmode"] = given["sslmode"].lower()
     options |= {name: str(context.path(given[name])) for name in _POSTGRES_FILES if name in given}
-    if seconds := _number(given, "socketTimeout"):  # for a server that is gone
+    if seconds := _number(given, "socketTimeout"):  # detects a dead server
         options |= {"tcp_user_timeout": str(seconds * 1000), "keepalives_idle": str(seconds)}
     return options
 
 
 def transaction_settings(url: DatabaseUrl, zone: str) -> dict[str, str]:
-    """PostgreSQL's settings for each transaction. Most of them fix the text form of values."""
+    """Return PostgreSQL's settings for each transaction. Most fix the text format of values."""
     settings = {"TimeZone": zone, "DateStyle": "ISO", "IntervalStyle": "iso_8601"}
     settings["extra_float_digits"] = "3"
     if schemas := url.parameters.get("currentSchema"):
         settings["search_path"] = schemas
-    if seconds := _number(url.parameters, "socketTimeout"):  # for a server that is slow
+    if seconds := _number(url.parameters, "socketTimeout"):  # limits a slow server
         settings["statement_timeout"] = str(seconds * 1000)
     return settings
 
 
 def _mysql_mode(given: Mapping[str, str], mariadb: bool) -> str:
-    """MariaDB's driver verifies the server unless told not to, and MySQL's only when told to."""
+    """Return the TLS mode that the parameters select, under libpq's name for it.
+
+    With TLS on, MariaDB's driver verifies the server by default. MySQL's verifies it only on
+    request.
+    """
     if "sslMode" in given:
         return _choice(given, "sslMode", _MYSQL_MODES)
     wanted = _flag(given, "useSSL", "useSsl", "ssl")
@@ -206,7 +217,7 @@ def _mysql_mode(given: Mapping[str, str], mariadb: bool) -> str:
 
 
 def mysql_options(given: Mapping[str, str], context: Context, mariadb: bool) -> dict[str, Any]:
-    """PyMySQL's arguments for TLS and time-outs, from a Java driver's. Raises `ConnectError`."""
+    """Translate a Java driver's TLS and timeout parameters for PyMySQL. Raises `ConnectError`."""
     zero_dates(given)
     seconds = _number(given, "connect_timeout") or math.ceil(
         _number(given, "connectTimeout") / 1000
@@ -228,14 +239,19 @@ def mysql_options(given: Mapping[str, str], context: Context, mariadb: bool) -> 
             tls.load_cert_chain(files["ssl_cert"], files.get("ssl_key"), password="")
     except OSError as error:
         raise ConnectError(f"a certificate or key can't be read as PEM: {error}") from None
-    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the certificates that MySQL makes itself fail it
+    # The certificates that MySQL generates for itself fail the strict checks.
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     tls.check_hostname = mode == "verify-full"
     tls.verify_mode = ssl.CERT_NONE if mode == "require" else ssl.CERT_REQUIRED
     return options | {"ssl": tls}
 
 
 def _check_names(given: Mapping[str, str], backend: str) -> None:
-    """A name that follows a password is not shown: it may be the password's end, after an &."""
+    """Raise `ConnectError` for an unsupported parameter.
+
+    The message omits a name that follows a password, because it may be the rest of a password that
+    contains &.
+    """
     known, follows_password = _KNOWN["mysql" if backend == "mariadb" else backend], False
     for number, (name, value) in enumerate(given.items(), 1):
         plain = value == "false" and name in _OFF
@@ -254,15 +270,19 @@ def _check_names(given: Mapping[str, str], backend: str) -> None:
 
 
 def login_options(backend: str, user: str | None, password: str | None) -> dict[str, Any]:
-    """PyMySQL would send a password as Latin-1, and Java's drivers send UTF-8."""
+    """Return the driver's login arguments.
+
+    PyMySQL gets the password as UTF-8 bytes, as Java's drivers send it. It would encode a string as
+    Latin-1.
+    """
     secret = password if backend == "postgresql" or password is None else password.encode()
     return {"user": user, "password": secret}
 
 
 def attempts(url: DatabaseUrl, context: Context) -> list[dict[str, Any]]:
-    """The keyword arguments of the driver's `connect` for each server, in the order to try them.
+    """Return the keyword arguments of the driver's `connect` for each server to try, in order.
 
-    Raises `ConnectError`.
+    Raises `ConnectError` if the URL has an unsupported or invalid parameter.
     """
     given = _spelled(url)
     _check_names(given, url.backend)

@@ -1,4 +1,4 @@
-"""PostgreSQL for the SQL source and sink."""
+"""The dialect of PostgreSQL, for the SQL source and sink."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ _CREATED: Final = {
 }
 _LAST_FIELD: Final = {"second": 1, "minute": 60_000_000, "hour": 3_600_000_000, "day": 2**64}
 _DRIVER_READS: Final = (16, 17, 20, 21, 23, 26, 700, 701, 25, 1042, 1043)
-"""Booleans, bytes, integers, floats and text."""
+"""The oids of the types that psycopg2 may convert: booleans, bytes, integers, floats and text."""
 _NOT_THE_ROW: Final = ("25", "28", "3D", "3F", "58", "XX", "42P01", "42703", "42P10", "42809")
 _COLUMNS: Final = """
 SELECT attname, atttypid, atttypmod, col_description(attrelid, attnum), attgenerated <> '', attnotnull,
@@ -80,11 +80,15 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
 WHERE c.oid >= 16384 AND relkind = 'r' AND relpersistence = 'p'
   AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT')
 ORDER BY relpages DESC LIMIT 100"""
-"""Users' objects begin at the oid 16384. The row of a system column is as old as its table."""
+"""Lists the largest readable user tables, with the transaction age of the oldest user table.
+
+Users' objects have oids from 16384. A table's age is taken from the catalog row of a system column,
+which is as old as the table.
+"""
 
 
 def _modified(name: str, spelled: str, modifier: int) -> Type:
-    """A built-in type with the limits of its modifier, as in varchar(10)."""
+    """Return a built-in type with the limits that its modifier sets, as in varchar(10)."""
     kind = _TYPES.get(name, Type("other"))
     if modifier < 0:
         return kind
@@ -104,7 +108,7 @@ def _modified(name: str, spelled: str, modifier: int) -> Type:
 
 
 def _text(value: Any) -> str:
-    """A checked value as PostgreSQL reads it."""
+    """Format a checked value in PostgreSQL's input syntax."""
     if isinstance(value, list):
         return f"{{{','.join(map(_item, value))}}}"
     if isinstance(value, Date | Timestamp) and not value.infinite:
@@ -128,7 +132,10 @@ def _item(value: Any) -> str:
 
 
 class PostgreSql(Dialect):
-    """Values go as text, which the column's own type reads: no cast takes part."""
+    """A connection to PostgreSQL.
+
+    Values are sent as text, which the column's type parses directly. No cast is involved.
+    """
 
     name = "postgresql"
     max_name_bytes = 63
@@ -141,7 +148,7 @@ class PostgreSql(Dialect):
         self._types: dict[tuple[int, int], Type] = {}
 
     def bound(self, value: Any) -> Any:
-        """See `Dialect`."""
+        """Convert a value to text in PostgreSQL's input syntax."""
         return _text(value)
 
     def _oid(self, table: TableName) -> int | None:
@@ -161,7 +168,7 @@ class PostgreSql(Dialect):
         return self._types[oid, modifier]
 
     def columns(self, table: TableName) -> list[Column] | None:
-        """See `Dialect`."""
+        """Return a table's columns from pg_attribute, or None if there is no such table."""
         if (found := self._oid(table)) is None:
             return None
         return [
@@ -170,7 +177,7 @@ class PostgreSql(Dialect):
         ]
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """Structs, maps and lists of them are JSON text."""
+        """Return the type for a new column. Structs, maps and lists of them become JSON text."""
         name = _CREATED.get(kind.kind, "text")
         if kind.kind == "list" and kind.item and kind.item.kind not in ("struct", "map"):
             item = self.stored(kind.item, key=key)
@@ -192,7 +199,7 @@ class PostgreSql(Dialect):
         return _TYPES[name].but(name=name)
 
     def named_type(self, spelled: str) -> Type:
-        """See `Dialect`."""
+        """Parse a type name, with its sizes and array brackets."""
         if spelled.endswith("[]"):
             return Type("list", item=self.named_type(spelled[:-2]), special=True, name=spelled)
         name, *sizes = re.findall(r"\w+", spelled)
@@ -200,12 +207,12 @@ class PostgreSql(Dialect):
         return _modified(name, spelled, packed + 4 if sizes else -1).but(name=spelled)
 
     def literal(self, kind: Type, value: Any) -> str:
-        """See `Dialect`."""
+        """Format a value as a literal, quoted by the server."""
         del kind
         return self.text(self.query("SELECT quote_literal(%s::text)", _text(value))[0][0])
 
     def broken_rule(self, error: Any) -> Violation | None:
-        """See `Dialect`."""
+        """Return the kind of violated constraint, by the error's SQLSTATE."""
         if error.pgcode == "23502" and error.diag.column_name:
             return Violation("not null", error.diag.column_name)
         if error.pgcode in ("23505", "23514") and error.diag.constraint_name:
@@ -213,7 +220,10 @@ class PostgreSql(Dialect):
         return Violation("foreign key") if error.pgcode in ("23503", "23001") else None
 
     def traits(self, table: TableName, key: Sequence[str]) -> Traits:
-        """A deferred constraint or a reference to the same table sees the rest of a transaction."""
+        """Read a table's traits from the catalog.
+
+        A deferred constraint, or a foreign key from the table to itself, makes it `checks_late`.
+        """
         del key
         found = self.query(_TRAITS, self._oid(table))
         independent, checks_late, secured = found[0] if found else (False, False, False)
@@ -229,29 +239,36 @@ class PostgreSql(Dialect):
         )
 
     def check_rights(self, table: TableName, rights: Sequence[str]) -> None:
-        """See `Dialect`."""
+        """Raise `ConnectError` if the user lacks one of the privileges on the table."""
         for right in rights:
             check = "has_table_privilege" if right == "DELETE" else "has_any_column_privilege"
             if not self.query(f"SELECT {check}(%s::oid, %s)", self._oid(table), right)[0][0]:
                 raise ConnectError(f"the user lacks the right {right} on the table {table}")
 
     def suspend_foreign_keys(self) -> None:
-        """The statement shows at once whether the user has the right."""
+        """Set `session_replication_role` for all later transactions.
+
+        The statement is also run right away, so that a missing privilege is reported at the start.
+        """
         super().suspend_foreign_keys()
         self.driver.settings["session_replication_role"] = "replica"
 
     def lock(self, table: TableName) -> None:
-        """See `Dialect`."""
+        """Take an advisory lock on the table's name until the transaction ends."""
         self.query("SELECT pg_advisory_xact_lock(hashtext(%s))", table.name)
 
     def claim(self, table: TableName, column: Column) -> None:
-        """See `Dialect`."""
+        """Add the comment that marks a column as created by the sink."""
         self.execute(
             f"COMMENT ON COLUMN {self.quote(table)}.{self.quote(column.name)} IS %s", [OURS]
         )
 
     def widen(self, table: TableName, old: Column, new: Column) -> None:
-        """Integers that meet fractions become numeric, which holds every value of both."""
+        """Change a column's type.
+
+        An integer column that must take fractions becomes numeric instead of float8, because
+        numeric holds both kinds of value exactly.
+        """
         del old
         name, kind = self.quote(new.name), new.type.name
         if kind.startswith("float8"):
@@ -260,7 +277,11 @@ class PostgreSql(Dialect):
         self.execute(f"ALTER TABLE {self.quote(table)} {change}")
 
     def is_about_row(self, error: Exception) -> bool:
-        """A trigger may refuse with any code."""
+        """Return whether a write failed because of a row.
+
+        An error that a trigger or a check option raises is blamed on the row, since a trigger may
+        use any code. Only the codes of transaction conflicts are excepted.
+        """
         code, origin = getattr(error, "pgcode", None), getattr(error, "diag", None)
         if code is None or origin is None:
             return False
@@ -269,7 +290,7 @@ class PostgreSql(Dialect):
         return not (is_passing(error) or code.startswith((*_NOT_THE_ROW, "42501")))
 
     def query_columns(self, query: str) -> list[Column]:
-        """See `Dialect`."""
+        """Return a query's columns, found by running it with LIMIT 0."""
         with closing(self.driver.cursor()) as cursor:
             self._send(cursor, f"SELECT * FROM ({query}\n) q LIMIT 0", ())
             found = list(cursor.description)
@@ -282,14 +303,14 @@ class PostgreSql(Dialect):
         return columns
 
     def selected(self, column: Column) -> str:
-        """An array is JSON, where JSON can hold it."""
+        """Return the expression that selects a column. Arrays are read as JSON where possible."""
         name, item = self.quote(column.name), column.type.item
         if item is None or item.kind in ("json", "other"):
             return name
         return f"CASE WHEN left({name}::text, 1) = '[' THEN {name}::text ELSE to_json({name})::text END"
 
     def stream(self, statement: str, values: Sequence[Any]) -> Cursor:
-        """See `Dialect`."""
+        """Start a query with a server-side cursor that returns most types as text."""
         extensions = require("psycopg2.extensions", "postgres")
         cursor = self.driver.cursor("connect")
         known = {*extensions.string_types, *self.driver.string_types} - {*_DRIVER_READS}
@@ -298,25 +319,29 @@ class PostgreSql(Dialect):
         return cursor  # type: ignore[no-any-return]
 
     def now(self) -> Timestamp:
-        """See `Dialect`."""
+        """Return the start time of the current transaction."""
         return Timestamp.of(self.query("SELECT now()")[0][0])
 
     def server_time(self, at: Timestamp) -> Timestamp:
-        """The default is the zone of the server, the database or the user."""
+        """Convert an instant to local time in the default zone of the server, database or user."""
         ours = self.driver.settings["TimeZone"]
         wall = self.query("SET LOCAL TimeZone TO DEFAULT; SELECT %s::timestamptz::timestamp", at)
         self.execute("SET LOCAL TimeZone TO %s", [ours])
         return Timestamp.of(wall[0][0])
 
     def is_named(self, name: str) -> bool:
-        """A pooler may have another name for the database."""
+        """Also accept the server's name for the database, which a pooler's may differ from."""
         if super().is_named(name):
             return True
         with self.transaction():
             return self.query("SELECT current_database()")[0][0] in (name, name.lower())
 
     def identity(self, table: TableName | None) -> str:
-        """A table that is dropped and created again has another oid. Views are often replaced."""
+        """Build an identity from the system identifier, the database's name and a table's oid.
+
+        A table that is dropped and created again gets a new oid. A view's oid is not used, because
+        views are often replaced.
+        """
         system = "unknown"
         if self.query("SELECT has_function_privilege('pg_control_system()', 'EXECUTE')")[0][0]:
             system = self.query("SELECT system_identifier FROM pg_control_system()")[0][0]
@@ -326,14 +351,16 @@ class PostgreSql(Dialect):
         return f"table {found[0][0]} in {text}" if found else text
 
     def was_upgraded(self, before: str, now: str) -> bool:
-        """pg_upgrade makes a younger system with the same oids, and moves the rows into it.
+        """Return whether the cluster was made from the earlier one by pg_upgrade.
 
-        Those rows keep their transaction ids, so they are older than any table. That is not so in a
-        cluster that was filled anew, whose tables may well have the same oids.
+        pg_upgrade creates a newer cluster with the same oids, and moves the rows into it. Those
+        rows keep their transaction ids, so they are older than any table. A cluster that was filled
+        from scratch may have the same oids too, but has no such rows.
         """
         (place, _, old), (same_place, _, new) = (t.rpartition(" system ") for t in (before, now))
         if place != same_place or not (old + new).isdecimal() or int(old) >= int(new):
-            return False  # an identifier begins with the time of initdb
+            # An upgrade gives a higher identifier, because it begins with the time of initdb.
+            return False
         for schema, name, age in self.query(_TABLES_AND_OLDEST_AGE):
             sample = f"SELECT xmin FROM ONLY {self.quote(TableName(schema, name))} LIMIT 1000"
             if self.query(f"SELECT 1 FROM ({sample}) s WHERE age(xmin) > %s LIMIT 1", age):
@@ -341,7 +368,7 @@ class PostgreSql(Dialect):
         return False
 
     def next_number(self, table: TableName, column: str) -> int | None:
-        """See `Dialect`."""
+        """Return the next value of the column's sequence, or None if it has no readable sequence."""
         query = (
             "SELECT coalesce(pg_sequence_last_value(s), 0) + 1 FROM "
             "(SELECT pg_get_serial_sequence(%s, %s)::regclass s) q WHERE has_sequence_privilege(s, 'SELECT')"

@@ -1,4 +1,26 @@
-"""Reads the new rows of one table or query, and keeps the position in it."""
+"""Polls one table or query for new rows, and keeps the position in it.
+
+Rows are read in the order of the mode's columns, and the position is their value in the last row
+sent. Each query selects the rows after it:
+
+| incrementing            number > last number
+| timestamp               timestamp > last timestamp
+| timestamp+incrementing  a later timestamp, or the same one with a higher number
+| bulk                    all rows; there is no position
+
+Three rules keep rows from being skipped:
+
+- Several rows can share a position, so it is stored only after the last of them has been sent. The
+  querier reads one row ahead to know that. After a crash, the earlier ones are repeated.
+- Timestamps are read only up to the last complete second, minus `timestamp.delay.interval.ms`,
+  because rows for the current second may still be written. `column_clock.py` finds that time for a
+  column without a zone.
+- An offset records its "identity": the columns, the database and, if it has no timestamp, the table
+  that it belongs to. The task fails if the identity changes, or if the table's counter has gone
+  back.
+
+Polling can't see a row that is committed after the position has passed it, nor a deleted row.
+"""
 
 from __future__ import annotations
 
@@ -30,15 +52,18 @@ IDENTITY: Final = "position_in"
 """The field of an offset that names the database, the table and the columns that it belongs to."""
 MIN_SCALE: Final = "numeric.query.min.scale"
 _WALL: Final = "timestamp_wall_micros"
-"""The column's own value, where the clocks of db.timezone never showed it."""
+"""The offset field that holds a column's raw local time, if no instant corresponds to it.
+
+That happens for a time that a clock change in `db.timezone` skips.
+"""
 _SECOND: Final = 1_000_000
 LIMITS: Final = re.compile("limit|fetch", re.IGNORECASE)
-"""Finds whether a query.suffix can cut the result short."""
+"""Matches a `query.suffix` that may limit the number of rows."""
 _FINAL_LIMIT: Final = re.compile(r"\b(limit\s+\d+|rows?\s+only)$", re.IGNORECASE)
 
 
 def column_mapping(entries: Sequence[str]) -> list[tuple[re.Pattern[str], list[str]]]:
-    """Entries of the form PATTERN:COLUMN or PATTERN:[COLUMN|COLUMN]. Raises `ValueError`."""
+    """Parse entries of the form PATTERN:COLUMN or PATTERN:[COLUMN|COLUMN]. Raises `ValueError`."""
     parts = [entry.rpartition(":") for entry in entries]
     if not all(pattern and names for pattern, _, names in parts):
         raise ValueError("write each as TABLE_PATTERN:COLUMN or TABLE_PATTERN:[COLUMN|COLUMN]")
@@ -48,7 +73,10 @@ def column_mapping(entries: Sequence[str]) -> list[tuple[re.Pattern[str], list[s
 
 
 class Querier:
-    """Its position is a timestamp and a number; either may be None."""
+    """Polls one table or query.
+
+    Its position is a timestamp (`_at`) and a number (`_number`). Either may be None.
+    """
 
     def __init__(
         self,
@@ -58,7 +86,7 @@ class Querier:
         table: TableName | None,
         own: bool,
     ) -> None:
-        """`table` is None for the query. It is `own` if it lies in the schema that is the default."""
+        """`table` is None for the `query` setting. `own` means it is in the default schema."""
         self._config, self._context, self._db, self._table = config, context, db, table
         self._zone, self._warned = ZoneInfo(config["db.timezone"]), set[str]()
         older = config["numeric.precision.mapping"] and "numeric.mapping" not in config.raw
@@ -81,7 +109,7 @@ class Querier:
         self._number: int | None = None
         self._at: Timestamp | None = None
         self._ahead: list[Sequence[Any]] = []
-        """The open query's next row."""
+        """The row that was read ahead from the open query, if there is one."""
         self._from_java = False
         self._clock = ColumnClock(db, self._zone, self._has_rows_between, self._warn)
         self._version: object = None
@@ -97,7 +125,10 @@ class Querier:
             self._context.log.warning("%s: %s", self._table or "The query", text)
 
     def _stored(self, own: bool) -> Position:
-        """Java's connector stores a table's qualified name."""
+        """Return the stored offset, or an empty one, and adopt its source partition.
+
+        Qualified table names are looked for too, because Java's connector stores those.
+        """
         table = self._table
         names: set[str] = set()
         self._partition: Position = {"query": "query"}
@@ -137,21 +168,29 @@ class Querier:
             self._at = self._local(Timestamp(initial * 1000, True))
 
     def _check_upgrade(self, identity: str) -> None:
-        """Raises `ConnectError` if a position with another identity is of other data."""
+        """Raise `ConnectError` unless an upgrade of the database explains a different identity."""
         if not self._db.was_upgraded(str(identity), self._identity):
             raise self._mismatch(f"it belongs to {identity}, and this is {self._identity}")
         self._context.log.info("The database was upgraded; polling goes on from the stored offset.")
 
     def _migrated(self, at: Timestamp) -> Timestamp:
-        """An offset without an identity has a MySQL TIMESTAMP as the server's clock showed it, unless
-        Java stored it. A query's may be from either, and then the earlier reading skips nothing."""
+        """Correct the timestamp of an offset without an identity, for a MySQL TIMESTAMP column.
+
+        Earlier releases stored the server's local time there, while Java stores the instant. A
+        query's offset could be from either, so the earlier of the two readings is used, which skips
+        no rows.
+        """
         if not isinstance(self._db, MySql) or not self._stamps[0].type.zoned or self._from_java:
             return at
         meant = self._db.from_server_time(at.in_zone(self._zone, zoned=False))
         return meant if self._table or meant.micros < at.micros else at
 
     def _check_counter(self) -> None:
-        """A table that was emptied or restored gives out numbers again that were read already."""
+        """Raise `ConnectError` if the table's counter has fallen back behind the stored position.
+
+        A table that was emptied or restored reuses numbers, and rows with those numbers would be
+        skipped.
+        """
         db, table, counter = self._db, self._table, self._counter
         if table is None or counter is None or self._number is None:
             return
@@ -171,7 +210,7 @@ class Querier:
         )
 
     def _describe(self) -> None:
-        """The table as it is now, so that new columns appear."""
+        """Read the current columns, so that new ones appear, and derive fields and identity."""
         config, db, table = self._config, self._db, self._table
         if table is None:
             self._columns = self._query_columns()
@@ -196,13 +235,15 @@ class Querier:
             raise ConnectError("timestamp.column.name must name a column of dates with times")
         self._counter = self._counting_column() if "incrementing" in config["mode"] else None
         ordered = [each.name for each in (*self._stamps, self._counter) if each]
-        # Rows of a table that was created again have later timestamps, but not higher numbers.
+        # With timestamps, the identity leaves out the table. If the table is created again, its
+        # rows still have later timestamps, whereas its numbers start again.
         place = db.identity(table if not self._stamps else None) if ordered else ""
         self._identity = f"{', '.join(ordered)} of {place}"
 
     def _query_columns(self) -> list[Column]:
         db = self._db
-        if db.name == "sqlite":  # describing an expression reads all rows
+        # Describing an expression reads all rows, so do it only when the schema has changed.
+        if db.name == "sqlite":
             before, self._version = self._version, db.query("PRAGMA schema_version")
             if before == self._version:
                 return self._columns
@@ -229,12 +270,12 @@ class Querier:
         return field
 
     def _mapped(self, setting: str) -> list[str]:
-        """The columns that a mapping gives this table."""
+        """Return the columns that a mapping setting assigns to this table."""
         entries = column_mapping(self._config[setting])
         return next((names for p, names in entries if any(map(p.fullmatch, self._names()))), [])
 
     def _names(self) -> list[str]:
-        """The table's name, then with its schema, then with its database too."""
+        """Return the table's names: TABLE, SCHEMA.TABLE and DATABASE.SCHEMA.TABLE."""
         table, connection = self._table, self._db.connection
         if table is None:
             return []
@@ -269,7 +310,8 @@ class Querier:
         known = {each.name.lower(): each for each in self._columns}
         found = ({each.name: each for each in self._columns}).get(name) or known.get(name.lower())
         if found is None and (bare := name.rpartition(".")[2].strip('"`')) != name:
-            return self._column(bare, required=required)  # Java needs `o.id` in a join
+            # Configs for Java qualify a column of a join, as in `o.id`.
+            return self._column(bare, required=required)
         if found is None:
             where = f"the table {self._table}" if self._table else "the query"
             raise ConnectError(f"{where} has no column {name!r}.{suggestion(name, known)}")
@@ -286,7 +328,7 @@ class Querier:
         return any(each.type.zoned for each in self._stamps)
 
     def _local(self, at: Timestamp) -> Timestamp:
-        """An instant in the terms of the timestamp's column."""
+        """Convert an instant to the column's form, which is local time if the column has no zone."""
         return at.in_zone(self._zone, zoned=self._is_zoned)
 
     def _offset(self) -> dict[str, Any]:
@@ -305,7 +347,7 @@ class Querier:
         return self._cursor is None
 
     def is_due(self) -> bool:
-        """Whether `fetch` has something to do."""
+        """Return whether a query is open or the poll interval has passed."""
         return self._cursor is not None or monotonic_ms() >= self._due_ms
 
     def close(self) -> None:
@@ -316,7 +358,10 @@ class Querier:
             self._db.driver.rollback()
 
     def fetch(self) -> Batch | None:
-        """The next rows, or a batch without any if only the position has moved."""
+        """Return the next batch of rows, starting a query if none is open.
+
+        The batch is empty if only the position has moved. Returns None if there is nothing new.
+        """
         config, size = self._config, self._config["batch.max.rows"]
         if self._cursor is None:
             identity = self._identity
@@ -351,7 +396,11 @@ class Querier:
             return None
 
     def _advance(self, rows: Sequence[Sequence[Any]]) -> None:
-        """A position is passed only once all its rows have been read: a join can repeat a number."""
+        """Move the position to the last of `rows` whose position the next row does not share.
+
+        A position may be stored only once all its rows are read. Even a number can repeat, in a
+        join.
+        """
         following = tuple(self._ahead[0][-2:]) if self._ahead else None
         last = next((row for row in reversed(rows) if tuple(row[-2:]) != following), None)
         if last is not None and self._counter is not None:
@@ -388,7 +437,11 @@ class Querier:
         return self._table is None and exact and kind.kind == "decimal" and kind.precision is None
 
     def _scaled(self, field: columns.Field, values: Sequence[str | None]) -> columns.Field:
-        """A computed number, such as a sum, gets a larger scale only for a value that needs it."""
+        """Return the field for a query's NUMERIC without a declared scale, such as a sum.
+
+        Its scale starts at `numeric.query.min.scale`, and grows only when a value needs more
+        places.
+        """
         # A task config from a release up to 0.2.0 lacks the setting.
         least = self._config[MIN_SCALE] if MIN_SCALE in self._config.raw else 0
         padding = "0" if least else ""
@@ -403,7 +456,11 @@ class Querier:
         return columns.Field(field.name, Schema.decimal(scale, optional=True), read)
 
     def _select(self) -> tuple[str, list[Any]]:
-        """The columns, then the timestamp and the number that order the rows."""
+        """Build the statement for the rows after the position, and its parameters.
+
+        It selects the columns to send, followed by the timestamp and the number that order the
+        rows.
+        """
         db, stamp, number = self._db, "NULL", "NULL"
         where, values = ["1 = 1"], list[Any]()
         if self._counter is not None:
@@ -428,7 +485,8 @@ class Querier:
         )
         position = [each for each in (stamp, number) if each != "NULL"]
         if self._counter and LIMITS.search(suffix) and self._key() != [self._counter.name]:
-            # The limit chooses positions, so that it can't part the rows that share one.
+            # Apply the limit in a subquery that selects positions, so that it can't separate rows
+            # that share a position.
             named = ", ".join(f"{each} AS p{at}" for at, each in enumerate(position))
             first = f"SELECT {named} {rows} ORDER BY {'1, 2' if position[1:] else '1'} {suffix}"
             rows += f" AND ({', '.join(position)}) IN (SELECT * FROM ({first}\n) f)"
@@ -455,19 +513,22 @@ class Querier:
         )
 
     def _limit(self) -> Timestamp:
-        """A whole second: a column without fractions can still get rows for the current one."""
+        """Return the exclusive upper bound for timestamps, rounded down to a second.
+
+        A column without fractional seconds can still get rows for the current second.
+        """
         now, delay = self._db.now(), self._config["timestamp.delay.interval.ms"] * 1000
         limit = Timestamp((now.micros - delay) // _SECOND * _SECOND, True)
         return limit if self._is_zoned else self._clock.passed_at(limit, now)
 
 
 def _of_query(column: Column) -> Column:
-    """Every integer of a query has 64 bits."""
+    """Widen a query's integer column to 64 bits."""
     return column._replace(type=types.INT64) if column.type.kind == "integer" else column
 
 
 def _read(field: columns.Field, values: Sequence[Any], bad: dict[int, DataError]) -> Sequence[Any]:
-    """A column's values as the field's. Rows with one that it can't hold are added to `bad`."""
+    """Convert a column's values for its field. A row whose value does not fit is added to `bad`."""
     read = field.read
     if read is None:
         return values

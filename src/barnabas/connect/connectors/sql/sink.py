@@ -1,4 +1,18 @@
-"""Inserts, upserts and deletes rows. It takes the settings of Confluent's, Aiven's and Debezium's sinks."""
+"""The SQL sink, which takes the settings of Confluent's, Aiven's and Debezium's JDBC sinks.
+
+The sink has no buffer, and stores no position in the database. `put` commits its batch before it
+returns, and the consumer group's offsets are committed later. After a crash some records are
+therefore written again, which is harmless for upserts and deletes.
+
+One kind of record holds back the offset: an update that lacks a large value, for a row that does
+not exist. `exact/orphans.py` explains these "orphans".
+
+With `pk.mode=kafka`, offsets are primary keys. A topic that was restored or rolled back reuses
+offsets, so the task checks for that before new records can replace unrelated rows.
+
+"The Java form" means `output.form=java`, in which names and types match those of the Java sink that
+`connector.class` names.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +64,7 @@ _SETTINGS: Final = (
         "insert.mode",
         "string",
         "insert",
-        "The statement.",
+        "The kind of statement that writes a record. multi is the same as insert.",
         choices=("insert", "upsert", "update", "multi"),
     ),
     Setting(
@@ -65,7 +79,7 @@ _SETTINGS: Final = (
         "pk.fields",
         "list",
         (),
-        "The key's fields; by default all of the record's key.",
+        "The fields of the primary key. The default is all fields of the record's key.",
         aliases=("primary.key.fields",),
     ),
     Setting(
@@ -76,20 +90,30 @@ _SETTINGS: Final = (
         aliases=("field.include.list",),
     ),
     Setting(
-        "field.exclude.list", "list", (), "Fields of the value to leave out, in the same form."
+        "field.exclude.list",
+        "list",
+        (),
+        "Fields of the value to leave out, as FIELD or TOPIC:FIELD.",
     ),
     Setting(
         "table.name.format",
         "string",
         "${topic}",
-        "The table, SCHEMA.TABLE or DATABASE.SCHEMA.TABLE.",
+        "The table to write to, as TABLE, SCHEMA.TABLE or DATABASE.SCHEMA.TABLE.",
         aliases=("collection.name.format",),
     ),
     Setting(
-        "table.name.normalize", "boolean", False, "Use _ for all but letters and digits of a topic."
+        "table.name.normalize",
+        "boolean",
+        False,
+        "In table names, replace each character of the topic other than ASCII letters and "
+        "digits with _.",
     ),
     Setting(
-        "topics.to.tables.mapping", "list", (), "TOPIC:TABLE for topics with a table of their own."
+        "topics.to.tables.mapping",
+        "list",
+        (),
+        "Pairs of TOPIC:TABLE, which override table.name.format for those topics.",
     ),
     Setting("auto.create", "boolean", False, "Create a table that is missing."),
     Setting("auto.evolve", "boolean", False, "Add columns that are missing."),
@@ -97,37 +121,40 @@ _SETTINGS: Final = (
         "schema.evolution",
         "string",
         "none",
-        "basic is auto.create and auto.evolve together.",
+        "The value basic turns on both auto.create and auto.evolve.",
         choices=("none", "basic"),
     ),
-    Setting("delete.enabled", "boolean", False, "A tombstone deletes its row."),
+    Setting("delete.enabled", "boolean", False, "Whether a tombstone deletes its row."),
     replace(TRUNCATE, java_default=False),
     ADJUSTMENTS,
     ON_RESTORE,
     Setting(
         "time.timezone",
         default=None,
-        doc="In the Java form of Confluent's sink, the zone in which a Time is stored.",
+        doc="The time zone in which a time of day is stored. It applies with "
+        "output.form=java, except under Debezium's class name.",
         choices=("UTC", "DB_TIMEZONE"),
     ),
     Setting(
         "foreign.keys.check",
         "boolean",
         True,
-        "false suspends foreign keys for the sink's writes; in PostgreSQL triggers too.",
+        "If false, foreign keys are not checked for the sink's writes. In PostgreSQL, "
+        "triggers are suspended too.",
     ),
     Setting(
         "replace.null.with.default",
         "boolean",
         True,
-        "In the Java form of Confluent's sink, write a field's default for null.",
+        "Whether to write a field's default value in place of null. It applies with "
+        "output.form=java, except under Debezium's class name.",
     ),
     NULL_VALUES,
     Setting(
         "quote.identifiers",
         "boolean",
         None,
-        "false is quote.sql.identifiers=never.",
+        "Setting this to false is the same as quote.sql.identifiers=never.",
         aliases=("sql.quote.identifiers",),
     ),
     Setting("batch.size", "int", 3000, "The most rows in one statement.", minimum=0),
@@ -135,7 +162,10 @@ _SETTINGS: Final = (
 
 
 def _is_debezium(config: Config) -> bool:
-    """Debezium's sink has other defaults, and reads change events as they are."""
+    """Return whether the config names Debezium's sink.
+
+    That sink has different defaults, and reads change events without a transform to unwrap them.
+    """
     return config.raw.get("connector.class", "").startswith("io.debezium.")
 
 
@@ -145,7 +175,10 @@ def _format(config: Config, topic: str) -> str:
 
 
 def _name_parts(config: Config, topic: str, *, java: bool) -> list[str]:
-    """A topic's table after its qualifiers. To Java's sinks, the dots of a topic separate too."""
+    """Return the parts of a topic's table name: any qualifiers, and then the table.
+
+    With `java`, dots in the topic's name also separate parts, as they do in Java's sinks.
+    """
     pattern = _format(config, topic)
     if config["table.name.normalize"]:
         topic = "".join(each if each.isascii() and each.isalnum() else "_" for each in topic)
@@ -157,7 +190,11 @@ def _name_parts(config: Config, topic: str, *, java: bool) -> list[str]:
 
 
 def _table_name(parts: Sequence[str], db: Dialect, *, java: bool) -> TableName:
-    """Raises `MismatchError` for a qualifier that Java's sink would fail on too."""
+    """Resolve a name's parts to a table in the connected database.
+
+    Raises `MismatchError` if a qualifier names another database, on which Java's sink would fail
+    too.
+    """
     *qualifiers, name = parts
     if len(qualifiers) == 2 and db.is_named(qualifiers[0]):
         del qualifiers[0]
@@ -172,7 +209,11 @@ def _table_name(parts: Sequence[str], db: Dialect, *, java: bool) -> TableName:
 
 
 class SqlSink(Sink):
-    """Writes records to SQL tables, at least once. With `insert.mode=upsert`, repeats change nothing."""
+    """Writes records to the tables of PostgreSQL, MySQL, MariaDB or SQLite.
+
+    Delivery is at least once. With `insert.mode=upsert`, a record that is delivered again changes
+    nothing.
+    """
 
     settings = (*CONNECTION, *_SETTINGS)
     unused = (
@@ -186,14 +227,15 @@ class SqlSink(Sink):
             "connection.pool.* connection.provider hibernate.c3p0.*", "A task has one connection."
         ),
         Unused(
-            "table.whitelist table.include.list", "It is a source's; `topics` chooses the tables."
+            "table.whitelist table.include.list",
+            "It is a setting of the source; `topics` chooses the tables.",
         ),
         Unused("table.types", "The sink writes to any table or view with the name."),
         Unused(
             "hibernate.dialect mssql.* dialect.sqlserver.*", "connection.url names the database."
         ),
         Unused("dialect.postgres.postgis.schema", "The column's own type reads a geometry."),
-        Unused("trim.sensitive.log", "Messages have only the first line of the database's."),
+        Unused("trim.sensitive.log", "Only the first line of a database's error is ever shown."),
         Unused("use.reduction.buffer dialect.postgres.unnest.insert.enabled hibernate.*_sql"),
     )
     refused = (
@@ -235,12 +277,15 @@ class SqlSink(Sink):
 
     @classmethod
     def ignored_settings(cls, raw: Mapping[str, str]) -> dict[str, str]:
-        """What has no effect in this config, with the reason. The worker removes and reports it."""
+        """Return the settings that have no effect in this config, each with the reason.
+
+        The worker removes and reports them.
+        """
         return ignored_by_java(raw) | unused_parameters(raw)
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Deletes and updates need a key."""
+        """Check the URL and the table names, and that deletes and updates have a primary key."""
         address_of(config, context)
         check_field_lists(config.raw)
         by_row = _is_debezium(config) and config["pk.mode"] in ("record_value", "record_header")
@@ -261,7 +306,10 @@ class SqlSink(Sink):
 
     @classmethod
     def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """The two forms have different tables for a topic with dots."""
+        """Infer `output.form` from which table exists.
+
+        This works only for a topic with dots, for which the two forms use different table names.
+        """
         del offsets
         for topic in config["topics"] if not config.raw.get("transforms") else ():
             names = {
@@ -277,7 +325,7 @@ class SqlSink(Sink):
         return None
 
     def start(self) -> None:
-        """Connect."""
+        """Connect to the database, and set up the writer."""
         config = self.config
         db = self._db = connect(config, self.context)
         basic = config["schema.evolution"] == "basic"
@@ -318,7 +366,11 @@ class SqlSink(Sink):
         )
 
     def change_policy(self) -> ChangePolicy:
-        """Debezium's sink reads change events, and skips the deletes that it does not apply."""
+        """Return which changes the sink applies.
+
+        Under Debezium's class name, it unwraps change events, and by default skips deletes that are
+        not enabled.
+        """
         config, nulls = self.config, self.config[NULL_VALUES.name]
         return ChangePolicy(
             keyed=self._rules.keyed,
@@ -335,7 +387,7 @@ class SqlSink(Sink):
         )
 
     def _route(self, topic: str, source: Mapping[str, Any]) -> str:
-        """With `${source.*}`, a record's topic becomes the name of its table."""
+        """Fill in `${source.*}` in the table's name. The result replaces the record's topic."""
 
         def field(found: re.Match[str]) -> str:
             if not isinstance(source, dict) or source.get(found[1]) is None:
@@ -351,7 +403,10 @@ class SqlSink(Sink):
             self._db.close()
 
     def open(self, partitions: Sequence[TopicPartition]) -> None:
-        """Find a missing table or right before the first record does. A transform may rename topics."""
+        """Check tables and privileges before any record arrives, so that a problem shows early.
+
+        The check is skipped if transforms or `${source.*}` could change the tables' names.
+        """
         assert self._db is not None
         config, mode = self.config, self.config["insert.mode"]
         rights = {"upsert": ["INSERT", "UPDATE"], "update": ["UPDATE"]}.get(mode, ["INSERT"])
@@ -364,7 +419,7 @@ class SqlSink(Sink):
                 self._writer.check(self._table(topic), rights)
 
     def put(self, batch: Batch) -> None:
-        """A row that the database refuses is a bad record, and the others are written."""
+        """Write a batch. A row that the database refuses is reported, and the rest is written."""
         assert self._db is not None
         config, only = self.config, self._listed("fields.whitelist", batch)
         excluded, zone = self._listed("field.exclude.list", batch), ZoneInfo(config["db.timezone"])
@@ -385,7 +440,11 @@ class SqlSink(Sink):
         self.context.unfinished = bool(self._writer.orphans)
 
     def _with_local_times(self, batch: Batch, zone: ZoneInfo) -> Batch:
-        """Confluent's connectors move a time of day by `db.timezone`, and other sources don't."""
+        """Shift the batch's times of day from UTC to `db.timezone`, if `time.timezone` says so.
+
+        Confluent's source and sink both shift such times, but other sources don't. The task
+        therefore fails if it matters and the setting is missing.
+        """
         choice, shift = self.config["time.timezone"], zone.utcoffset(EPOCH.replace(tzinfo=None))
         fields = batch.value_schema.fields if batch.value_schema else ()
         names = [name for name, each in fields if each.name == TIME_NAME]
@@ -407,7 +466,10 @@ class SqlSink(Sink):
         return replace(batch, values=rows)
 
     def _check_coordinates(self, table: str, name: TopicPartition, offsets: Sequence[int]) -> None:
-        """A restored or rolled back topic uses offsets again, and with pk.mode=kafka they are keys."""
+        """With `pk.mode=kafka`, fail if new records would get the keys of unrelated rows.
+
+        That happens if the topic was restored or rolled back, and uses offsets again.
+        """
         context, (topic, partition) = self.context, name
         stored = commit = self._written.get((table, name))
         if stored is None:
@@ -420,7 +482,8 @@ class SqlSink(Sink):
                 and commit
                 and commit.timestamp_ms != stored.timestamp_ms
             ):
-                verdict = context.locate(topic, commit)  # the table ends at another record
+                # The table's last row is not the last committed record, so check the commit too.
+                verdict = context.locate(topic, commit)
             if verdict.kinship is not Kinship.OURS:
                 found = (
                     f"the table {table}, whose keys the new records would get too, has rows up to "
@@ -437,7 +500,11 @@ class SqlSink(Sink):
     def _stored_position(
         self, table: str, name: TopicPartition, commit: Position | None
     ) -> Position:
-        """Rows have no topic id or timestamp, so the last commit says which history they are of."""
+        """Return the position after a partition's last row in the table.
+
+        Rows have no topic id or timestamp, so these are taken from the consumer group's last
+        commit.
+        """
         context = self.context
         last = self._writer.last_offset(table, self.config["pk.fields"] or COORDINATES, name)
         commit = commit or Position(None, name[1], 0, valid_ms=0)
@@ -448,20 +515,23 @@ class SqlSink(Sink):
         return commit._replace(history=history, offset=end, timestamp_ms=timestamp)
 
     def tick(self) -> None:
-        """Report the updates that lack both a large value and a row to keep it from."""
+        """Report the orphans that have waited too long as bad records."""
         self._writer.orphans.report_overdue(self.context, monotonic_ms())
 
     def pre_commit(self, offsets: Offsets) -> Offsets:
-        """Not past a record that is neither written nor reported."""
+        """Hold back the offsets at the first orphan, which is neither written nor reported yet."""
         return self._writer.orphans.safe(offsets)
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        """Their next reader gets the records that wait."""
+        """Drop the orphans and positions of revoked partitions. The orphans are read again."""
         self._writer.orphans.forget((), partitions)
         self._written = {key: at for key, at in self._written.items() if key[1] not in partitions}
 
     def _listed(self, setting: str, batch: Batch) -> frozenset[str]:
-        """In TOPIC:FIELD, the topic may have its name from before or after the transforms."""
+        """Return the fields that a list setting names for this batch.
+
+        In a TOPIC:FIELD entry, the topic may have its name from before or after the transforms.
+        """
         topics = (batch.topic, batch.origin[0] if batch.origin else batch.topic)
         return frozenset(
             each.removeprefix(f"{topic}:") for each in self.config[setting] for topic in topics

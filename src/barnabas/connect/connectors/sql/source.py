@@ -1,4 +1,8 @@
-"""Polls tables or a query for new rows."""
+"""The SQL source: chooses the tables, divides them among the tasks, and polls them in turn.
+
+A task has one connection, and one `Querier` for each table or query. `querier.py` explains how the
+position is kept.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,7 @@ _TABLE_TYPES: Final = ("TABLE", "VIEW", "PARTITIONED TABLE", "MATERIALIZED VIEW"
 _RELATIONS: Final = """
     SELECT relname, strpos('rvpmf', relkind::text) FROM pg_class
     JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = %s"""
-"""With the number of each one's type."""
+"""Lists a schema's relations, each with its type's position in `_TABLE_TYPES`, counted from 1."""
 _SYSTEM_SCHEMAS: Final = ("information_schema", "mysql", "performance_schema", "sys")
 
 
@@ -58,65 +62,119 @@ def _patterns(texts: Sequence[str]) -> list[Any]:
 
 
 class SqlSource(Source):
-    """Polls SQL tables or a query for rows. Polling sees neither deletes nor late commits."""
+    """Polls tables, or a query, in PostgreSQL, MySQL, MariaDB or SQLite for new rows.
+
+    Polling can't see deletes. It also misses a row that is committed after rows with a later
+    timestamp or a higher number have been read.
+    """
 
     settings = (
         *CONNECTION,
         OUTPUT_FORM,
         Setting("mode", doc="How new rows are found.", choices=_MODES),
-        Setting("incrementing.column.name", "string", "", "By default the integer primary key."),
-        Setting("incrementing.initial", "long", -1, "Begin after this number; -1 for all rows."),
+        Setting(
+            "incrementing.column.name",
+            "string",
+            "",
+            "The column whose numbers increase. The default is the integer primary key.",
+        ),
+        Setting(
+            "incrementing.initial",
+            "long",
+            -1,
+            "Without a stored offset, begin after this number. -1 reads all rows.",
+        ),
         Setting(
             "incrementing.column.mapping",
             "list",
             (),
-            "TABLE_PATTERN:COLUMN,...",
+            "The incrementing column of each table, as a list of TABLE_PATTERN:COLUMN.",
             check=column_mapping,
         ),
         Setting(
             "timestamp.columns.mapping",
             "list",
             (),
-            "TABLE_PATTERN:[COLUMN|COLUMN],...",
+            "The timestamp columns of each table, as a list of TABLE_PATTERN:[COLUMN|COLUMN].",
             check=column_mapping,
         ),
-        Setting("timestamp.column.name", "list", (), "The first of these that is not null counts."),
+        Setting(
+            "timestamp.column.name",
+            "list",
+            (),
+            "The timestamp columns. In each row, the first one that is not null is used.",
+        ),
         Setting(
             "timestamp.initial",
             "long",
             0,
-            "Where to begin, in ms; -1 for now.",
+            "Without a stored offset, begin at this time, in milliseconds since 1970. -1 "
+            "means now.",
             minimum=-1,
             aliases=("timestamp.initial.ms",),
         ),
-        Setting("timestamp.delay.interval.ms", "long", 0, "How long commits may take.", minimum=0),
+        Setting(
+            "timestamp.delay.interval.ms",
+            "long",
+            0,
+            "Read a row only when its timestamp is this old, so that slow transactions can "
+            "commit first.",
+            minimum=0,
+        ),
         Setting("table.whitelist", "list", (), "The names of the tables to read."),
         Setting("table.blacklist", "list", (), "The names of tables to leave out."),
-        Setting("table.include.list", "list", (), "Patterns of tables to read.", check=_patterns),
-        Setting("table.exclude.list", "list", (), "Patterns to leave out.", check=_patterns),
-        Setting("table.types", "list", ("TABLE",), "What counts.", choices=_TABLE_TYPES),
-        Setting("schema.pattern", "string", None, "The schema; % stands for any text."),
         Setting(
-            "catalog.pattern", "string", None, "MySQL's database. Others have only that of the URL."
+            "table.include.list",
+            "list",
+            (),
+            "Regular expressions of the tables to read.",
+            check=_patterns,
+        ),
+        Setting(
+            "table.exclude.list",
+            "list",
+            (),
+            "Regular expressions of the tables to leave out.",
+            check=_patterns,
+        ),
+        Setting(
+            "table.types", "list", ("TABLE",), "The kinds of table to read.", choices=_TABLE_TYPES
+        ),
+        Setting("schema.pattern", "string", None, "The schema to read from. % matches any text."),
+        Setting(
+            "catalog.pattern",
+            "string",
+            None,
+            "In MySQL, the database to read from. Other systems read only the database in the URL.",
         ),
         Setting(
             "query", "string", "", "A SELECT to read instead of tables.", aliases=("query.masked",)
         ),
         Setting(
-            "query.suffix", "string", "", "Goes at the end of each statement, such as LIMIT 1000."
+            "query.suffix", "string", "", "Text to append to each statement, such as LIMIT 1000."
         ),
-        Setting("topic.prefix", "string", "", "Goes before a table's name; a query's whole topic."),
+        Setting(
+            "topic.prefix",
+            "string",
+            "",
+            "The text before the table's name in a topic's name. With a query, it is the "
+            "entire name.",
+        ),
         Setting("poll.interval.ms", "long", 5000, "The wait between two queries.", minimum=0),
         Setting("batch.max.rows", "int", 1000, "The most rows in one batch.", minimum=1),
         Setting(
             "numeric.mapping",
             "string",
             "none",
-            "best_fit uses int and float.",
+            "How NUMERIC columns are sent. With best_fit, they become integers or doubles "
+            "where those fit.",
             choices=("none", "precision_only", "best_fit", "best_fit_eager_double", "string"),
         ),
         Setting(
-            "numeric.precision.mapping", "boolean", False, "Older: numeric.mapping=precision_only."
+            "numeric.precision.mapping",
+            "boolean",
+            False,
+            "An older way to set numeric.mapping=precision_only.",
         ),
         Setting(
             "numeric.unbounded.scale",
@@ -130,8 +188,9 @@ class SqlSource(Source):
             MIN_SCALE,
             "int",
             20,
-            "In Barnabas's form, the scale of a query's NUMERIC that declares none, unless a value "
-            "needs more. A connector that release 0.2.0 or earlier ran keeps 0.",
+            "With output.form=barnabas, the minimum scale of a query's NUMERIC that declares "
+            "none. The scale grows if a value needs more. The default stays 0 for a connector "
+            "that has run on release 0.2.0 or earlier.",
             minimum=0,
             maximum=1000,
         ),
@@ -139,18 +198,24 @@ class SqlSource(Source):
             "time.precision.mode",
             "string",
             None,
-            "Unset: Connect's types, with microseconds in a header. connect cuts to milliseconds; "
-            "adaptive is Debezium's types, and isostring the database's text.",
+            "How times are sent. If unset, they have Connect's types, and a header carries "
+            "the microseconds. connect truncates to milliseconds, adaptive uses Debezium's "
+            "types, and isostring sends the database's text.",
             choices=("connect", "adaptive", "isostring"),
         ),
         Setting(
             "timestamp.granularity",
             "string",
             "connect_logical",
-            "Timestamps as plain numbers or text.",
+            "Whether timestamps are sent in a logical type, or as plain numbers or text.",
             choices=GRANULARITIES,
         ),
-        Setting("validate.non.null", "boolean", True, "Refuse a mode's column that allows null."),
+        Setting(
+            "validate.non.null",
+            "boolean",
+            True,
+            "Whether to fail if the incrementing or timestamp column allows null.",
+        ),
     )
     accepted = ("tables",)
     unused = (
@@ -176,7 +241,10 @@ class SqlSource(Source):
 
     @classmethod
     def ignored_settings(cls, raw: Mapping[str, str]) -> dict[str, str]:
-        """What has no effect in this config, with the reason. The worker removes and reports it."""
+        """Return the settings that have no effect in this config, each with the reason.
+
+        The worker removes and reports them.
+        """
         ignored, url = unused_parameters(raw), raw.get("connection.url", "")
         names_database = re.match(r"jdbc:(mysql|mariadb)://[^/]*/[^?]", url)
         if names_database and raw[OUTPUT_FORM.name] == JAVA and raw.get("schema.pattern"):
@@ -187,7 +255,7 @@ class SqlSource(Source):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """The mode needs its columns."""
+        """Check the URL, and that the settings which the mode and the query need are present."""
         address_of(config, context)
         if "timestamp" in config["mode"] and not (
             config["timestamp.column.name"] or config["timestamp.columns.mapping"]
@@ -203,7 +271,11 @@ class SqlSource(Source):
 
     @classmethod
     def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """Barnabas's offsets name their database, and Java's partitions have qualified names."""
+        """Infer `output.form` from the stored offsets.
+
+        Only Barnabas's offsets name their database. Java's source partitions have qualified table
+        names.
+        """
         del config, context
         if any(IDENTITY in (offset or ()) for _, offset in offsets):
             return BARNABAS
@@ -211,13 +283,19 @@ class SqlSource(Source):
 
     @classmethod
     def earlier_defaults(cls, config: Config) -> dict[str, str]:
-        """The defaults of releases up to 0.2.0 that matter to this config; see `output_forms`."""
+        """Return the defaults of releases up to 0.2.0 that matter to this config.
+
+        `runtime/output_forms.py` applies them to a connector that such a release has run.
+        """
         matters = config["query"] and "postgres" in config["connection.url"]
         return {MIN_SCALE: "0"} if matters and not config.java_form else {}
 
     @classmethod
     def topics_without_offsets(cls, config: Config, context: Context) -> list[str]:
-        """In bulk mode only the topics show that the connector has run; see `output_forms`."""
+        """Return the topics that the connector writes in bulk mode, which stores no offsets.
+
+        Only these topics can show `runtime/output_forms.py` that the connector has run before.
+        """
         if config["mode"] != "bulk":
             return []
         tables = [""] if config["query"] else _chosen_tables(config, context)
@@ -228,7 +306,7 @@ class SqlSource(Source):
 
     @classmethod
     def task_configs(cls, config: Config, context: Context) -> Sequence[Mapping[str, str]]:
-        """Divide the tables."""
+        """Divide the tables among the tasks. A query gets a single task."""
         if config["query"]:
             return [{"tables": "[null]", MIN_SCALE: str(config[MIN_SCALE])}]
         tables = _chosen_tables(config, context)
@@ -252,7 +330,7 @@ class SqlSource(Source):
                 self._queriers.append(Querier(config, self.context, db, table, own))
 
     def poll(self) -> Batch | None:
-        """The next batch of the running query, or of the next that is due."""
+        """Return the next batch of the open query, or start the next query that is due."""
         assert self._db is not None
         with explained(), self._db.explained():
             for _ in range(len(self._queriers)):
@@ -274,7 +352,7 @@ class SqlSource(Source):
 
 
 class _Catalog:
-    """The tables of a database, under each name that a config may have for them."""
+    """Lists a database's tables, each with all the names by which a config may refer to it."""
 
     def __init__(self, config: Config, connection: Any, types: Sequence[str]) -> None:
         self._types, self._inspector = types, sa.inspect(connection)
@@ -314,7 +392,7 @@ class _Catalog:
         }
 
     def all_tables(self) -> dict[TableName, set[str]]:
-        """Those of every schema that the pattern allows."""
+        """Return the tables of every schema that the pattern allows."""
         like = compile_pattern(".*".join(map(re.escape, (self.pattern or "%").split("%"))))
         schemas = filter(
             like.fullmatch, set(self._inspector.get_schema_names()) - {*_SYSTEM_SCHEMAS}
@@ -325,7 +403,7 @@ class _Catalog:
 
 
 def _matching(entry: Any, tables: Mapping[TableName, set[str]]) -> list[TableName]:
-    """The tables of a name or a pattern."""
+    """Return the tables that a name or a compiled pattern matches."""
     if isinstance(entry, str):
         spellings = {entry, ".".join(name_parts(entry))}
         return [table for table, forms in tables.items() if spellings & forms]
@@ -333,7 +411,7 @@ def _matching(entry: Any, tables: Mapping[TableName, set[str]]) -> list[TableNam
 
 
 def _other_type(entry: Any, config: Config, connection: Any) -> str | None:
-    """The advice for an entry that matches only what `table.types` leaves out."""
+    """Return advice if an entry matches only a kind of table that `table.types` leaves out."""
     for kind in (each for each in _TABLE_TYPES if each not in config["table.types"]):
         catalog = _Catalog(config, connection, [kind])
         if found := _matching(entry, catalog.all_tables()):
@@ -343,7 +421,10 @@ def _other_type(entry: Any, config: Config, connection: Any) -> str | None:
 
 
 def _chosen_tables(config: Config, context: Context) -> list[str | TableName]:
-    """An entry that matches nothing in the default schema is looked for in the others."""
+    """Return the tables that the config selects. Those in the default schema are plain names.
+
+    An entry that matches nothing in the default schema is looked for in the other schemas.
+    """
     wanted = [*config["table.whitelist"], *_patterns(config["table.include.list"])]
     with explained(), open_engine(config, context).connect() as connection:
         catalog = _Catalog(config, connection, config["table.types"])

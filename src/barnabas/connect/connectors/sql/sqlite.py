@@ -1,7 +1,8 @@
-"""SQLite for the SQL source and sink.
+"""The dialect of SQLite, for the SQL source and sink.
 
-A column takes a value of any type, but its affinity converts some on the way in: 007 becomes 7 in a
-column of integers, and a long decimal becomes a float. Those values are refused.
+An SQLite column accepts values of any type, but its affinity converts some of them. For example,
+007 becomes 7 in an integer column, and a long decimal becomes a float. The sink refuses values that
+would be changed in this way.
 """
 
 from __future__ import annotations
@@ -79,7 +80,7 @@ def _fit(affinity: str, value: Any, zone: tzinfo) -> Any:
 
 @lru_cache(maxsize=256)
 def _type(declared: str) -> Type:
-    """By SQLite's rules for the affinity of a declared type."""
+    """Return the type that the sink checks values against, by SQLite's rules for affinity."""
     rules = (
         ("INT", "NUMERIC"),
         ("CHAR|CLOB|TEXT", "TEXT"),
@@ -95,7 +96,11 @@ def _type(declared: str) -> Type:
 
 @lru_cache(maxsize=256)
 def _counting_type(declared: str) -> Type:
-    """Connect's times become milliseconds since 1970, and Debezium's stay as the record has them."""
+    """Return a type like `_type`, but one that stores times as numbers.
+
+    Connect's times become milliseconds since 1970. Debezium's keep the value that they have in the
+    record.
+    """
     kind = _type(declared)
 
     def fit(value: Any, zone: tzinfo) -> Any:
@@ -110,7 +115,7 @@ def _counting_type(declared: str) -> Type:
 
 
 def _read_type(declared: str) -> Type:
-    """What a declared type says about the values, for the source."""
+    """Return the type in which the source reads a column, judging by its declared type."""
     kind = next((kind for words, kind in _READ_AS if re.search(words, declared, re.I)), types.TEXT)
     sizes = [int(each) for each in re.findall(r"\d+", declared)]
     if kind.kind == "decimal" and sizes:
@@ -125,10 +130,10 @@ class Sqlite(Dialect):
     mark = "?"
     max_values = 30_000
     counts_times = False
-    """Times are numbers, as Confluent's sink and Java's driver write them."""
+    """Whether times are stored as numbers, as Confluent's sink and Java's driver write them."""
 
     def bound(self, value: Any) -> Any:
-        """See `Dialect`."""
+        """Pass floats as they are, and other values as text."""
         return value if isinstance(value, float) else str(value)
 
     def _described(self, table: TableName) -> list[Any]:
@@ -136,7 +141,7 @@ class Sqlite(Dialect):
         return self.query(query, table.name, table.schema or "main")
 
     def columns(self, table: TableName) -> list[Column] | None:
-        """See `Dialect`."""
+        """Return a table's columns for writing, or None if there is no such table."""
         found = self._described(table)
         return [
             Column(
@@ -146,7 +151,7 @@ class Sqlite(Dialect):
         ] or None
 
     def read_columns(self, table: TableName) -> list[Column] | None:
-        """See `Dialect`."""
+        """Return a table's columns for reading, or None if there is no such table."""
         found = self._described(table)
         return [
             Column(name, _read_type(kind), nullable=not required)
@@ -155,7 +160,7 @@ class Sqlite(Dialect):
         ] or None
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """Decimals are text, which keeps their digits."""
+        """Return the type for a new column. Decimals are stored as text, which keeps their digits."""
         del key
         if kind.kind == "integer":
             high = kind.high or 0
@@ -163,16 +168,20 @@ class Sqlite(Dialect):
         return _type(_CREATED.get(kind.kind, "TEXT"))
 
     def named_type(self, spelled: str) -> Type:
-        """See `Dialect`."""
+        """Return the type for a declared type name."""
         return _counting_type(spelled) if self.counts_times else _type(spelled)
 
     def literal(self, kind: Type, value: Any) -> str:
-        """See `Dialect`."""
+        """Format a value as a literal, quoted by SQLite."""
         del kind
         return str(self.query("SELECT quote(?)", value)[0][0])
 
     def broken_rule(self, error: Exception) -> Violation | None:
-        """SQLite checks foreign keys only for a session that asks for it."""
+        """Return the kind of violated constraint, by the error's text.
+
+        Foreign keys don't occur here, because SQLite checks them only in a session that turns them
+        on.
+        """
         text = str(error)
         if text.startswith("NOT NULL"):
             return Violation("not null", text.rpartition(".")[2])
@@ -181,7 +190,7 @@ class Sqlite(Dialect):
         return Violation("check") if text.startswith("CHECK") else None
 
     def traits(self, table: TableName, key: Sequence[str]) -> Traits:
-        """See `Dialect`."""
+        """Treat rows as independent unless the table's SQL has something that could link them."""
         del key
         query = (
             "SELECT sql FROM sqlite_master WHERE tbl_name = ? COLLATE NOCASE AND sql IS NOT NULL"
@@ -190,17 +199,20 @@ class Sqlite(Dialect):
         return Traits(not re.search("UNIQUE|TRIGGER|REFERENCES|COLLATE|VIEW", text, re.I))
 
     def lock(self, table: TableName) -> None:
-        """See `Dialect`."""
+        """Take the write lock of the entire database until the transaction ends."""
         del table
         self.execute("BEGIN IMMEDIATE")
 
     def is_about_row(self, error: Exception) -> bool:
-        """See `Dialect`."""
+        """Blame the row for constraint violations, data errors and malformed JSON."""
         refused = type(error).__name__ in ("IntegrityError", "DataError")
         return refused or "malformed JSON" in str(error)
 
     def query_columns(self, query: str) -> list[Column]:
-        """An expression has no declared type, so all its values are looked at."""
+        """Return a query's columns, found through a temporary view.
+
+        An expression has no declared type, so its type is inferred from all its values.
+        """
         self.execute(f"CREATE TEMP VIEW connect_query AS {query}")
         try:
             columns = []
@@ -212,7 +224,8 @@ class Sqlite(Dialect):
                     )
                     found = tuple(row[0] for row in self.query(kinds) if row[0] != "null")
                     kind = _BY_STORAGE.get(found, types.TEXT)
-                elif kind.kind not in ("integer", "float64"):  # a query's values go as stored
+                elif kind.kind not in ("integer", "float64"):
+                    # A query's values are sent in the type in which SQLite stores them.
                     stored = {"decimal": types.FLOAT64, "boolean": types.INT64}
                     kind = stored.get(kind.kind, types.TEXT)
                 columns.append(Column(name, kind))
@@ -221,26 +234,29 @@ class Sqlite(Dialect):
             self.execute("DROP VIEW connect_query")
 
     def stream(self, statement: str, values: Sequence[Any]) -> Cursor:
-        """See `Dialect`."""
+        """Start a query, and return its cursor."""
         cursor = self.driver.cursor()
         self._send(cursor, statement, values)
         return cursor  # type: ignore[no-any-return]
 
     def comparable(self, stamp: str) -> str:
-        """Times are text, in whatever form they were written."""
+        """Normalise a timestamp for comparison, because SQLite keeps it as text in any format."""
         return f"strftime('%Y-%m-%d %H:%M:%f', {stamp})"
 
     def now(self) -> Timestamp:
-        """See `Dialect`."""
+        """Return the worker's current time, since SQLite has no server."""
         return Timestamp.of(datetime.now(UTC))
 
     def identity(self, table: TableName | None) -> str:
-        """The file's name without its folder, which may move."""
+        """Identify the database by its file's name. The folder is left out, because it may move."""
         del table
         return f"file {Path(self.connection.engine.url.database).name}"
 
     def next_number(self, table: TableName, column: str) -> int | None:
-        """Without AUTOINCREMENT, the numbers of the newest rows are used again once they are deleted."""
+        """Return the next value of an INTEGER PRIMARY KEY, or None for any other column.
+
+        Without AUTOINCREMENT, SQLite reuses the numbers of the newest rows after they are deleted.
+        """
         key = [(name, kind.upper()) for name, kind, _, place, *_ in self._described(table) if place]
         if key != [(column, "INTEGER")]:
             return None

@@ -1,10 +1,11 @@
-"""Reads a database's URL as the Java driver of its scheme does.
+"""Parses a database URL as the Java driver for its scheme does.
 
-The three drivers differ. pgjdbc and Connector/J decode `%40` and `+`, and MariaDB's driver takes them
-as they are. A login in the URL overrides `connection.user`, except in Connector/J's parameters. Some
-URLs that Java refuses are taken too, such as SQLAlchemy's `postgresql://user:password@host/db`.
+The three drivers differ. pgjdbc and Connector/J decode `%40` and `+`, while MariaDB's driver leaves
+them as they are. A login in the URL overrides `connection.user`, unless it is in the parameters of
+a Connector/J URL. Some URLs that Java refuses are accepted too, such as SQLAlchemy's
+`postgresql://user:password@host/db`.
 
-An error never quotes the URL: where it is malformed, any part of it may be part of a password.
+An error never quotes the URL, because in a malformed URL any part may belong to a password.
 """
 
 from __future__ import annotations
@@ -30,34 +31,34 @@ class Server(NamedTuple):
     """One of a URL's hosts."""
 
     host: str
-    """Empty for the driver's default."""
+    """The host's name or address. Empty means the driver's default."""
     port: int
     is_replica: bool = False
-    """Java's driver would use it only for a connection that is declared read-only."""
+    """Whether Java's driver would use this host only for read-only connections."""
 
 
 @dataclass(frozen=True)
 class DatabaseUrl:
-    """What a URL and the login beside it say."""
+    """A parsed database URL, combined with the login from the config's other settings."""
 
     backend: str
-    """postgresql, mysql, mariadb or sqlite."""
+    """One of postgresql, mysql, mariadb and sqlite."""
     database: str | None
-    """For SQLite, the file."""
+    """The database's name. For SQLite, the path of the file."""
     parameters: dict[str, str] = field(repr=False)
-    """In the URL's order, with `user` and `password`."""
+    """The parameters in the URL's order, including any `user` and `password`."""
     servers: tuple[Server, ...] = ()
     user: str | None = None
     password: str | None = field(default=None, repr=False)
     mode: str = ""
-    """The word in `jdbc:mysql:replication://` and the like."""
+    """The high-availability mode, such as `replication` in `jdbc:mysql:replication://`."""
 
 
 def parse_url(text: str, user: str | None = None, password: str | None = None) -> DatabaseUrl:
-    """Read a URL. `user` and `password` are those that a config has beside it.
+    """Parse a URL. `user` and `password` come from the config's separate settings.
 
     Raises:
-        ValueError: The URL is malformed. The message continues the name of the setting.
+        ValueError: The URL is malformed. The message is worded to follow the setting's name.
 
     Example:
         parse_url("jdbc:postgresql://db1,db2:5433/shop?user=ada").servers[1].port == 5433
@@ -82,7 +83,7 @@ def parse_url(text: str, user: str | None = None, password: str | None = None) -
     hosts, _, database = place.partition("/")
     servers, of_host = _servers(hosts, backend, mode)
     given = _parameters(query, backend, decode if jdbc else unquote_plus)
-    # Of Java's drivers only Connector/J takes a login before the host.
+    # Of Java's drivers, only Connector/J accepts a login before the host.
     is_connector_j = bool(jdbc) and backend == "mysql"
     before_host = [(decode if is_connector_j else unquote)(each) for each in login]
     inline = dict(zip(("user", "password"), before_host, strict=False)) | of_host
@@ -100,7 +101,7 @@ def parse_url(text: str, user: str | None = None, password: str | None = None) -
 
 
 def _sqlite(rest: str) -> DatabaseUrl:
-    """Java's `sqlite:FILE` and `sqlite:file:URI`, or SQLAlchemy's `sqlite:///FILE`."""
+    """Parse Java's `sqlite:FILE` or `sqlite:file:URI`, or SQLAlchemy's `sqlite:///FILE`."""
     path, _, query = rest.partition("?")
     if path.startswith("file:"):
         path = unquote(re.sub("^file:(//(localhost)?(?=/))?", "", path))
@@ -110,17 +111,21 @@ def _sqlite(rest: str) -> DatabaseUrl:
 
 
 def _decoder(backend: str) -> Callable[[str], str]:
-    """Java refuses a % that no number follows. Here it stands for itself."""
+    """Return the function that decodes a URL's parts as the backend's Java driver does.
+
+    Unlike in Java, a % without hexadecimal digits after it is kept instead of refused.
+    """
     if backend == "mariadb":
         return str
     return unquote_plus if backend == "postgresql" else lambda text: unquote_plus(text.strip())
 
 
 def _split_login(rest: str, *, jdbc: bool) -> tuple[list[str], str]:
-    """The user and password before the host, if any, and what follows them.
+    """Split off the user and password before the host, if any. Returns them and the rest.
 
-    People write @, / and ? in such a password, so it ends at the last @ before the parameters. An @
-    that can belong to the database's name or to a parameter ends none.
+    People write @, / and ? unescaped in passwords, so the login ends at the last @ before the
+    parameters. An @ that could belong to the database's name or to a parameter is not taken as that
+    end.
     """
     hosts, head = re.split("[/?]", rest)[0], re.split(r"\?[\w.% ]+=", rest)[0]
     entries = [each.strip() for each in _HOST_ENTRY.findall(hosts)]
@@ -137,7 +142,7 @@ def _split_login(rest: str, *, jdbc: bool) -> tuple[list[str], str]:
 
 
 def _servers(hosts: str, backend: str, mode: str) -> tuple[tuple[Server, ...], dict[str, str]]:
-    """The servers, and the login that Connector/J's `(host=...,user=...)` may have."""
+    """Parse the hosts. Also return any login from Connector/J's `(host=...,user=...)` syntax."""
     if backend == "mysql" and re.fullmatch(r"\[.*[,.].*\]", hosts) and "::" not in hosts:
         hosts = hosts[1:-1]
     servers, login = list[Server](), dict[str, str]()
@@ -155,7 +160,7 @@ def _servers(hosts: str, backend: str, mode: str) -> tuple[tuple[Server, ...], d
 
 
 def _host_keys(entry: str) -> dict[str, str]:
-    """From `HOST:PORT`, `address=(host=HOST)(port=PORT)` or `(host=HOST,port=PORT)`."""
+    """Parse `HOST:PORT`, `address=(host=HOST)(port=PORT)` or `(host=HOST,port=PORT)`."""
     if plain := _HOST.fullmatch(entry):
         return {"host": plain[1] or plain[2], "port": plain[3] or ""}
     if not _KEYED_HOST.fullmatch(entry):
@@ -171,7 +176,7 @@ def _host_keys(entry: str) -> dict[str, str]:
 
 
 def _parameters(query: str, backend: str, decode: Callable[[str], str]) -> dict[str, str]:
-    """Of two with one name, the last counts."""
+    """Parse a URL's query. If a name occurs twice, the last value is used."""
     given = {}
     for name, _, value in (each.partition("=") for each in query.split("&") if each):
         key = name.strip() if backend == "mysql" else name

@@ -1,7 +1,8 @@
-"""The settings of one vendor's JDBC sink in a config for the other's.
+"""Handles configs that mix the settings of Confluent's and Debezium's JDBC sinks.
 
-Our sink knows the names of both, and Java's sinks ignore each other's. Configs often mix them. In the
-Java form the other vendor's are set aside, or they would change keys, tables and times.
+Each Java sink ignores the other's settings, and configs often contain both. This sink understands
+both sets. With `output.form=java` it must therefore ignore the other vendor's too, or they would
+change keys, tables and times.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _FOR_CONFLUENT: Final = {
 
 
 def _foreign(raw: Mapping[str, str]) -> dict[str, str]:
-    """The config's keys that its Java class ignores, each with what that class takes instead."""
+    """Return the config's keys that its Java class ignores, each with that class's equivalent."""
     name = raw["connector.class"].strip()
     if raw[OUTPUT_FORM.name] != JAVA or not name.startswith("io."):
         return {}
@@ -37,10 +38,11 @@ def _foreign(raw: Mapping[str, str]) -> dict[str, str]:
 
 
 def ignored_by_java(raw: Mapping[str, str]) -> dict[str, str]:
-    """The keys to set aside, each with the reason.
+    """Return the keys to ignore, each with the reason.
 
-    A list of fields stays for `check_field_lists`. So does the only key of an upsert or a delete:
-    Java's sink can't run without one, so it has no output to keep.
+    Two kinds of key are kept unless the config also has their equivalent. A list of fields is left
+    for `check_field_lists` to refuse. Primary key settings are kept if an upsert or delete has no
+    others. Java's sink could not run that config, so there is no Java output to match.
     """
     keyed = raw.get("insert.mode", "").strip().lower() in ("upsert", "update")
     keyed |= raw.get("delete.enabled", "").strip().lower() == "true"
@@ -55,7 +57,10 @@ def ignored_by_java(raw: Mapping[str, str]) -> dict[str, str]:
 
 
 def check_field_lists(raw: Mapping[str, str]) -> None:
-    """Raises `ConfigError` for a list that Java's class ignores, since it may protect data."""
+    """Raise `ConfigError` for a list of fields that the Java class would ignore.
+
+    The list may be meant to keep sensitive fields out, so it is not dropped silently.
+    """
     for key, own in _foreign(raw).items():
         if key.startswith("field"):
             raise ConfigError(

@@ -1,4 +1,9 @@
-"""Applies checked changes to the tables of an SQL database, with the outcome of one at a time."""
+"""Applies changes, whose values are already checked, to the tables of an SQL database.
+
+Changes are combined into as few statements as the table's `Traits` allow. The result must be the
+same as if they had been applied one at a time. If the database refuses a transaction, it is split
+until the bad rows are isolated. Those are reported, and all others are written.
+"""
 
 from __future__ import annotations
 
@@ -31,22 +36,22 @@ from barnabas.host.clock import monotonic_ms
 from barnabas.wire.partitions import TopicPartition
 
 _TRAITS_MS = 1000
-"""How long what is known of a table's indexes and triggers is used."""
+"""How long a table's traits, which depend on its indexes and triggers, are cached."""
 _DELETES_PER_STATEMENT = 500
 
 
 @dataclass(frozen=True, kw_only=True)
 class WriterOptions:
-    """What the sink's config says about statements."""
+    """The parts of the sink's config that affect its statements."""
 
     evolution: Evolution
     adjustments: Adjustments
     rows: int
-    """The most in one statement."""
+    """The most rows in one statement."""
     fold: bool
-    """New names are in lower case."""
+    """Whether the names of tables and new columns are folded to lower case."""
     vendor: Vendor | None
-    """The Java sink whose tables it makes."""
+    """The Java sink whose table definitions are imitated, or None."""
     checks_foreign_keys: bool
 
 
@@ -55,7 +60,10 @@ class _MissingColumn(MismatchError):
 
 
 class Writer:
-    """A `Target`. Its tables' names are those that `register` returns."""
+    """Implements `exact.tables.Target` for an SQL database.
+
+    Its methods take the table names that `register` returns.
+    """
 
     def __init__(self, dialect: Dialect, context: SinkContext, options: WriterOptions) -> None:
         self._db, self._context, self._options = dialect, context, options
@@ -66,10 +74,14 @@ class Writer:
         self._traits: dict[tuple[TableName, tuple[str, ...]], tuple[int, Traits]] = {}
 
     def register(self, table: TableName) -> str:
-        """The name to load a table by. Raises `DataError` if the database can't have it."""
+        """Return the name by which the other methods refer to a table.
+
+        Raises `DataError` if the name is not valid in this database.
+        """
         if self._fold:
             table = TableName(table.schema and table.schema.lower(), table.name.lower())
-        if self._options.vendor and self._db.name == "postgresql":  # it cuts long names
+        # Truncate a long name, as PostgreSQL does for a Java sink.
+        if self._options.vendor and self._db.name == "postgresql":
             table = table._replace(name=table.name.encode()[:63].decode(errors="ignore"))
         self._check_name(table.name)
         self._names[str(table)] = table
@@ -80,7 +92,7 @@ class Writer:
             raise MismatchError(f"the database can't have the name {name[:80]!r}")
 
     def check(self, table: str, rights: Sequence[str]) -> None:
-        """Raise `ConnectError` for what would fail every record."""
+        """Raise `ConnectError` for a missing privilege, or a table that may not be created."""
         if self.describe(table) is not None:
             with self._db.transaction():
                 self._db.check_rights(self._names[table], rights)
@@ -88,13 +100,17 @@ class Writer:
             self._evolution.check_create(table)
 
     def describe(self, table: str) -> Table | None:
-        """See `Target`."""
+        """Return the table's columns, or None if the table does not exist."""
         with self._db.transaction():
             columns = self._db.columns(self._names[table])
         return None if columns is None else Table(columns, self.case_sensitive)
 
     def last_offset(self, table: str, fields: Sequence[str], name: TopicPartition) -> int | None:
-        """The highest offset of a partition, where `fields` have topic, partition and offset."""
+        """Return the highest offset that a table has for a partition, or None if that is unknown.
+
+        `fields` names the columns for topic, partition and offset. The query fails for a user who
+        may only insert. In that case the primary key still refuses a reused offset.
+        """
         db, described = self._db, self.describe(table)
         found = (
             [db.quote(c.name) for c in described.match(fields).values() if c] if described else []
@@ -109,37 +125,43 @@ class Writer:
         except db.error as error:
             if is_passing(error):
                 raise
-            return (
-                None  # the user may only insert, and then the primary key refuses a reused offset
-            )
+            return None
         return None if last is None else int(last)
 
     def stored(self, kind: Type, *, key: bool) -> Type:
-        """See `Target`."""
+        """Return the type of the column that would be created for values of `kind`."""
         return self._db.stored(kind, key=key)
 
     def java_type(self, schema: Schema | None, value: Any, *, key: bool) -> Type | None:
-        """See `Target`."""
+        """Return the type that the imitated Java sink would create, or None if there is none."""
         del value
         vendor = self._options.vendor
         spelled = vendor and schema and java_column(vendor, self._db.name, schema, key=key)
         return self._db.named_type(spelled) if spelled else None
 
     def _definition(self, column: Column, *, new_table: bool) -> str:
-        """Java's sinks declare a field's default, and NOT NULL for a required one."""
+        """Return a column's definition.
+
+        When a Java sink is imitated, it includes the field's default, and NOT NULL for a required
+        field.
+        """
         text, schema, vendor = self._db.definition(column), column.schema, self._options.vendor
         if vendor is None or schema is None:
             return text
         default = ""
         if schema.default is not None:
-            with suppress(*MISFITS):  # such as the 1970 that stands for now()
+            # A default that does not fit is left out, such as the 1970 that stands for now().
+            with suppress(*MISFITS):
                 value = converter(schema, column.type)(schema.default)
                 default = f" DEFAULT {self._db.literal(column.type, value)}"
         required = not schema.optional and (vendor == "debezium" if default else new_table)
         return text + default + (" NOT NULL" if required else "")
 
     def alter(self, table: str, alteration: Alteration) -> None:
-        """See `Target`. Another task may have made the same change a moment ago."""
+        """Create a table, or add and widen its columns.
+
+        It is no error if another task has just added the same columns.
+        """
         db, name = self._db, self._names[table]
         try:
             with db.transaction():
@@ -198,7 +220,11 @@ class Writer:
             db.claim(table, column)
 
     def write(self, changes: list[Change]) -> None:
-        """One transaction. If the database refuses it, each half is tried by itself."""
+        """Apply changes in one transaction, if the table allows that.
+
+        If the database refuses it, each half is tried separately, until the bad rows are found and
+        reported.
+        """
         table = self._names[changes[0].table]
         traits = self._traits_of(table, changes[-1].columns[: changes[-1].key_size])
         strict = self._options.checks_foreign_keys and self._options.vendor is None
@@ -208,7 +234,8 @@ class Writer:
             part = parts.pop()
             refusal = self._attempt(table, traits, part)
             if isinstance(refusal, _MissingColumn) and traits.native_upsert:
-                # An upsert checks its new row before it finds the stored one; an update does not.
+                # An upsert checks NOT NULL on its new row before it looks for the stored row. An
+                # UPDATE does not, so try that instead.
                 traits = traits._replace(native_upsert=False)
                 refusal = self._attempt(table, traits, part)
             if refusal is not None and len(part) == 1:
@@ -234,7 +261,7 @@ class Writer:
                     self._execute(table, traits, run, unwritten)
         except DataError as error:
             return error
-        except (ValueError, OverflowError) as error:  # the driver's, as for a NUL in text
+        except (ValueError, OverflowError) as error:  # raised by the driver, as for a NUL in text
             return DataError(f"the database can't take the row: {reason(error)}")
         except self._db.error as error:
             if not self._db.is_about_row(error):
@@ -293,7 +320,7 @@ class Writer:
                     self._in_chunks(insert, [change], "", 1)
 
     def _check_absent(self, target: str, key: list[str], change: Change) -> None:
-        """Raises `DataError` if the row that a statement has skipped exists."""
+        """Raise `DataError` if a row that a statement did not match exists, due to row security."""
         same = " AND ".join(f"{name} = {self._db.mark}" for name in key)
         if self._db.execute(f"SELECT FROM {target} WHERE {same}", change.key):
             raise DataError(
@@ -314,7 +341,10 @@ class Writer:
 
 
 def _runs(changes: Sequence[Change]) -> Iterator[list[Change]]:
-    """Consecutive changes that one statement can make. It can't upsert a row twice."""
+    """Group consecutive changes that a single statement can apply.
+
+    A statement can't upsert the same row twice, so a repeated key starts a new group.
+    """
     for (action, _, _), group in groupby(changes, lambda c: (c.action, c.key_size, c.columns)):
         run, seen = list[Change](), set[object]()
         for change in group:
@@ -328,10 +358,10 @@ def _runs(changes: Sequence[Change]) -> Iterator[list[Change]]:
 
 
 def _last_per_key(changes: Sequence[Change]) -> list[Change]:
-    """Fewer changes with the same outcome, for a table whose rows don't affect each other.
+    """Reduce changes to fewer with the same result, for a table whose rows are independent.
 
-    Among upserts of the same columns the last counts. A delete still goes before it, because it
-    resets the other columns.
+    Of several upserts with the same key and columns, only the last is kept. An earlier delete of
+    that key is kept too, because it resets the other columns.
     """
     result: list[Change] = []
     deletes: dict[object, Change] = {}
