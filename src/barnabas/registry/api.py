@@ -1,4 +1,9 @@
-"""The routes of Confluent's REST API, without a web server: a `Request` in, JSON values out."""
+"""The routes of Confluent's REST API, independent of any web server.
+
+`Api.handle` takes a `Request` and returns the response as a JSON value. A read first catches up
+with the store, so that it sees changes made through other instances. The exception is a look-up of
+a known id or GUID, because the schema of an id never changes.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +42,7 @@ _PARSED_IN_A_THREAD_CHARS: Final = 8192
 
 @dataclass(slots=True)
 class Request:
-    """One call. `path` and `query` are still percent-encoded."""
+    """One HTTP request to the API. `path` and `query` are still percent-encoded."""
 
     method: str
     path: str
@@ -45,12 +50,12 @@ class Request:
     body: bytes = b""
     may_write: bool = True
     all_fields: bool = False
-    """The client accepts fields that older registries did not send."""
+    """Whether the client accepts response fields that older registries did not send."""
     context: str = field(default=DEFAULT_CONTEXT, init=False)
     parameters: Mapping[str, list[str]] = field(default_factory=dict, init=False)
 
     def text(self, name: str, default: str = "") -> str:
-        """A query parameter."""
+        """Return the value of a query parameter, or `default` if the request has none."""
         return self.parameters.get(name, [default])[0]
 
     def flag(self, name: str) -> bool:
@@ -58,7 +63,7 @@ class Request:
         return self.text(name).lower() == "true"
 
     def page(self, items: Sequence[T]) -> Sequence[T]:
-        """The part of a list that `offset` and `limit` select."""
+        """Return the part of `items` that the query parameters `offset` and `limit` select."""
         offset, limit = (
             max(_integer(self.text("offset", "0")), 0),
             _integer(self.text("limit", "-1")),
@@ -66,7 +71,7 @@ class Request:
         return items[offset:] if limit < 0 else items[offset : offset + limit]
 
     def json(self, kind: type[T]) -> T:
-        """The body. Unknown fields are ignored."""
+        """Decode the JSON body as `kind`, ignoring unknown fields. Raises `RegistryError`."""
         try:
             found = msgspec.json.decode(self.body or b"null")
             check_depth(found)
@@ -79,7 +84,7 @@ class Request:
 
 
 class PlainText(NamedTuple):
-    """A response that is sent as it is."""
+    """A response body that is sent unchanged, without being encoded as JSON."""
 
     text: str
 
@@ -89,7 +94,7 @@ class _ModeRequest(msgspec.Struct):
 
 
 class Api:
-    """Answers requests from a store."""
+    """Handles REST requests by reading a store's state and committing decisions to the store."""
 
     def __init__(self, store: Store) -> None:
         self._store, self._state = store, store.state
@@ -129,7 +134,10 @@ class Api:
         ]
 
     async def handle(self, request: Request) -> object:
-        """The response's JSON value, a `PlainText`, or None for no content. Raises `RegistryError`."""
+        """Route a request to its handler, and return the response. Raises `RegistryError`.
+
+        The response is a JSON value, a `PlainText`, or None for "204 No Content".
+        """
         path = request.path.strip("/")
         if path.startswith("contexts/") and path.count("/") > 1:
             _, name, path = path.split("/", 2)
@@ -149,7 +157,7 @@ class Api:
         raise RegistryError(Code.NOT_FOUND, "HTTP 404 Not Found")
 
     def _subject(self, request: Request, name: str) -> str:
-        """The stored name of a subject, or of the one that it is an alias for."""
+        """Return the stored name of a subject. If the subject is an alias, return its target."""
         return self._state.unaliased(qualify(name, request.context))
 
     def _text(self, request: Request, version: Version) -> str:
@@ -197,15 +205,26 @@ class Api:
         return {"version": __version__, "commitId": "barnabas"}
 
     async def _max_ids(self, _request: Request) -> object:
-        """Our own route: `fetchMaxId` can't ask about a context whose schemas are all gone."""
+        """Return the highest id of each context. Confluent's API does not have this route.
+
+        Its parameter `fetchMaxId` needs the id of an existing schema, so it can't report on a
+        context whose schemas have all been deleted permanently.
+        """
         return {name: self._state.max_id(name) for name in {DEFAULT_CONTEXT, *self._state.contexts}}
 
     async def _own_configs(self, _request: Request) -> object:
-        """Our own route: `/config/S` fills in an inherited level, and no route lists its subjects."""
+        """Return all configs without inherited settings. Confluent's API does not have this route.
+
+        Its route `/config/SUBJECT` fills in an inherited compatibility level, and none of its
+        routes lists the subjects that have a config.
+        """
         return self._state.configs
 
     async def _with_id(self, request: Request, text: str) -> Version:
-        """An id never changes its schema, so a known one needs no request to the cluster."""
+        """Return a version that has the id given in `text`. Raises `RegistryError` if none has.
+
+        The schema of an id never changes, so a known id needs no request to the cluster.
+        """
         schema_id = _integer(text)
         context, name = split(self._subject(request, request.text("subject")))
         found = self._state.by_id(schema_id, context)
@@ -222,6 +241,7 @@ class Api:
         return found
 
     async def _meant(self, request: Request, text: str) -> Version:
+        """Like `_with_id`, but if several schemas share the id, the `subject` parameter decides."""
         found = await self._with_id(request, text)
         subject = qualify(
             self._subject(request, request.text("subject")), context_of(found.subject)
@@ -334,7 +354,11 @@ class Api:
         raise RegistryError(Code.SCHEMA_NOT_FOUND, "Schema not found")
 
     async def _schema_request(self, request: Request, name: str) -> SchemaRequest:
-        """The body. A long schema is parsed ahead, so that look-ups go on."""
+        """Decode a request body that carries a schema.
+
+        A long schema is parsed here, in a thread, and the result is cached. Parsing it on the event
+        loop would hold up other requests.
+        """
         body = request.json(SchemaRequest)
         if len(body.schema or "") > _PARSED_IN_A_THREAD_CHARS:
             await self._store.catch_up()
@@ -361,7 +385,9 @@ class Api:
         def decide(state: RegistryState) -> decisions.Decision[Version]:
             subject = self._subject(request, name)
             decision = decisions.register(state, subject, body, normalize=request.flag("normalize"))
-            if decision.records:  # a serializer may "register" what exists without the right
+            # A read-only login may register a schema that the subject already has. Serializers do
+            # that to find its id.
+            if decision.records:
                 _check_may_write(request)
             return decision
 
@@ -455,7 +481,7 @@ class Api:
 
 
 def _is_by_id(path: str) -> bool:
-    """Whether the route returns only what an id or a GUID stands for."""
+    """Whether the route only returns the schema of an id or a GUID, which never changes."""
     return path.startswith(("schemas/ids/", "schemas/guids/")) and not path.endswith(
         ("/subjects", "/versions", "/ids")
     )

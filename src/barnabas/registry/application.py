@@ -1,4 +1,8 @@
-"""The API as an ASGI application: media types, body limits, logins, requests from web pages."""
+"""The REST API as an ASGI application.
+
+This layer negotiates media types, limits the size of bodies and checks logins. It also refuses all
+requests but GET that come from a web page, which it recognises by their Origin header.
+"""
 
 from __future__ import annotations
 
@@ -32,15 +36,23 @@ log = logging.getLogger("barnabas.registry")
 
 
 class Application:
-    """Serves a store's `Api` and metrics. Without `logins` it must listen on loopback only."""
+    """Serves the REST API and the metrics of a store.
+
+    Without `logins`, any request that is addressed to localhost may write. The application must
+    then listen on loopback only.
+    """
 
     def __init__(self, store: Store, logins: Logins | None = None) -> None:
         self._store, self._api, self._logins = store, Api(store), logins
         self._responses = dict.fromkeys((2, 4, 5), 0)
-        """By the first digit of their status."""
+        """The number of responses sent, by the first digit of their HTTP status."""
 
     def metrics(self) -> Metrics:
-        """For any thread. It does not read the topic, and scrapes are not counted as requests."""
+        """Return the registry's metrics. Any thread may call this.
+
+        It uses the state in memory and does not read the topic. Scrapes of `/metrics` are not
+        counted as requests.
+        """
         live = [
             sum(not version.deleted for version in versions.copy().values())
             for versions in self._store.state.subjects.copy().values()
@@ -116,7 +128,7 @@ def _encoded(result: object) -> bytes:
 
 @lru_cache(maxsize=64)
 def _accepted(header: str) -> str | None:
-    """The media type that an Accept header prefers, or None if it allows none of ours."""
+    """Return the entry of `MEDIA_TYPES` that an Accept header prefers, or None if it allows none."""
     best, best_weight = None, 0.0
     for part in (header.lower() or "*/*").split(","):
         name, _, parameters = (each.strip() for each in part.partition(";"))
@@ -130,7 +142,7 @@ def _accepted(header: str) -> str | None:
 
 
 async def _body(scope: Scope, receive: Receive, content_type: str) -> bytes:
-    """The body in UTF-8."""
+    """Read the request body and convert it to UTF-8. Raises `RegistryError`."""
     if scope["method"] not in ("POST", "PUT"):
         return b""
     body, more = bytearray(), True

@@ -1,4 +1,4 @@
-"""The cluster's users as the registry's logins, so that there is one list of users and ACLs."""
+"""Lets the cluster's SASL users log in to the registry, so that both share users and ACLs."""
 
 from __future__ import annotations
 
@@ -30,10 +30,17 @@ _MODULES: Final = {
 
 
 class ClusterLogins:
-    """Logs in to the cluster as the user. Every user may read; Write on the topic allows changes."""
+    """Checks a user's password by logging in to the cluster as that user.
+
+    Every user may read the registry. A user with the Write permission on the registry's topic may
+    also change it. A successful login is cached for `REMEMBERED_MS`.
+    """
 
     def __init__(self, admin: Mapping[str, object], topic: str) -> None:
-        """`admin` has the registry's own client settings. Raises `CannotStart` without SASL."""
+        """`admin` has the settings of the registry's admin client.
+
+        Raises `CannotStart` if those settings don't use SASL.
+        """
         try:
             own = client_security(admin).sasl
         except SecurityConfigError as error:
@@ -46,12 +53,12 @@ class ClusterLogins:
         self._settings = {k: v for k, v in admin.items() if not k.startswith("sasl.")}
         self._topic = topic
         self._mechanisms = {own.username: own.mechanism}
-        """The mechanism that last worked for each user. Only a right password adds one."""
+        """The SASL mechanism that last worked for each user. Failed logins add no entries."""
         self._known: dict[bytes, tuple[Right, int]] = {}
         self._attempts = asyncio.Semaphore(_MAX_CONCURRENT)
 
     async def right(self, authorization: str) -> Right | None:
-        """What the user may do, or None if the login is wrong. Raises `RegistryError`."""
+        """Return the user's right, or None if the login is wrong. Raises `RegistryError`."""
         digest = hashlib.sha256(authorization.encode()).digest()
         right, until_ms = self._known.get(digest, (None, 0))
         if right is not None and monotonic_ms() < until_ms:
@@ -73,7 +80,11 @@ class ClusterLogins:
         return right
 
     async def _log_in(self, user: str, password: str) -> Right | None:
-        """The user's last mechanism goes first, since the cluster logs and counts each failure."""
+        """Try each SASL mechanism, and return the user's right, or None if all of them fail.
+
+        The mechanism that last worked for the user is tried first, because the cluster logs and
+        counts each failure.
+        """
         likely = self._mechanisms.get(user)
         for mechanism, module in sorted(_MODULES.items(), key=lambda each: each[0] != likely):
             jaas = f"{module} required username={quote(user)} password={quote(password)};"

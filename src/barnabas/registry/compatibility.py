@@ -23,7 +23,11 @@ MAX_MESSAGES: Final = 20
 
 
 def check(state: RegistryState, new: Version, earlier: Sequence[Version]) -> list[str]:
-    """Why `new` may not follow `earlier` (oldest first) at its subject's level; empty if it may."""
+    """Return the reasons why `new` is incompatible with `earlier`, or an empty list if it is not.
+
+    `earlier` has the previous versions, oldest first. The subject's compatibility level decides
+    which of them are compared with `new`.
+    """
     config = state.config(new.subject)
     level = str(config["compatibilityLevel"])
     if level == "NONE":
@@ -55,6 +59,6 @@ def check(state: RegistryState, new: Version, earlier: Sequence[Version]) -> lis
 
 
 def properties(version: Version) -> JsonObject:
-    """The `properties` of a version's metadata."""
+    """Return the `properties` object of a version's metadata, or an empty dict."""
     found = (version.metadata or {}).get("properties")
     return found if isinstance(found, dict) else {}

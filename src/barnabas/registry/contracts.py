@@ -1,6 +1,7 @@
 """A version's metadata and rule set, which Confluent calls its data contract.
 
-A request that leaves one out inherits the latest version's. An empty one removes it.
+If a request omits the metadata or the rule set, the new version inherits it from the subject's
+latest version. A request removes either of them by sending an empty object.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ class _RuleSet(msgspec.Struct, rename="camel"):
 
 
 def checked_metadata(given: JsonObject | None) -> JsonObject | None:
-    """A request's metadata, with its properties as strings. Raises `RegistryError`."""
+    """Validate a request's metadata, and convert its properties to strings.
+
+    Raises `RegistryError`.
+    """
     if given is None:
         return None
     _check_shape("metadata", given, _Metadata)
@@ -44,7 +48,7 @@ def checked_metadata(given: JsonObject | None) -> JsonObject | None:
 
 
 def checked_rules(given: JsonObject | None) -> JsonObject | None:
-    """A request's rule set. Raises `RegistryError`."""
+    """Validate a request's rule set, and drop its empty parts. Raises `RegistryError`."""
     if given is None:
         return None
     _check_shape("rule set", given, _RuleSet)
@@ -52,7 +56,11 @@ def checked_rules(given: JsonObject | None) -> JsonObject | None:
 
 
 def _check_shape(name: str, given: JsonObject, shape: type[msgspec.Struct]) -> None:
-    """Clients that decode the registry's responses into types fail on any other shape."""
+    """Raise `RegistryError` unless `given` has the field types of `shape`.
+
+    The value is returned in later responses, and clients that decode responses into typed objects
+    would fail on any other shape.
+    """
     try:
         msgspec.convert(given, shape)
     except msgspec.ValidationError as error:
@@ -60,12 +68,15 @@ def _check_shape(name: str, given: JsonObject, shape: type[msgspec.Struct]) -> N
 
 
 def contract(version: Version) -> tuple[JsonObject | None, JsonObject | None]:
-    """The metadata and the rule set, without empty parts."""
+    """Return a version's metadata and rule set, without their empty parts."""
     return _merged(version.metadata), _merged(version.rule_set)
 
 
 def has_contract(stored: Version, wanted: Version) -> bool:
-    """Whether they have the same contract. `wanted` may lack the property `confluent:version`."""
+    """Whether two versions have the same metadata and rule set.
+
+    They also match if `wanted` only lacks the property `confluent:version`.
+    """
     unnumbered = replace(stored, metadata=_unnumbered(stored))
     return contract(wanted) in (contract(stored), contract(unnumbered))
 
@@ -76,7 +87,11 @@ def _unnumbered(version: Version) -> JsonObject:
 
 
 def with_contract(state: RegistryState, new: Version) -> Version:
-    """Add the config's metadata and rules, and the latest version's where `new` has None."""
+    """Return `new` with the metadata and rule set that it will be stored with.
+
+    If `new` has None for either, the latest version's value is used. The result is merged over the
+    config's defaults, and the config's overrides are merged over that.
+    """
     config, live = state.config(new.subject), state.versions(new.subject)
     metadata, rules = new.metadata, new.rule_set
     if live and metadata is None:
@@ -91,7 +106,10 @@ def with_contract(state: RegistryState, new: Version) -> Version:
 
 
 def _merged(*layers: object) -> JsonObject | None:
-    """Metadata or rule sets, later over earlier: objects merge by key, and rules by name."""
+    """Merge layers of metadata or of rule sets. A later layer overrides an earlier one.
+
+    Objects are merged by key, and lists of rules by rule name. Returns None if the result is empty.
+    """
     merged: JsonObject = {}
     for layer in layers:
         for name, value in layer.items() if isinstance(layer, dict) else ():

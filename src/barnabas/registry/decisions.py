@@ -1,6 +1,12 @@
-"""What each change writes. A decision reads the state and returns records; it changes nothing.
+"""Decides which records each change to the registry writes.
 
-The store must commit a decision's records together, and only if no other record came in between.
+A decision is a pure function. It reads the state and returns a `Decision` with the response and the
+records to append, or it raises `RegistryError`. The state changes only when the store applies those
+records.
+
+A decision is valid only for the state that it read. For example, two decisions on the same state
+would give the same free id to two schemas. The store must therefore commit a decision's records
+atomically, and only if no other record was committed in between. `topic_store` explains how.
 """
 
 from __future__ import annotations
@@ -41,17 +47,20 @@ MAX_INT: Final = 2**31 - 1
 LATEST: Final = -1
 _IDS_PER_SECOND: Final = 10
 MAX_RECORD_BYTES: Final = 1_000_000
-"""Fits the default `max.message.bytes` of a topic."""
+"""The size limit of one record, chosen to fit a topic's default `max.message.bytes`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decision(Generic[T]):
-    """The response, and the records that must be committed before it is sent."""
+    """The response to a request, and the records that must be committed before it is sent."""
 
     result: T
     records: Sequence[Record] = ()
     imported: bool = False
-    """Another registry has stored it, so only the topic limits its size."""
+    """Whether the records import a schema that another registry has already stored.
+
+    `MAX_RECORD_BYTES` does not apply to them, only the topic's size limit.
+    """
 
     def __post_init__(self) -> None:
         for key, value in () if self.imported else self.records:
@@ -73,7 +82,10 @@ class SchemaRequest(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def live_versions(state: RegistryState, subject: str, *, deleted: bool = False) -> list[Version]:
-    """A subject's versions, oldest first. Raises `RegistryError` if there is none."""
+    """Return a subject's versions, oldest first. Raises `RegistryError` if it has none.
+
+    With `deleted`, soft-deleted versions are included.
+    """
     found = state.versions(subject, deleted=deleted)
     if not found:
         raise RegistryError(Code.SUBJECT_NOT_FOUND, f"Subject '{subject}' not found.")
@@ -83,7 +95,7 @@ def live_versions(state: RegistryState, subject: str, *, deleted: bool = False) 
 def find_version(
     state: RegistryState, subject: str, number: int, *, deleted: bool = False
 ) -> Version:
-    """One version, or the `LATEST`. Raises `RegistryError`."""
+    """Return the subject's version `number`, which may be `LATEST`. Raises `RegistryError`."""
     found = state.subjects.get(subject, {}).get(number)
     if found is not None and (deleted or not found.deleted):
         return found
@@ -94,7 +106,10 @@ def find_version(
 
 
 def draft(state: RegistryState, subject: str, request: SchemaRequest) -> Version:
-    """A request as a version without number or id, not yet parsed. Raises `RegistryError`."""
+    """Turn a request into a `Version` that has no number or id yet. Raises `RegistryError`.
+
+    The schema is not parsed. References to a `LATEST` version get that version's current number.
+    """
     if not request.schema or request.schema.isspace():
         raise RegistryError(Code.INVALID_SCHEMA, "Empty schema")
     references = tuple(
@@ -117,7 +132,10 @@ def draft(state: RegistryState, subject: str, request: SchemaRequest) -> Version
 
 
 def _validate(state: RegistryState, new: Version) -> None:
-    """The checks for new schemas. Raises `InvalidSchema`."""
+    """Parse a new schema and run the strict checks on it. Raises `InvalidSchema`.
+
+    The config `validateNewSchemas=false` turns the strict checks off.
+    """
     source = state.source(new)
     formats.parse(source)
     try:
@@ -136,7 +154,7 @@ def _normalizes(state: RegistryState, subject: str, asked: bool) -> bool:
 def look_up(
     state: RegistryState, subject: str, request: SchemaRequest, *, normalize: bool, deleted: bool
 ) -> Version:
-    """The subject's version that has this schema. Raises `RegistryError`."""
+    """Return the subject's version that has the request's schema. Raises `RegistryError`."""
     versions = live_versions(state, subject, deleted=deleted)
     normalize = _normalizes(state, subject, normalize)
     new = draft(state, subject, request)
@@ -160,7 +178,11 @@ def look_up(
 def check_compatibility(
     state: RegistryState, subject: str, request: SchemaRequest, number: int | None
 ) -> list[str]:
-    """Why a schema could not follow one version or, without `number`, the subject as it is."""
+    """Return the reasons why the request's schema is incompatible, or an empty list if it is not.
+
+    The schema is compared with version `number`. If that is None, it is compared with the versions
+    that the subject's compatibility level selects.
+    """
     earlier = state.versions(subject)
     if number == LATEST:
         earlier = earlier[-1:]
@@ -176,7 +198,7 @@ def check_compatibility(
 def register(
     state: RegistryState, subject: str, request: SchemaRequest, *, normalize: bool = False
 ) -> Decision[Version]:
-    """Add a schema to a subject, unless the subject has it. Raises `RegistryError`."""
+    """Add a schema to a subject, unless the subject already has it. Raises `RegistryError`."""
     check_name(subject, holds_schemas=True)
     normalize = _normalizes(state, subject, normalize)
     live = state.versions(subject)
@@ -245,7 +267,11 @@ def _add(state: RegistryState, new: Version) -> Decision[Version]:
 
 
 def _check_importable(state: RegistryState, new: Version) -> None:
-    """Records carry its id, so a schema is stored even if it can't be parsed or resolved here."""
+    """Raise `InvalidSchema` for an imported text that does not even look like its format.
+
+    Existing records carry the id of an imported schema, so the schema is stored even if this
+    registry can't parse it or resolve its references.
+    """
     if not formats.is_well_formed(formats.SchemaSource(new.schema_type, new.schema, ())):
         formats.parse(state.source(new))
 
@@ -253,7 +279,10 @@ def _check_importable(state: RegistryState, new: Version) -> None:
 def _import(
     state: RegistryState, new: Version, schema_id: int | None, number: int
 ) -> Decision[Version]:
-    """Store a version as it is given, under its own id."""
+    """Store a version unchanged, under the id that the request gives (the mode IMPORT).
+
+    Raises `RegistryError` if the id belongs to another schema, or if the version number is in use.
+    """
     subject, name = new.subject, context_of(new.subject)
     if schema_id is None:
         text = f"Subject {subject} is in import mode, so the request needs an id"
@@ -303,7 +332,11 @@ def _retire(version: Version) -> Record:
 
 
 def skip_ids(state: RegistryState, restore: Departure, now_ms: int) -> list[Record]:
-    """Take the ids that may have been given out after a backup: clients still have them cached."""
+    """Return the records that reserve the ids which may have been given out after a backup.
+
+    `restore` describes the restore or rollback that took the topic back to that backup. The topic
+    has lost the later ids, but clients may still have them cached.
+    """
 
     def skipped(highest: int) -> int:
         wanted = first_unused_id(highest, restore.time_ms, now_ms, _IDS_PER_SECOND) - 1
@@ -317,7 +350,10 @@ def skip_ids(state: RegistryState, restore: Departure, now_ms: int) -> list[Reco
 
 
 def _purge(state: RegistryState, versions: Sequence[Version]) -> list[Record]:
-    """Delete versions for good. Their ids stay taken, also after compaction."""
+    """Return the records that delete versions permanently.
+
+    A `RetiredId` record keeps each version's id reserved, even after compaction.
+    """
     records = [_retire(each) for each in versions]
     return records + [record for each in versions for record in state.tombstones(each.key)]
 
@@ -325,7 +361,11 @@ def _purge(state: RegistryState, versions: Sequence[Version]) -> list[Record]:
 def _check_unreferenced(
     state: RegistryState, versions: Sequence[Version], *, permanent: bool
 ) -> None:
-    """A soft-deleted schema still resolves by its id, so what it refers to must stay stored."""
+    """Raise `RegistryError` if another version refers to one of `versions`.
+
+    A soft-deleted referrer only prevents a permanent deletion. It can still be fetched by its id,
+    so the schemas that it refers to must stay stored.
+    """
     going = {(each.subject, each.version) for each in versions}
     for version in versions:
         for user in state.referrers(version):
@@ -339,7 +379,10 @@ def _check_unreferenced(
 
 
 def _drop_settings(state: RegistryState, subject: str) -> list[Record]:
-    """A subject's config and mode go with the permanent deletion of its last version."""
+    """Return tombstones for a subject's config and mode.
+
+    Both are removed when the subject's last version is deleted permanently.
+    """
     kinds = [("CONFIG", subject in state.configs), ("MODE", subject in state.modes)]
     return [
         each for kind, is_set in kinds if is_set for each in state.tombstones(Key(kind, subject))
@@ -349,7 +392,10 @@ def _drop_settings(state: RegistryState, subject: str) -> list[Record]:
 def delete_version(
     state: RegistryState, subject: str, number: int, *, permanent: bool
 ) -> Decision[int]:
-    """Soft-delete a version, or remove a soft-deleted one. Raises `RegistryError`."""
+    """Soft-delete a version. Raises `RegistryError`.
+
+    With `permanent`, remove a version that is already soft-deleted.
+    """
     version = find_version(state, subject, number, deleted=permanent or number != LATEST)
     _check_writable(state, subject)
     name = f"Subject '{subject}' Version {version.version}"
@@ -369,7 +415,10 @@ def delete_version(
 
 
 def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Decision[list[int]]:
-    """Soft-delete all versions, or remove a soft-deleted subject. Raises `RegistryError`."""
+    """Soft-delete all versions of a subject. Raises `RegistryError`.
+
+    With `permanent`, remove a subject that is already soft-deleted.
+    """
     stored, live = live_versions(state, subject, deleted=True), state.versions(subject)
     _check_writable(state, subject)
     if not live and not permanent:
@@ -479,7 +528,10 @@ def delete_mode(state: RegistryState, subject: str, *, recursive: bool = False) 
 
 
 def delete_context(state: RegistryState, context: str) -> Decision[None]:
-    """Take an empty context off the list. Its ids stay taken. Raises `RegistryError`."""
+    """Remove an empty context from the list of contexts. Raises `RegistryError`.
+
+    The ids that it gave out stay reserved.
+    """
     if context == DEFAULT_CONTEXT:
         raise RegistryError(Code.NOT_PERMITTED, "The default context can't be deleted")
     if any(context_of(subject) == context for subject in state.subjects):

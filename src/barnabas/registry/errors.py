@@ -43,7 +43,7 @@ class Code(IntEnum):
 
 
 class RegistryError(Exception):
-    """A request was refused or failed."""
+    """A request was refused or has failed. `code` is the `error_code` of the response."""
 
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
@@ -51,7 +51,7 @@ class RegistryError(Exception):
 
     @property
     def status(self) -> int:
-        """The HTTP status."""
+        """The HTTP status of the response."""
         return int(str(self.code.value)[:3])
 
 
@@ -59,11 +59,12 @@ class InvalidSchema(RegistryError):
     """A schema does not parse, or exceeds a limit."""
 
     def __init__(self, reason: str, code: Code = Code.INVALID_SCHEMA) -> None:
-        if len(reason) > 1000:  # parsers quote their input, and put the cause last
+        # Parsers quote their input and put the cause last, so cut out the middle.
+        if len(reason) > 1000:
             reason = f"{reason[:400]} ... {reason[-400:]}"
         super().__init__(code, f"Invalid schema: {reason}")
         self.reason = reason
 
 
 class CannotStart(Exception):
-    """The registry can't serve with these settings."""
+    """The registry can't start with the given settings."""

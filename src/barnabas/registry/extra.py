@@ -1,4 +1,4 @@
-"""Whether the extra `registry` is installed. Nothing of it is imported to find out."""
+"""Checks whether the optional extra `registry` is installed, without importing its libraries."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Which stored version a request's schema is: the same text, else the same meaning.
+"""Finds the stored version that has the same schema as a request.
 
-A client sends what its library prints, not what was registered. The closest match wins, so versions
-that differ only in spelling each keep their id.
+A client sends the schema as its library prints it, which may differ from the text that was
+registered. So schemas are matched first by text and then by meaning. The closest match wins, so
+that stored versions which differ only in spelling each keep their id.
 """
 
 from __future__ import annotations
@@ -18,11 +19,11 @@ from barnabas.registry.records import Version
 from barnabas.registry.state import RegistryState
 
 _WELL_KNOWN: Final = ("google/protobuf/", "google/type/", "confluent/meta.proto", "confluent/type/")
-"""Some serializers send references for these imports, and others don't."""
+"""Prefixes of Protobuf imports for which some serializers send references and others don't."""
 
 
 def printed(state: RegistryState, version: Version, normalize: bool) -> Version:
-    """The version with its schema parsed and printed again. Raises `InvalidSchema`."""
+    """Return the version with its schema parsed and printed again. Raises `InvalidSchema`."""
     parsed = formats.parse(state.source(version))
     if not normalize:
         return replace(version, schema=parsed.text)
@@ -38,10 +39,13 @@ def find(
     normalize: bool,
     loose: bool = False,
 ) -> Version | None:
-    """The latest of `among` that matches best. A schema that does not parse matches by its text.
+    """Return the version in `among` that matches `new` best, or None. The latest wins a tie.
 
-    `loose` is for look-ups. It also ignores differences that a user may want to register: the
-    order of fields and keywords, hints for code generators, and the subjects of references.
+    A schema that does not parse matches only by its text.
+
+    `loose` is for look-ups. It also ignores differences that a user may want to register as a new
+    version: the order of fields and keywords, hints for code generators, and the subjects of
+    references.
     """
     typed = [each for each in reversed(among) if each.schema_type == new.schema_type]
     near = [each for each in typed if set(each.references) == set(new.references)]
@@ -53,7 +57,8 @@ def find(
         return formats.parse(state.source(version))
 
     def has_meaning(each: Version) -> bool:
-        is_written_out = new.schema_type == "AVRO" and not new.references  # as in generated classes
+        # Generated Avro classes send their schema with all references written out.
+        is_written_out = new.schema_type == "AVRO" and not new.references
         others = set(each.references) ^ set(new.references)
         if not is_written_out and not all(r.name.startswith(_WELL_KNOWN) for r in others):
             return False
@@ -78,7 +83,8 @@ def find(
 
 def _alike(given: formats.SchemaSource, stored: formats.SchemaSource) -> bool:
     pairs = [(given, stored)]
-    if given.schema_type != "AVRO":  # whose meaning includes its references
+    # For Avro, `means` already compares the references.
+    if given.schema_type != "AVRO":
         mine, theirs = (
             {name: each for name, each in side.dependencies() if not name.startswith(_WELL_KNOWN)}
             for side in (given, stored)

@@ -1,4 +1,9 @@
-"""An id or a GUID stands for one schema, even in a topic where another registry broke that rule."""
+"""Assigns and resolves ids and GUIDs, so that each of them stands for exactly one schema.
+
+A topic that another registry wrote may have given one id to several schemas. Such an id is called
+*contested*, and the functions here allow for it. The *holders* of an id are the versions that have
+it.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +17,20 @@ from barnabas.registry.subjects import context_of
 
 
 def preferred(holders: Sequence[Version], subject: str) -> Sequence[Version]:
-    """The versions that decide what their id means: the subject's own, and of those the live."""
+    """Return the holders of an id that decide what the id means to a reader of `subject`.
+
+    Versions of `subject` are preferred, and then versions that are not soft-deleted.
+    """
     holders = [each for each in holders if each.subject == subject] or holders
     return [each for each in holders if not each.deleted] or holders
 
 
 def resolve(state: RegistryState, holder: Version, subject: str) -> Version:
-    """What the id of `holder` means to a reader of `subject`. Raises `RegistryError` if unclear."""
+    """Return the version that the id of `holder` stands for, to a reader of `subject`.
+
+    That is `holder` itself unless the id is contested. Raises `RegistryError` if it stays
+    ambiguous.
+    """
     context = context_of(holder.subject)
     if holder.id not in state.contexts[context].contested:
         return holder
@@ -35,7 +47,11 @@ def resolve(state: RegistryState, holder: Version, subject: str) -> Version:
 
 
 def id_for(state: RegistryState, new: Version) -> int:
-    """The id that stands for this content alone, else the next free one."""
+    """Return the id for a new version.
+
+    Content that already has an id keeps it, unless that id also stands for another schema. Any
+    other content gets the next free id.
+    """
     name = context_of(new.subject)
     context = state.contexts[name]
     free = state.max_id(name) + 1
@@ -46,10 +62,10 @@ def id_for(state: RegistryState, new: Version) -> int:
 
 
 def guid_for(state: RegistryState, new: Version) -> str:
-    """The GUID of an equal schema if there is any, else one that no other schema has had.
+    """Return the GUID of an equal stored schema, or else a GUID that no other schema has had.
 
-    Equal content may be another schema: its references can name other versions in another context,
-    or after a permanent deletion.
+    Versions with equal content can still be different schemas. Their references may resolve to
+    different versions in another context, or after a permanent deletion.
     """
     content, salt = new.content, b""
     for name, context in state.contexts.items():
@@ -61,12 +77,13 @@ def guid_for(state: RegistryState, new: Version) -> str:
     contexts = state.contexts.values() if new.references else ()
     taken = {guid for context in contexts for guid in context.guids.values()}
     while state.by_guid(guid := content.guid(salt)) or guid in taken:
-        salt += new.schema_type.encode()  # the same text may also be valid in two formats
+        # Salt with the type, because the same text may be valid in two formats.
+        salt += new.schema_type.encode()
     return guid
 
 
 def _meaning(state: RegistryState, version: Version) -> object:
-    """Equal for versions that differ at most in layout."""
+    """Return a value that is equal for versions whose schemas differ at most in layout."""
     try:
         source = state.source(version)
         return formats.parse(source).normalized, {each.digest for _, each in source.references}

@@ -1,4 +1,4 @@
-"""Who may read and who may change the registry."""
+"""Logins and their rights to read or change the registry."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ class Logins(Protocol):
     """Checks the Authorization header of a request."""
 
     async def right(self, authorization: str) -> Right | None:
-        """What the user may do, or None if the login is wrong. Raises `RegistryError`."""
+        """Return the user's right, or None if the login is wrong. Raises `RegistryError`."""
 
 
 class FixedLogins:
-    """Passwords by user name, given at the start."""
+    """Checks logins against fixed user names and passwords that are given at startup."""
 
     def __init__(self, writers: Mapping[str, str], readers: Mapping[str, str]) -> None:
         self._writers, self._readers = writers, readers
 
     async def right(self, authorization: str) -> Right | None:
-        """What the user may do, or None if the login is wrong."""
+        """Return the user's right, or None if the login is wrong."""
         if basic_user(authorization, self._writers) is not None:
             return Right.WRITE
         return None if basic_user(authorization, self._readers) is None else Right.READ

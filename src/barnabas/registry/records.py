@@ -24,16 +24,17 @@ class Record(NamedTuple):
 
 
 class Key(msgspec.Struct, frozen=True):
-    """A record's key. A CONFIG or MODE without a subject is that of the default context."""
+    """The key of a record. A CONFIG or MODE key without a subject means the default context."""
 
     keytype: str
     subject: str | None = None
     version: int | None = None
     seq: int | None = None
-    """Only Redpanda writes it."""
+    """The offset at which the writer expected the record to land. Only Redpanda writes this field.
+    """
 
     def encode(self) -> bytes:
-        """The bytes that Confluent's registry writes for this key."""
+        """Return the bytes that Confluent's registry writes for this key."""
         fields: JsonObject = {"keytype": self.keytype, "subject": self.subject or None}
         if self.keytype == "SCHEMA":
             return msgspec.json.encode({**fields, "version": self.version, "magic": 1})
@@ -45,7 +46,10 @@ class Key(msgspec.Struct, frozen=True):
 
 
 class Reference(msgspec.Struct, frozen=True):
-    """A schema that another one uses. `name` is Avro's full name, the import path or the `$ref`."""
+    """A reference from one schema to a version of another.
+
+    `name` is how the referring schema names it: an Avro full name, an import path or a `$ref`.
+    """
 
     name: str
     subject: str
@@ -53,7 +57,7 @@ class Reference(msgspec.Struct, frozen=True):
 
 
 class Content(NamedTuple):
-    """What an id stands for. Within a context, equal content has one id."""
+    """The parts of a version that determine its id. Within a context, equal content has one id."""
 
     schema_type: str
     schema: str
@@ -62,7 +66,7 @@ class Content(NamedTuple):
     rule_set: bytes
 
     def guid(self, salt: bytes = b"") -> str:
-        """The MD5 of everything but the type, written as a UUID."""
+        """Return the MD5 hash of `salt` and all fields but `schema_type`, formatted as a UUID."""
         digest = hashlib.md5(self.schema.encode(), usedforsecurity=False)
         for each in self.references:
             digest.update(f"{each.name}{each.subject}".encode())
@@ -88,12 +92,12 @@ class Version(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, ren
 
     @property
     def key(self) -> Key:
-        """The key of its record."""
+        """The key of this version's record."""
         return Key("SCHEMA", self.subject, self.version)
 
     @property
     def content(self) -> Content:
-        """What its id stands for."""
+        """The parts of this version that determine its id."""
         metadata, rules = (
             msgspec.json.encode(each, order="sorted") if each else b""
             for each in (self.metadata, self.rule_set)
@@ -102,9 +106,9 @@ class Version(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, ren
 
 
 class RetiredId(msgspec.Struct, frozen=True):
-    """Keeps an id taken after compaction has removed its last version.
+    """Keeps an id reserved after compaction has removed the last version that had it.
 
-    It is the value of a NOOP record, which other registries skip.
+    It is stored as the value of a NOOP record, which other registries skip.
     """
 
     format: int
@@ -113,14 +117,16 @@ class RetiredId(msgspec.Struct, frozen=True):
     guid: str | None
 
     def record(self) -> Record:
-        """Its record, under a key that no other id has."""
+        """Return the record that stores this value. Each id of each context has a different key."""
         return Key("NOOP", f"{RETIRED_PREFIX}{self.context}:{self.id}").record(self)
 
 
 class Restored(msgspec.Struct, frozen=True):
-    """The value of a NOOP record: ids were skipped after the restore that made the topic id `history`.
+    """Records that ids were skipped after a restore or a rollback. It is a NOOP record's value.
 
-    No context gives out an id up to `floor`, not even one that the backup lacks.
+    `history` identifies the restore (see `barnabas.wire.lineage`), so that ids are skipped only
+    once for it. All new ids are above `floor` in every context, even in a context that the backup
+    lacks.
     """
 
     format: int
@@ -128,12 +134,12 @@ class Restored(msgspec.Struct, frozen=True):
     floor: int
 
     def record(self) -> Record:
-        """Its record."""
+        """Return the record that stores this value."""
         return Key("NOOP", f"{RESTORED_PREFIX}{self.history}").record(self)
 
 
 def decode_version(value: bytes) -> Version:
-    """The value of a SCHEMA record, with its GUID. Raises `ValueError`."""
+    """Decode the value of a SCHEMA record, and compute its GUID if missing. Raises `ValueError`."""
     try:
         found = msgspec.json.decode(value, type=Version)
     except msgspec.ValidationError:  # other registries write nulls, and leave `deleted` out

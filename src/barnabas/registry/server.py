@@ -1,4 +1,4 @@
-"""Serves the REST API, on the caller's event loop or in its own thread."""
+"""Serves the REST API, on the caller's event loop or in a separate thread."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _KEEP_ALIVE_S: Final = 75
 
 
 def bind(host: str, port: int, *, has_logins: bool) -> socket.socket:
-    """The listening socket. Raises `CannotStart`."""
+    """Open the listening socket. Raises `CannotStart`.
+
+    A registry without logins may only listen on loopback.
+    """
     if not has_logins and not is_loopback(host):
         raise CannotStart(
             f"A registry on {host or 'all addresses'} needs a login: set "
@@ -44,7 +47,7 @@ def url_of(host: str, port: int, *, secure: bool) -> str:
 
 
 class _Server(HttpServer):
-    """Stops at once if no request is running. uvicorn's own stop takes 200 ms."""
+    """An HTTP server that stops immediately if no request is running. uvicorn takes 200 ms."""
 
     stopping: asyncio.Event
 
@@ -64,7 +67,7 @@ class _Server(HttpServer):
 async def serving(
     store: Store, listener: socket.socket, logins: Logins | None = None, tls: Tls | None = None
 ) -> AsyncIterator[Application]:
-    """Serve while the block runs. Raises `CannotStart`."""
+    """Serve the API on `listener` until the `async with` block ends. Raises `CannotStart`."""
     application = Application(store, logins)
     try:
         server = _Server(application, tls)
@@ -74,7 +77,8 @@ async def serving(
             f"file, its unencrypted key: {error}"
         ) from None
     server.stopping = asyncio.Event()
-    server.config.limit_concurrency = MAX_CONNECTIONS  # every serializer keeps a connection
+    # The limit is high because every serializer keeps a connection open.
+    server.config.limit_concurrency = MAX_CONNECTIONS
     server.config.timeout_keep_alive = _KEEP_ALIVE_S
     async with server.serving(listener.dup()):
         try:
@@ -84,13 +88,14 @@ async def serving(
 
 
 class RegistryThread:
-    """A registry on a loopback port, served from a thread. It serves once the constructor returns.
+    """A registry on a loopback port, served from a thread. It is ready when the constructor
+    returns.
 
     Args:
-        store: Returns the context manager of the store, such as `lambda: open_store(config)`.
-            Default: a new store in memory.
-        port: 0 takes any free port.
-        logins: Require these logins.
+        store: A function that returns the store's context manager, such as
+            `lambda: open_store(config)`. The default is a new store in memory.
+        port: The port to listen on. 0 takes any free port.
+        logins: The logins that requests must use. By default none is required.
 
     Raises:
         CannotStart: The port is taken, or the topic can't be used.
@@ -126,7 +131,7 @@ class RegistryThread:
         self.url = url_of("127.0.0.1", self.port, secure=False)
 
     def metrics(self) -> Metrics:
-        """Return what it serves as `/metrics`."""
+        """Return the metrics that the registry serves at `/metrics`."""
         return self._application.metrics()
 
     def stop(self) -> None:

@@ -1,4 +1,35 @@
-"""Everything that the registry knows: a fold over the committed records of `_schemas`."""
+"""The registry's state in memory, built by applying the committed records of `_schemas` in order.
+
+The state is a fold over the topic. Every instance, and every broker that validates records, calls
+`RegistryState.apply` for each record and so arrives at the same state. A writer does not update the
+state directly either, but reads its records back from the topic.
+
+| key type          | with a value                               | as a tombstone            |
+|-------------------|--------------------------------------------|---------------------------|
+| SCHEMA            | adds or replaces one version of a subject  | removes the version       |
+| DELETE_SUBJECT    | soft-deletes all versions up to a number   | ignored                   |
+| CONFIG, MODE      | sets it for a subject or a context         | removes it                |
+| CONTEXT           | adds a name to the list of contexts        | removes the name          |
+| NOOP, `RetiredId` | reserves one id                            | ignored                   |
+| NOOP, `Restored`  | sets a floor for new ids in all contexts   | ignored                   |
+| any other         | ignored                                    | ignored                   |
+
+A version is first *live*, then *soft-deleted* (`Version.deleted`), and finally removed by a
+tombstone. A soft-deleted version is hidden from listings, but its id still resolves.
+
+Invariants:
+
+- An id is never given out twice, because records in users' topics carry it. Removing a version
+  therefore leaves its id in `Context.guids`, and never lowers `Context.max_id`.
+- That must also hold after a replay of the compacted topic, which lacks the removed versions. A
+  permanent deletion therefore writes a `RetiredId` record with its tombstone.
+- `subjects` holds the versions. `Context.holders`, `Context.ids`, `_by_guid` and `_referrers` are
+  indexes of it, which only `_put` and `_remove` update.
+
+`apply` does not enforce the rules of `decisions`, because another registry may have written the
+topic. It tolerates an id that has two schemas (`Context.contested`), Karapace's order of key fields
+(`tombstones`), and Redpanda's conflicting writes (`_lost_race`).
+"""
 
 from __future__ import annotations
 
@@ -37,12 +68,17 @@ _KEY: Final = msgspec.json.Decoder(Key)
 
 
 class Context:
-    """The ids of one context. Invariant: `max_id` never falls, and `guids` never loses an id."""
+    """The ids of one context, which is a namespace of subjects that counts its ids separately.
+
+    Invariant: `max_id` never decreases, and `guids` never loses an id.
+    """
 
     def __init__(self) -> None:
         self.max_id = 0
         self.holders: dict[int, dict[tuple[str, int], Version]] = {}
-        """The versions that have each id, soft-deleted ones too, by subject and version."""
+        """For each id, the versions that have it, by (subject, version). Includes soft-deleted
+        ones.
+        """
         self.ids: dict[Content, int] = {}
         self.guids: dict[int, str | None] = {}
         """Every id that was ever given out, with the GUID of its schema."""
@@ -56,7 +92,7 @@ class Context:
 
 
 class RegistryState:
-    """Subjects, ids, configs and modes. Only `apply` changes them."""
+    """The registry's subjects, ids, configs and modes. Only `apply` changes them."""
 
     def __init__(self, default_level: str = "BACKWARD") -> None:
         self.default_level = default_level
@@ -65,10 +101,13 @@ class RegistryState:
         self.lost_records = 0
         """How many records were deleted from the start of the topic. The store sets it."""
         self.floors: dict[str, int] = {}
-        """The `floor` of each `Restored` record, by its history."""
+        """The `floor` of each `Restored` record, by its `history`. New ids are above all floors."""
         self.context_names = {DEFAULT_CONTEXT}
         self.configs: dict[str, JsonObject] = {}
-        """By subject or context, as `subjects.join` names them. So is `modes`."""
+        """The config of each subject and context, by stored name (see `subjects.join`).
+
+        `modes` uses the same keys.
+        """
         self.modes: dict[str, str] = {}
         self.context_keys: dict[str, bytes] = {}
         """The keys of the CONTEXT records that another registry wrote."""
@@ -78,7 +117,10 @@ class RegistryState:
         self._winners: dict[int, bytes] = {}
 
     def apply(self, key: bytes, value: bytes | None, offset: int = -1) -> None:
-        """Apply the next record. Unknown key types are skipped. Raises `ValueError` if malformed."""
+        """Apply the topic's next record. Raises `ValueError` if it is malformed.
+
+        Records with an unknown key type are skipped.
+        """
         found = _KEY.decode(key)
         subject = qualify(found.subject or "")
         if found.keytype in ("SCHEMA", "CONFIG", "MODE"):
@@ -99,7 +141,11 @@ class RegistryState:
             self._apply_value(found.keytype, subject, value)
 
     def _lost_race(self, key: bytes, seq: int | None, offset: int) -> bool:
-        """Redpanda's key has the offset that its writer expected. Of two writers, the first wins."""
+        """Whether a record that Redpanda wrote lost a race with another write and must be skipped.
+
+        Redpanda puts the offset that the writer expected into the key, as `seq`. If two different
+        keys have the same `seq`, the later record is skipped, unless it really is at that offset.
+        """
         return seq is not None and self._winners.setdefault(seq, key) != key and seq != offset
 
     def _apply_value(self, keytype: str, subject: str, value: bytes) -> None:
@@ -136,7 +182,8 @@ class RegistryState:
         try:
             version = decode_version(value)
         except ValueError:
-            if match := _ID.search(value):  # data may carry this id, so it stays taken
+            # Produced records may carry the id of this unreadable version, so keep the id reserved.
+            if match := _ID.search(value):
                 self.contexts[context_of(subject)].take(int(match[1]), None)
             raise
         self._put(msgspec.structs.replace(version, subject=subject, version=number))
@@ -175,20 +222,25 @@ class RegistryState:
             self._referrers[qualify(each.subject, name), each.version].discard(place)
 
     def tombstones(self, key: Key) -> list[Record]:
-        """The records that delete a key, in each spelling that the topic has for it.
+        """Return the tombstones that delete a key, one for each encoding of it in the topic.
 
-        Karapace has written keys with their fields in another order. Compaction would keep those.
+        Karapace has written keys with their fields in another order. Compaction compares keys as
+        bytes, so it would keep those records without a tombstone in the same encoding.
         """
         usual = key.encode()
         return [Record(each, None) for each in (usual, *sorted(self._spellings.get(usual, ())))]
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
-        """A subject's versions, oldest first. `deleted` includes the soft-deleted ones."""
+        """Return a subject's versions, oldest first. `deleted` includes the soft-deleted ones."""
         found = sorted(self.subjects.get(subject, {}).items())
         return [each for _, each in found if deleted or not each.deleted]
 
     def max_id(self, context: str) -> int:
-        """The highest id that may have been given out. Each lost record may have taken one."""
+        """Return the highest id that may have been given out in a context.
+
+        It is at least `lost_records`, because each lost record may have used an id. It is also at
+        least the floor of every restore.
+        """
         return max(self.contexts[context].max_id, self.lost_records, *self.floors.values())
 
     def holders(self, schema_id: int, context: str = DEFAULT_CONTEXT) -> list[Version]:
@@ -197,7 +249,7 @@ class RegistryState:
         return [] if found is None else list(found.holders.get(schema_id, {}).values())
 
     def by_id(self, schema_id: int, context: str = DEFAULT_CONTEXT) -> Version | None:
-        """A version that has this id."""
+        """Return any one of the versions that have this id, or None."""
         found = self.contexts.get(context)
         holders = None if found is None else found.holders.get(schema_id)
         return next(iter(holders.values())) if holders else None
@@ -207,17 +259,24 @@ class RegistryState:
         return [self.subjects[s][v] for s, v in sorted(self._by_guid.get(guid, ()))]
 
     def referrers(self, version: Version) -> list[Version]:
-        """The versions that refer to this one, soft-deleted ones too."""
+        """Return the versions that refer to `version`, including soft-deleted ones."""
         places = self._referrers.get((version.subject, version.version), ())
         return [self.subjects[s][v] for s, v in sorted(places)]
 
     def unaliased(self, subject: str) -> str:
-        """The subject that this one is an alias for, else itself. It may be in another context."""
+        """Return the target of `subject` if it is an alias, and otherwise `subject` itself.
+
+        The target may be in another context.
+        """
         alias = self.configs.get(subject, {}).get("alias")
         return qualify(str(alias), context_of(subject)) if alias and split(subject)[1] else subject
 
     def config(self, subject: str) -> JsonObject:
-        """The config in effect: each setting from the nearest scope that has it."""
+        """Return the config in effect for a subject.
+
+        Each setting comes from the subject, else its context, else the global context. `alias` is
+        not inherited.
+        """
         merged: JsonObject = {"compatibilityLevel": self.default_level}
         for scope in reversed(_scopes(subject)):
             merged.pop("alias", None)
@@ -225,14 +284,21 @@ class RegistryState:
         return merged
 
     def mode(self, subject: str) -> str:
-        """The mode in effect. READONLY_OVERRIDE in any scope wins."""
+        """Return the mode in effect for a subject.
+
+        It comes from the subject, else its context, else the global context. READONLY_OVERRIDE wins
+        if any of these has it, or if the default context has it.
+        """
         modes = [self.modes[scope] for scope in _scopes(subject) if scope in self.modes]
         if "READONLY_OVERRIDE" in (*modes, self.modes.get("")):
             return "READONLY_OVERRIDE"
         return modes[0] if modes else "READWRITE"
 
     def source(self, version: Version) -> SchemaSource:
-        """A schema with all that it refers to, for `formats.parse`. Raises `InvalidSchema`."""
+        """Return a version's schema with all that it refers to, as input for `formats.parse`.
+
+        Raises `InvalidSchema` if a reference is missing, or if references exceed a limit.
+        """
         resolved: dict[tuple[str, int], SchemaSource] = {}
 
         def build(each: Version, depth: int) -> SchemaSource:
@@ -254,7 +320,11 @@ class RegistryState:
         return build(version, 0)
 
     def referenced(self, reference: Reference, referrer: str) -> Version:
-        """The version that a reference names; -1 is the latest. Raises `InvalidSchema`."""
+        """Return the version that a reference in the subject `referrer` points to.
+
+        The version number -1 means the latest. Raises `InvalidSchema` if the version does not
+        exist.
+        """
         subject = qualify(reference.subject, context_of(referrer))
         found = self.subjects.get(subject, {}).get(reference.version)
         if reference.version == -1:
@@ -268,7 +338,7 @@ class RegistryState:
 
 
 def _scopes(subject: str) -> list[str]:
-    """Where a subject's settings come from, nearest first."""
+    """Return the names that a subject's settings come from, starting with the most specific."""
     return list(dict.fromkeys([subject, join(context_of(subject), ""), join(GLOBAL_CONTEXT, "")]))
 
 

@@ -1,4 +1,4 @@
-"""What the API needs of a store, and a store in memory."""
+"""The `Store` interface that the API uses, and an implementation in memory."""
 
 from __future__ import annotations
 
@@ -13,29 +13,33 @@ T = TypeVar("T")
 
 
 class Store(Protocol):
-    """Holds the state, and commits decisions one after another."""
+    """Holds the registry's state, and commits decisions one at a time."""
 
     state: RegistryState
     cluster_id: str
     went_back: bool
-    """The storage has lost what `state` was read from, so even a known id may mean another schema."""
+    """Whether the storage has lost records that were already applied to `state`.
+
+    If it has, even a known id may stand for another schema in the storage.
+    """
 
     @property
     def failed(self) -> bool:
         """Whether changes are refused until the storage is repaired."""
 
     async def catch_up(self) -> None:
-        """Apply every change that any instance has answered. Raises `RegistryError`."""
+        """Apply every change that any instance has acknowledged. Raises `RegistryError`."""
 
     async def commit(self, decide: Callable[[RegistryState], Decision[T]]) -> T:
-        """Decide on the latest state, and store the records before any other change.
+        """Call `decide` on the latest state, store its records, and return its result.
 
-        `decide` may be called several times. Raises `RegistryError`.
+        No other change is stored between the decision and its records. To ensure that, `decide` may
+        be called several times. Raises `RegistryError`.
         """
 
 
 class MemoryStore:
-    """A store for one instance, which keeps nothing when it ends."""
+    """A store in memory for a single instance. Its contents are lost when the process ends."""
 
     cluster_id = "in-memory"
     went_back = failed = False
@@ -43,13 +47,13 @@ class MemoryStore:
     def __init__(self, default_level: str = "BACKWARD") -> None:
         self.state = RegistryState(default_level)
         self.records: list[Record] = []
-        """What `_schemas` would hold."""
+        """The committed records, as the topic `_schemas` would hold them."""
 
     async def catch_up(self) -> None:
-        """The state is always current."""
+        """Do nothing, because the state is always current."""
 
     async def commit(self, decide: Callable[[RegistryState], Decision[T]]) -> T:
-        """Decide and apply in one step."""
+        """Call `decide` and apply its records, without yielding to the event loop in between."""
         decision = decide(self.state)
         for record in decision.records:
             self.records.append(record)

@@ -1,7 +1,10 @@
 """Subject names and contexts.
 
-`:.name:orders` is the subject `orders` in the context `.name`, and `:.name:` is that context
-itself. Subjects of the default context `.` have no prefix, and the empty name stands for it.
+A context is a namespace of subjects. `:.name:orders` is the subject `orders` in the context
+`.name`, and `:.name:` names that context itself.
+
+The default context is `.`. Its subjects are stored without a prefix, and the empty string names the
+default context itself.
 """
 
 from __future__ import annotations
@@ -13,14 +16,14 @@ from barnabas.registry.errors import Code, RegistryError
 
 DEFAULT_CONTEXT: Final = "."
 GLOBAL_CONTEXT: Final = ".__GLOBAL"
-"""Holds no schemas. Its config and mode are the defaults of all contexts."""
+"""The context whose config and mode are the defaults of all contexts. It holds no schemas."""
 ANY_CONTEXT: Final = ":*:"
 MAX_SUBJECT_CHARS: Final = 1000
 _CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f]")
 
 
 def split(subject: str) -> tuple[str, str]:
-    """The context, and the name within it."""
+    """Split a subject into its context and its name within that context."""
     if not subject.startswith(":."):
         return DEFAULT_CONTEXT, subject
     context, _, name = subject[1:].partition(":")
@@ -33,17 +36,20 @@ def context_of(subject: str) -> str:
 
 
 def join(context: str, name: str) -> str:
-    """The name under which a subject is stored."""
+    """Return the stored name of the subject `name` in `context`."""
     return name if context == DEFAULT_CONTEXT else f":{context}:{name}"
 
 
 def qualify(subject: str, context: str = DEFAULT_CONTEXT) -> str:
-    """The stored name of `subject`, which is in `context` unless it names its own."""
+    """Return the stored name of `subject`. `context` applies unless `subject` has a prefix."""
     return join(*split(subject)) if subject.startswith(":.") else join(context, subject)
 
 
 def has_prefix(subject: str, prefix: str) -> bool:
-    """Whether a subject is in the prefix's context (`:*:` for any) and starts with the rest."""
+    """Whether a subject matches the API's `subjectPrefix` parameter.
+
+    `prefix` consists of a context, or `:*:` for any context, and the start of a name.
+    """
     context, name = split(subject)
     if prefix.startswith(ANY_CONTEXT):
         return name.startswith(prefix.removeprefix(ANY_CONTEXT))
@@ -52,7 +58,10 @@ def has_prefix(subject: str, prefix: str) -> bool:
 
 
 def check_name(subject: str, *, holds_schemas: bool) -> None:
-    """Raises `RegistryError` unless something may be stored under this name."""
+    """Raise `RegistryError` unless `subject` is a valid name.
+
+    With `holds_schemas` it must name a subject. Otherwise it may also name a context.
+    """
     context, name = split(subject)
     if len(subject) > MAX_SUBJECT_CHARS:
         reason = f"it has more than {MAX_SUBJECT_CHARS} characters"

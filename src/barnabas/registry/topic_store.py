@@ -1,9 +1,36 @@
-"""The store on the topic `_schemas`, shared by any number of instances.
+"""The registry's store on the topic `_schemas`, which any number of instances can share.
 
-All instances write with the same transactional id. An instance takes the id, which makes the brokers
-abort and fence every earlier holder. Then it reads the topic to its end, decides, and commits. If
-another instance took the id in between, the commit fails and the decision is made again. So each
-committed decision has seen all earlier ones, however long its instance was frozen.
+Any instance may write, and there is no leader election. Each committed decision must have seen all
+earlier ones, or two instances could give the same id to different schemas. Kafka's producer fencing
+ensures this: all instances write with the same transactional id, so only the instance that
+initialised it last can commit. That holds however long another instance was frozen.
+
+| state      | field                   | entered when                                  |
+|------------|-------------------------|-----------------------------------------------|
+| reader     | `_writer` is None       | the store starts, or a write fails            |
+| writer     | `_writer` is set        | a change has records to write (`_take_over`)  |
+| unreadable | `_unreadable` not empty | a registry record can't be decoded            |
+| went back  | `went_back`             | the topic has lost records that were read     |
+
+A writer may have been fenced already, which it only notices at its next write. The last two states
+refuse changes, because an id could be given out twice. *Unreadable* ends when a correction or a
+tombstone with the same key is read. *Went back* also fails every `catch_up`, and only ends with a
+restart.
+
+A change takes these steps, under the lock `_writing`:
+
+1. Become the writer, if necessary. The brokers fence the previous writer and abort its open
+   transaction.
+2. Read the topic to its end, and call `decide` on the resulting state.
+3. Send the records in a transaction, and read the topic again. If a new record has appeared, the
+   decision is out of date, so abort. This catches programs that write without the transactional id,
+   which fencing can't stop.
+4. Commit, and wait until the records have been read back and applied. Only then is the response
+   sent, so that any instance that catches up afterwards sees the change.
+
+After an abort or a retriable error, such as being fenced, the store drops its writer, backs off for
+a random time and starts again at step 1. A commit that reported an error may still have succeeded.
+`_awaited` detects that, and the earlier result is then returned without deciding again.
 """
 
 from __future__ import annotations
@@ -49,7 +76,10 @@ _WRITER: Final = {
     "transaction.timeout.ms": 30_000,
 }
 _NEW_TOPIC: Final = {"delete.retention.ms": str(10 * 365 * 86_400_000)}
-"""An instance that was paused or cut off for longer would miss deletions."""
+"""The config of a new topic, which keeps tombstones for ten years.
+
+An instance that was paused or disconnected for longer than this would miss deletions.
+"""
 _POLITE_WAITS: Final = 8
 
 log = logging.getLogger("barnabas.registry")
@@ -57,19 +87,19 @@ log = logging.getLogger("barnabas.registry")
 
 @dataclass(frozen=True, slots=True)
 class TopicConfig:
-    """The topic, and the settings of the three clients that reach it."""
+    """The registry's topic, and the settings of the admin client, consumer and producer for it."""
 
     admin: Mapping[str, object]
     consumer: Mapping[str, object]
     producer: Mapping[str, object]
     topic: str = TOPIC
     replication_factor: int | None = None
-    """Of a new topic. None: as many as there are brokers, up to three."""
+    """The replication factor of a new topic. None means one replica per broker, up to three."""
     default_level: str = "BACKWARD"
 
 
 class TopicStore:
-    """A `Store` on a compacted topic. Use `open_store`."""
+    """A `Store` on a compacted topic. Create it with `open_store`."""
 
     def __init__(self, config: TopicConfig, admin: Admin) -> None:
         self.state = RegistryState(config.default_level)
@@ -87,9 +117,14 @@ class TopicStore:
         self._restores: list[Departure] | None = None
         self._rollbacks: list[Departure] = []
         self._unreadable: dict[bytes, int] = {}
-        """The offsets of records that may hold an id or a setting but can't be read, by key."""
+        """The offset of each record that can't be decoded but may hold an id or a setting, by key.
+        """
         self._awaited: dict[int, bool] = {}
-        """The last offset of each transaction of the current write, and whether it was read."""
+        """The last offset of each transaction that the current change has tried to commit.
+
+        The value becomes True when that offset is read back, which proves that the commit
+        succeeded.
+        """
 
     @property
     def failed(self) -> bool:
@@ -101,7 +136,8 @@ class TopicStore:
         self.cluster_id = (await self._admin.describe_cluster()).cluster_id or ""
         await self._topic.start(self._apply, read_committed=True)
         first, *others = await self._topic.catch_up(read_committed=True)
-        if others and (any(others) or not first):  # partitions that were added later stay empty
+        # Partitions that were added to a topic in use are tolerated, as long as they stay empty.
+        if others and (any(others) or not first):
             raise CannotStart(
                 f"The topic {self._config.topic} has {len(self._topic.partitions)} partitions, "
                 "and the registry needs exactly one. Choose another with --topic."
@@ -109,7 +145,11 @@ class TopicStore:
         await self._count_lost_records()
 
     async def _count_lost_records(self) -> None:
-        """Compaction keeps the start offset at 0; retention and DeleteRecords move it."""
+        """Set `state.lost_records` to the number of records deleted from the start of the topic.
+
+        That number is the log start offset. Compaction leaves it at 0, but retention and
+        DeleteRecords advance it.
+        """
         partition = (self._config.topic, 0)
         start = (await self._admin.list_offsets({partition: OffsetSpec.EARLIEST}))[partition].offset
         if start > self.state.lost_records:
@@ -143,7 +183,7 @@ class TopicStore:
                 self._unreadable[key] = offset
                 log.error("%s The cause: %s", self._blocked(key), error)
             else:
-                log.warning("Offset %d of %s is no registry's record.", offset, self._config.topic)
+                log.warning("Offset %d of %s is not a registry record.", offset, self._config.topic)
 
     def _blocked(self, key: bytes) -> str:
         return (
@@ -153,10 +193,11 @@ class TopicStore:
         )
 
     async def catch_up(self) -> None:
-        """Apply every change that any instance has answered. Concurrent calls share one request.
+        """Apply every change that any instance has acknowledged. Raises `RegistryError`.
 
-        An instance answers after it has read its own commit, so the last stable offset is enough,
-        and the open transaction of a dead instance holds nothing up.
+        An instance acknowledges a change only after it has read its commit back. Reading up to the
+        last stable offset is therefore enough, and the open transaction of a dead instance delays
+        nothing. Calls that wait at the same time share one request.
         """
         needed = self._reads_started + 1
         try:
@@ -182,10 +223,14 @@ class TopicStore:
             )
 
     async def commit(self, decide: Callable[[RegistryState], Decision[T]]) -> T:
-        """Decide on the latest state, and commit the records. Raises `RegistryError`."""
+        """Call `decide` on the latest state, commit its records, and return its result.
+
+        Raises `RegistryError`. After a timeout, the change may still take effect.
+        """
         await self.catch_up()
         decision = decide(self.state)
-        if not decision.records:  # most calls register what exists; they need no writer
+        # Most calls register a schema that already exists. They need not fence the current writer.
+        if not decision.records:
             return decision.result
         failures: list[Exception] = []
         try:
@@ -212,7 +257,7 @@ class TopicStore:
                 await self._read_to_end(read_committed=True)
                 await self._count_lost_records()
                 if decision is not None and any(self._awaited.values()):
-                    return decision.result  # the commit that seemed to fail took place
+                    return decision.result  # an earlier attempt committed despite its error
                 if not self._unreadable and (skipped := await self._skipped_ids()):
                     await self._write(writer, skipped)
                 if decision is None:
@@ -245,7 +290,10 @@ class TopicStore:
                 raise
 
     async def _take_over(self) -> Producer[bytes, bytes]:
-        """Become the only writer, after a short wait for a transaction that is open."""
+        """Take the transactional id, which fences the previous writer, and return the producer.
+
+        First wait briefly for an open transaction to end, because fencing would abort it.
+        """
         latest = dict.fromkeys(self._topic.partitions, OffsetSpec.LATEST)
         for attempt in range(_POLITE_WAITS):
             stable = await self._admin.list_offsets(latest, read_committed=True)
@@ -262,7 +310,11 @@ class TopicStore:
         return writer
 
     async def _skipped_ids(self) -> list[Record]:
-        """What must be written before the first change after a restore or a rollback."""
+        """Return the records that skip ids after a restore or a rollback of the cluster.
+
+        They must be written before the next change. The list is empty if every restore and rollback
+        already has its `Restored` record. `barnabas.wire.lineage` describes how both are recorded.
+        """
         if self._restores is None:
             self._rollbacks = await read_rollbacks(self._admin)
             name = self._config.topic
@@ -270,11 +322,15 @@ class TopicStore:
             try:
                 lineage = await read_lineage(self._admin)
                 ids = [history]
-                if any(lineage):  # the backup may be older than the topic, or lack it
+                # Also look for a restore of the cluster as a whole, because the backup may be older
+                # than this topic or may not include it.
+                if any(lineage):
                     ids.append((await self._admin.describe_cluster()).cluster_id or "")
                 self._restores = [each for own in ids for each in lineage.ancestry(own)]
             except KafkaError as error:
-                if not is_denial(error):  # a restore lets every user read the lineage
+                # A restore lets every user read the lineage topic, so a denial means there was no
+                # restore.
+                if not is_denial(error):
                     raise
                 self._restores = []
         pending = list(
@@ -319,7 +375,10 @@ def _is_too_large(error: Exception) -> bool:
 
 @asynccontextmanager
 async def open_store(config: TopicConfig) -> AsyncIterator[TopicStore]:
-    """A store that has read its topic. Raises `UnusableTopic`, `CannotStart`, a client's errors."""
+    """Open a store and read its topic to the end.
+
+    Raises `UnusableTopic`, `CannotStart`, or an error of the Kafka client.
+    """
     async with AsyncExitStack() as stack:
         store = TopicStore(config, await stack.enter_async_context(Admin(config.admin)))
         stack.push_async_callback(store.close)

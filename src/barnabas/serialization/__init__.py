@@ -1,5 +1,10 @@
 """Serializers for keys and values: Kafka's own formats, JSON, and formats with a schema registry.
 
+`base` defines the interfaces, so begin there. `primitives`, `json_` and `msgpack_` have the formats
+that need no registry. `avro`, `json_schema` and `protobuf` have the formats that do, and use the
+client in `registry` and the framing in `wire`. `shapes` and `readers` convert users' classes to and
+from the data of a format. `text` and `csv_` read text files.
+
 Names are imported at first use, to keep a client's start fast.
 """
 

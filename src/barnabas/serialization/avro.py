@@ -1,4 +1,4 @@
-"""Avro, with the schemas in a registry. Encoded by fastavro."""
+"""The Avro serializer and deserializer, which use a schema registry and encode with fastavro."""
 
 from __future__ import annotations
 
@@ -25,28 +25,34 @@ class _Parsed(NamedTuple):
     schema: AvroSchema
     check: Check
     raw: bool
-    """The schema is `bytes`, which Confluent's serializers write without Avro's length."""
+    """Whether the schema is plain `bytes`. Confluent's serializers omit Avro's length prefix then.
+    """
 
 
 class Avro(Described[_Parsed], Generic[T]):
-    """Values as Avro in Confluent's wire format.
+    """Serializes and deserializes values as Avro in Confluent's wire format.
 
-    A value must have the schema's types, every field without a default, and no other field. In a
-    union of records, `("shop.Order", {...})` says which one a dict is; an object is written as the
-    record that has the name of its class.
+    A value must have the schema's types. It must have every field that has no default, and no field
+    that the schema lacks.
+
+    In a union of records, the tuple `("shop.Order", {...})` selects the record type for a dict. An
+    object is written as the record that has the name of its class.
 
     Args:
-        registry: Holds the schemas. The constructor sends no request.
-        schema: Avro's JSON. Values are written with it, unless `use_latest_version` is set, and are
-            resolved to it when read. Without it they are read as they were written.
-        kind: A dataclass or pydantic model. By default dicts, with fastavro's types.
-        references: The registered schemas that this one uses.
+        registry: The client of the registry that holds the schemas. The constructor sends no
+            request.
+        schema: The Avro schema, as JSON text. Values are written with it, unless
+            `use_latest_version` is set. It is also the reader schema. Without it, values are read
+            with the schema that wrote them.
+        kind: The class of the values, a dataclass or pydantic model. By default values are dicts,
+            with fastavro's types.
+        references: The registered schemas that `schema` uses.
         **options: `subject_name_strategy` ("topic", "record", "topic-record" or a function),
             `auto_register_schemas` (True), `use_latest_version` and `normalize_schemas`.
 
     Raises:
         ValueError: The schema is not JSON, or an option is invalid.
-        TypeError: `kind` is another class.
+        TypeError: `kind` is neither a dataclass nor a pydantic model.
 
     Example:
         avro, context = Avro(RegistryClient(url), '"string"'), Context("names", "value")
@@ -106,7 +112,7 @@ class Avro(Described[_Parsed], Generic[T]):
         return head + content
 
     def deserialize(self, data: bytes, context: Context, /) -> T:
-        """Decode `data`, read at `context`. May block, and raise `RegistryError`."""
+        """Decode `data` from the topic in `context`. May block, and raise `RegistryError`."""
         written, content = self._read_with(data, context)
         if self._reader is None and self._schema is not None:
             self._reader = self._parse(self._schema)
@@ -136,7 +142,7 @@ class Avro(Described[_Parsed], Generic[T]):
         except (IndexError, ArithmeticError) as error:
             raise ValueError(f"the record does not match its schema: {error}") from None
         if source.read(1):
-            raise ValueError("there is more behind the record")
+            raise ValueError("extra bytes follow the record")
         if shape is None:
             return cast(T, _copy(plain, False) if reader and reader.has_mutable_defaults else plain)
         root = written.schema.root
@@ -149,9 +155,11 @@ class Avro(Described[_Parsed], Generic[T]):
 
 
 def _copy(plain: Any, named: bool) -> Any:
-    """What fastavro read, with its (name, record) pairs as `Named` or as dicts.
+    """Return a deep copy of a value that fastavro has read.
 
-    Records do not share the lists and dicts of defaults afterwards.
+    fastavro returns a record in a union as a (name, record) pair. The pair becomes a `Named` if
+    `named` is set, and otherwise a dict. The copy shares no lists or dicts with the schema's
+    defaults.
     """
     if isinstance(plain, tuple):
         value = _copy(plain[1], named)

@@ -1,8 +1,9 @@
 """Prepares Avro schemas for fastavro, as leniently as Java reads them.
 
-Registries hold schemas that fastavro's parser rejects: defaults of the wrong type, decimals without
-a precision, a type defined twice. A bad default counts as none, and a bad logical type as its
-underlying type. Good defaults become values of their types, which fastavro does not do.
+Registries hold schemas that fastavro's parser rejects, such as those with a default of the wrong
+type, a decimal without a precision, or a type that is defined twice. Here an invalid default is
+ignored, and an invalid logical type is read as its underlying type. Valid defaults are converted
+from JSON to values of their types, which fastavro does not do.
 """
 
 from __future__ import annotations
@@ -31,19 +32,23 @@ _JSON_TYPES: Final[dict[str, tuple[type, ...]]] = {
 
 
 def type_of(schema: Any) -> str:
-    """ "union", "record", "int" and so on; for a reference, the name that it refers to."""
+    """Return a schema's type, such as "union" or "int", or the name if it refers to a named type."""
     if isinstance(schema, list):
         return "union"
     return str(schema["type"] if isinstance(schema, dict) else schema)
 
 
 class AvroSchema:
-    """A schema with all that it refers to."""
+    """An Avro schema together with the schemas that it refers to.
+
+    `root` is the schema with all named types replaced by their full names. `wrapped` is the form
+    that fastavro reads and writes with: a record whose only field, `value`, has this schema.
+    """
 
     def __init__(self, text: str, referenced: Iterable[str] = ()) -> None:
-        """Raises `ValueError`."""
+        """Parse `text`, given the texts of the schemas that it refers to. Raises `ValueError`."""
         self.types: dict[str, dict[str, Any]] = {}
-        """The named types by full name. Everywhere else they stand as that name."""
+        """The definition of each named type, by full name. Elsewhere only that name is stored."""
         self.source = (*referenced, text)
         self.has_floats = False
         self.has_mutable_defaults = False
@@ -51,7 +56,8 @@ class AvroSchema:
             for each in self.source[:-1]:
                 self._normalized(json.loads(each), "")
             self.root = self._normalized(json.loads(text), "")
-            # fastavro parses anything but a record again on every call. This adds no bytes.
+            # Wrap the schema in a record, because fastavro parses any other schema again on every
+            # call. The wrapper adds no bytes to the encoding.
             fields = [{"name": "value", "type": self._inlined(self.root, set())}]
             named: dict[str, Any] = {}
             wrapper = {"type": "record", "name": "barnabas.Value", "fields": fields}
@@ -63,7 +69,7 @@ class AvroSchema:
             raise ValueError(f"not a valid Avro schema: {error}") from None
 
     def resolved(self, schema: Any) -> Any:
-        """The definition of a named type; anything else as it is."""
+        """Return the definition if `schema` is the name of a type, and otherwise `schema` itself."""
         return self.types.get(schema, schema) if isinstance(schema, str) else schema
 
     def _normalized(self, schema: Any, space: str) -> Any:
@@ -96,7 +102,10 @@ class AvroSchema:
         return name
 
     def _inlined(self, schema: Any, seen: set[str]) -> Any:
-        """For fastavro's parser: each type defined at its first use; no defaults, no symbols."""
+        """Return a schema for fastavro's parser, with each named type defined at its first use.
+
+        Defaults and enum symbols are left out, so that the parser can't reject them.
+        """
         if isinstance(schema, list):
             return [self._inlined(each, seen) for each in schema]
         if isinstance(schema, dict):
@@ -122,7 +131,10 @@ class AvroSchema:
         return made
 
     def _restore(self, parsed: dict[str, Any]) -> None:
-        """Put back what `_inlined` left out. Our own fields get their default as `value`."""
+        """Add the defaults and symbols that `_inlined` left out to fastavro's parsed types.
+
+        Each converted default is also stored in `types`, under the key `value` of its field.
+        """
         for name in parsed.keys() & self.types.keys():
             ours, theirs = self.types[name], parsed[name]
             theirs.update({key: ours[key] for key in ("symbols", "default") if key in ours})
@@ -133,7 +145,10 @@ class AvroSchema:
                     self.has_mutable_defaults |= isinstance(value, list | dict | tuple)
 
     def _default(self, given: Any, schema: Any) -> Any:
-        """A default as fastavro would read the same value. Raises `ValueError`, `KeyError`."""
+        """Convert a default from JSON to the value that fastavro would return for such data.
+
+        Raises `ValueError` or `KeyError` if the default does not fit `schema`.
+        """
         schema = self.resolved(schema)
         kind = type_of(schema)
         if kind == "union":
@@ -163,7 +178,7 @@ class AvroSchema:
 
 
 def full_name(schema: Any, space: str = "") -> str:
-    """The name of a named type with its namespace; "" for other schemas."""
+    """Return the name of a named type with its namespace, or "" for any other schema."""
     if not isinstance(schema, dict) or "name" not in schema:
         return ""
     name, space = str(schema["name"]), schema.get("namespace", space)
@@ -171,7 +186,10 @@ def full_name(schema: Any, space: str = "") -> str:
 
 
 def _logical(schema: dict[str, Any]) -> dict[str, Any]:
-    """The attributes of a valid logical type. The specification says to ignore an invalid one."""
+    """Return the attributes of a schema's logical type, or {} if it has no valid one.
+
+    The specification says to ignore an invalid logical type.
+    """
     logical = schema.get("logicalType")
     if f"{schema['type']}-{logical}" not in fastavro.read.LOGICAL_READERS:
         return {}

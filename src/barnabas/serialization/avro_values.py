@@ -23,11 +23,14 @@ MAX_SHOWN_CHARS: Final = 60
 Check = Callable[[Any], Any]
 _INTEGER_BITS: Final = {"int": 31, "long": 63}
 _LATER: Final = {"double": 2, "float": 3, "map": 1}
-"""In a union these are tried last: 1 is an int before it is a double, a dict is a record first."""
+"""The rank of the union branches that are tried last. Other types have rank 0, logical types 1.
+
+So the value 1 is written as an int rather than a double, and a dict as a record rather than a map.
+"""
 
 
 class Mismatch(ValueError):
-    """A value does not have the type that the schema wants."""
+    """A value does not have the type that the schema requires."""
 
     def __init__(self, value: object, wanted: str, reason: str = "") -> None:
         super().__init__(value, wanted, reason)
@@ -40,9 +43,10 @@ class Mismatch(ValueError):
 
 
 class Checks:
-    """Makes the function that checks values of a schema and returns them as fastavro takes them.
+    """Builds the check functions for an Avro schema.
 
-    It raises `Mismatch`.
+    A check function validates a value, and returns it in the form that fastavro writes. It raises
+    `Mismatch` if the value does not fit.
     """
 
     def __init__(self, schema: AvroSchema) -> None:
@@ -50,7 +54,7 @@ class Checks:
         self._records: dict[str, Check] = {}
 
     def check(self, schema: Any) -> Check:
-        """The function for a part of the schema."""
+        """Return the check function for the schema or for a type nested in it."""
         schema = self._schema.resolved(schema)
         kind = type_of(schema)
         if kind == "union":
@@ -58,7 +62,8 @@ class Checks:
         if kind in RECORDS:
             name = schema["name"]
             if name not in self._records:
-                self._records[name] = lambda value: self._records[name](value)  # recursive types
+                # A recursive type uses this placeholder while its check function is being built.
+                self._records[name] = lambda value: self._records[name](value)
                 self._records[name] = self._record(schema)
             return self._records[name]
         if kind == "array":
@@ -128,7 +133,11 @@ class Checks:
 
 
 def _first_fit(value: Any, checks: dict[str, Check], records: list[str], wanted: str) -> object:
-    """(branch, value). Of several records, the one that needs the fewest defaults."""
+    """Pick the union branch for a value that names none, and return (branch name, checked value).
+
+    The first branch that fits wins. If several records fit, the one that needs the fewest defaults
+    wins.
+    """
     fits, errors = [], []
     for name, each in checks.items():
         try:
@@ -198,7 +207,10 @@ def _is_number(value: Any, kind: Any) -> bool:
 
 
 def _fits_float(value: Any, form: str) -> bool:
-    """Floats may be rounded to the declared precision; other numbers have to fit exactly."""
+    """Whether `value` can be stored as an Avro float (`form` is "f") or double ("d").
+
+    A Python float may be rounded to that precision. Other numbers must fit exactly.
+    """
     with suppress(OverflowError, struct.error):
         if isinstance(value, float) or _is_number(value, Real):
             stored = struct.unpack("<" + form, struct.pack("<" + form, value))[0]
@@ -207,7 +219,10 @@ def _fits_float(value: Any, form: str) -> bool:
 
 
 def _logical(schema: dict[str, Any], plain: Check) -> Check:
-    """A logical type takes its Python type, or a value of the underlying type."""
+    """Return the check function for a logical type.
+
+    It accepts the matching Python type, such as `datetime`, or a value of the underlying Avro type.
+    """
     logical = schema["logicalType"]
 
     def check(value: Any) -> object:

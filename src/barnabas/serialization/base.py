@@ -1,11 +1,11 @@
 """The serializer interfaces, their context and their errors.
 
-A serializer turns a key or a value into bytes, a deserializer turns them back; most objects here do
-both. Neither sees None: a record without a key has none, and a value of None is a tombstone, in
-every format (as in Kafka's Serdes).
+A serializer turns a key or a value into bytes, and a deserializer turns bytes back into one. Most
+classes in this package do both. Neither is called with None. In every format, a key of None means
+that the record has no key and a value of None is a tombstone, as in Kafka's Serdes.
 
-One that may have to call a service, such as a registry, also has the method of `Waits`: then an event
-loop lets it do so in a thread.
+A serializer that may block, for example to call a schema registry, also implements `Waits`. An
+asyncio client then runs the blocking calls in a thread.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def frozen(data: Any) -> bytes:
 
 
 class SerializationError(Exception):
-    """A key or a value cannot be turned into bytes: nothing was sent."""
+    """A key or a value cannot be turned into bytes, so its record was not sent."""
 
 
 class DeserializationError(Exception):
@@ -72,7 +72,8 @@ class DeserializationError(Exception):
 
     def __repr__(
         self,
-    ) -> str:  # goes into logs, where the data may be too long, or private
+    ) -> str:
+        # Leave out `data`, because the repr ends up in logs and the data may be long or private.
         return f"{type(self).__name__}({str(self)!r})"
 
 
@@ -86,7 +87,7 @@ class Serializer(Protocol[T_in]):
     """
 
     def serialize(self, value: T_in, context: Context, /) -> bytes:
-        """Return the bytes of `value`, which is never None. `context` says where they go."""
+        """Return `value`, which is never None, as bytes. `context` names the topic and the part."""
         ...
 
 
@@ -100,14 +101,14 @@ class Deserializer(Protocol[T_out]):
     """
 
     def deserialize(self, data: bytes, context: Context, /) -> T_out:
-        """Return the value of `data`, which is never None. `context` says where it was read."""
+        """Return the value of `data`, which is never None. `context` names the topic and part."""
         ...
 
 
 class Waits(Protocol):
-    """A serializer that may block, so that an asyncio client runs it in a thread.
+    """A serializer that reports when it would block, so that an asyncio client can use a thread.
 
-    A deserializer that may block has `deserialize_waits(data, context)`.
+    A deserializer reports the same with the method `deserialize_waits(data, context)`.
 
     Example:
         class Remote(String):

@@ -1,5 +1,7 @@
-"""What the settings `key.serializer`, `value.deserializer` and so on take: an object of this package
-or one like it, or a plain function."""
+"""Interprets the values of the settings `key.serializer`, `value.deserializer` and so on.
+
+A value is either an object with a `serialize` or `deserialize` method, or a plain function.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +14,23 @@ _EXAMPLES: Final = "an object such as barnabas.serialization.Json(), or a functi
 
 
 class Conversion(NamedTuple):
-    """One part's way. Can be pickled if what was given can."""
+    """How a client calls the serializer or deserializer of its keys or values.
+
+    It can be pickled if the user's object or function can.
+    """
 
     call: Callable[..., Any]
     plain: bool
-    """It takes the value, or the bytes, alone: no context."""
+    """Whether `call` is a plain function, which takes only the value or bytes and no context."""
     waits: Callable[[Any, Context], bool] | None
-    """See `base.Waits`."""
+    """The object's `serialize_waits` or `deserialize_waits` method, if any (see `base.Waits`)."""
 
 
 def conversion(setting: str, given: object) -> Conversion | None:
-    """What was given for `setting`; None stays None. Raises `ValueError`."""
+    """Return the `Conversion` for the value `given` of `setting`, or None if that value is None.
+
+    Raises `ValueError` if the value can't be used as a serializer or deserializer.
+    """
     if given is None:
         return None
     method = "serialize" if setting.endswith(".serializer") else "deserialize"

@@ -1,6 +1,7 @@
-"""CSV as spreadsheets export it: any common separator, `sep=` lines, titles, empty rows. Pure.
+"""Parses CSV as spreadsheets export it. This module does no I/O.
 
-Cells stay text. Nothing here guesses that `007` or `1.234` is a number.
+It handles all common separators, Excel's `sep=` line, titles above the header, and empty rows.
+Cells stay text, and nothing here guesses that `007` or `1.234` is a number.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ class Row(NamedTuple):
 
 
 def detect_separator(sample: str) -> str:
-    """The separator that cuts the most rows of `sample` into the same number of cells.
+    """Return the separator that splits the most rows of `sample` into the same number of cells.
 
-    Excel's `sep=;` line decides where there is one. A single column gives a comma. In a tie the
-    comma loses, because it also occurs in text and numbers.
+    If the sample starts with Excel's `sep=;` line, that line decides. For a single column the
+    result is a comma. In a tie the comma loses, because it also occurs in text and numbers.
     """
     if declared := _DECLARED.match(sample):
         return declared[1]
@@ -42,13 +43,14 @@ def detect_separator(sample: str) -> str:
 
 
 def _rival(sample: str, chosen: str) -> str | None:
-    """Another separator that cuts as many rows of `sample` evenly."""
+    """Return another separator that splits as many rows evenly as `chosen` does, or None."""
     fits, rows, _ = _score(sample, chosen)
     others = (each for each in SEPARATORS if each != chosen and _score(sample, each)[1] == rows)
     return next(others, None) if fits and not _DECLARED.match(sample) else None
 
 
 def _score(sample: str, separator: str) -> tuple[bool, int, int]:
+    """Return whether `separator` fits, how many rows have the most common width, and that width."""
     reader = csv.reader(io.StringIO(sample, newline=""), delimiter=separator)
     try:
         widths = [len(row) for row in islice(filter(None, reader), _SAMPLE_ROWS)]
@@ -65,21 +67,24 @@ def _score(sample: str, separator: str) -> tuple[bool, int, int]:
 
 
 class RowReader:
-    """Cuts a stream of text into rows. Empty rows are skipped; quoted cells may span lines."""
+    """Splits a stream of text into rows. Empty rows are skipped, and quoted cells may span lines."""
 
     def __init__(self, separator: str | None = None, *, keep_quotes: bool = False) -> None:
-        """Without `separator` it is detected. With `keep_quotes`, `"` is an ordinary character."""
+        """If `separator` is None, it is detected. With `keep_quotes`, `"` is an ordinary character."""
         self._keep_quotes = keep_quotes
         self.separator = separator
         self.rival: str | None = None
-        """A separator that fits as well as the one that was detected."""
+        """Another separator that fits the data as well as the detected one, if there is any."""
         self._pending = ""
         self._line = 1
         self._spaced = False
         csv.field_size_limit(max(csv.field_size_limit(), MAX_ROW_CHARS))
 
     def feed(self, text: str, *, final: bool = False) -> list[Row]:
-        """The rows that `text` completes; `final` at the end of the stream. Raises `TextError`."""
+        """Add the next text, and return the rows that it completes. Raises `TextError`.
+
+        Set `final` at the end of the stream.
+        """
         self._pending += text
         lines = io.StringIO(self._pending, newline="").readlines()
         # The last line may be unfinished, and a CR may be half of a CRLF.
@@ -89,7 +94,8 @@ class RowReader:
             sample = "".join(lines[: 4 * _SAMPLE_ROWS])
             self.separator = detect_separator(sample)
             self.rival = _rival(sample, self.separator)
-            # Typed by hand, a table may have a space after every separator of its first row.
+            # A table that was typed by hand may have a space after each separator. If its first row
+            # does, skip such spaces.
             first = next((line for line in lines if self.separator in line), "")
             self._spaced = first.count(self.separator) == first.count(self.separator + " ") > 0
         if self.separator is not None:
@@ -104,7 +110,7 @@ class RowReader:
         return rows
 
     def _parse(self, lines: list[str], separator: str, rows: list[Row], final: bool) -> int:
-        """Append the complete rows of `lines` to `rows`; returns how many lines they take."""
+        """Append the complete rows in `lines` to `rows`, and return how many lines they use."""
         reader = csv.reader(
             lines,
             delimiter=separator,
@@ -128,7 +134,7 @@ class RowReader:
 
 
 def title_rows(rows: Sequence[Row]) -> int:
-    """How many of the first rows of a table are titles or comments above its header."""
+    """Return how many rows at the top of a table are titles or comments above its header."""
     if not rows:
         return 0
     width = Counter(len(row.cells) for row in rows[:_SAMPLE_ROWS][::-1]).most_common(1)[0][0]
@@ -141,9 +147,9 @@ def title_rows(rows: Sequence[Row]) -> int:
 
 
 def column_names(header: Row) -> list[str]:
-    """The names in a header row; unnamed columns at its end are left out, others are `column_N`.
+    """Return the column names in a header row. Raises `TextError` if a name occurs twice.
 
-    Raises `TextError` for a name that occurs twice.
+    Unnamed columns at the end of the row are left out. Other unnamed columns are called `column_N`.
     """
     names = [cell.strip() for cell in header.cells]
     while names and not names[-1]:
@@ -156,7 +162,7 @@ def column_names(header: Row) -> list[str]:
 
 
 def named_cells(names: Sequence[str], row: Row) -> dict[str, str]:
-    """A row by column name. Raises `TextError` if it has too few or too many cells."""
+    """Return a row's cells by column name. Raises `TextError` if it has too few or too many."""
     cells = row.cells
     if len(cells) < len(names) or any(cell.strip() for cell in cells[len(names) :]):
         raise TextError(

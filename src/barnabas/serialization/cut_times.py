@@ -1,7 +1,7 @@
-"""Warns when a time field loses digits, because Python's times end at microseconds.
+"""Warns when a time field loses digits, because Python's times only have microseconds.
 
-Java and Go write nanoseconds as a matter of course, so refusing them would stop most readers of
-such topics. msgspec and pydantic drop the digits without a sign, so the input is searched for them.
+Java and Go routinely write nanoseconds, so refusing them would stop most readers of such topics.
+msgspec and pydantic drop the extra digits silently, so this module searches the input for them.
 """
 
 from __future__ import annotations
@@ -16,25 +16,28 @@ from barnabas.serialization.readers import field_names, is_record
 
 T = TypeVar("T")
 _FINER: Final = re.compile(rb"\.(?:(?<=:\d\d\.)|(?=\d{7,18}S))(\d{6})\d*[1-9]")
-"""The fraction of a time or of an ISO 8601 duration."""
+"""Matches a fraction finer than microseconds in a time or an ISO 8601 duration."""
 _log = logging.getLogger("barnabas.serialization")
 
 
 class CutTimes:
-    """Watches what one class reads, until it has warned once."""
+    """Checks the deserialized objects of one class for lost digits, until it has warned once."""
 
     def __init__(self, name: str, *, watching: bool) -> None:
         self._name = name
         self.watching = watching
 
     def check(self, text: bytes, value: object) -> None:
-        """Warn if a time in `value` comes from a longer fraction in `text` that no string keeps."""
+        """Warn if a time in `value` had more than six fractional digits in the input `text`.
+
+        A fraction does not count as lost if a string in `value` still contains it.
+        """
         if _FINER.search(text) is None:
             return
         leaves = list(_leaves(value))
         kept = " ".join(each for _, each in leaves if isinstance(each, str))
         lost = {int(found[1]) for found in _FINER.finditer(text) if found[0].decode() not in kept}
-        lost |= {(micros + 1) % 1_000_000 for micros in lost}  # msgspec rounds
+        lost |= {(micros + 1) % 1_000_000 for micros in lost}  # msgspec may have rounded up
         for field, each in leaves:
             if _microseconds(each) in lost:
                 self.watching = False
@@ -48,7 +51,7 @@ class CutTimes:
                 return
 
     def around(self, read: Callable[[Any], T]) -> Callable[[Any], T]:
-        """A reader of plain data that also checks it."""
+        """Wrap a function that builds an object from plain data, so that its results are checked."""
 
         def checked(plain: Any) -> T:
             value = read(plain)
@@ -66,7 +69,10 @@ def _microseconds(value: object) -> int | None:
 
 
 def _leaves(value: object) -> Iterator[tuple[str, object]]:
-    """Each scalar with its path. A class may add cycles when it is built."""
+    """Yield each scalar in `value` with its path.
+
+    Each object is visited only once, because a class's constructor may have created cycles.
+    """
     stack, seen = [("", value)], set()
     while stack:
         path, each = stack.pop()

@@ -1,4 +1,4 @@
-"""JSON, as UTF-8 without spaces."""
+"""The JSON serializer and deserializer. It writes UTF-8 without spaces."""
 
 from __future__ import annotations
 
@@ -21,23 +21,24 @@ T = TypeVar("T")
 
 
 class Json(Generic[T]):
-    """Values as JSON: dicts, lists, strings and numbers, or objects of a class.
+    """Serializes and deserializes values as JSON: plain data, or objects of a class.
 
     Without a class, a number with more digits than a float holds is read as a `Decimal`. With a
-    class, a value that would not be read back equal is refused. NaN and infinity are refused both
-    ways. Bad values raise `ValueError`, `TypeError` or `SerializationError`.
+    class, a value is refused if it would not be equal after being read back. NaN and infinity are
+    refused in both directions. Bad values raise `ValueError`, `TypeError` or `SerializationError`.
 
     Args:
-        kind: A dataclass or pydantic model; or a list, set, tuple or dict of those or of scalars,
-            such as `list[Order]`.
+        kind: The type of the values. It is a dataclass or pydantic model, or a list, set, tuple or
+            dict of those or of scalars, such as `list[Order]`. By default values are dicts, lists,
+            strings and numbers.
         decimals: Read every number that has a fraction as a `Decimal`.
-        sort_keys: Sort the keys of dicts. Use it for record keys, since partitions and stores
+        sort_keys: Sort the keys of dicts. Use it for record keys, since partitioners and stores
             compare bytes.
         convert: Write NaN and pandas' missing values as null, and dates and times as ISO 8601 text.
             They are read back as None and as strings. Use it for the rows of a DataFrame.
 
     Raises:
-        TypeError: `kind` is another class, or has a field that cannot be read.
+        TypeError: `kind` is not one of these types, or has a field that cannot be read.
 
     Example:
         assert Json().serialize({"id": 1}, Context("orders", "value")) == b'{"id":1}'
@@ -75,12 +76,17 @@ class Json(Generic[T]):
         return value
 
     def dumps(self, value: T, *, as_read: bool = False) -> bytes:
-        """Return the JSON of `value`. `as_read` omits the defaults that its input lacked."""
+        """Return the JSON of `value`.
+
+        With `as_read`, an object that was deserialized is written without the fields that were
+        missing in its JSON and got their defaults.
+        """
         if self._shape is not None:
             data = self._shape.to_json(value, as_read=as_read)
         else:
             try:
-                # Reading it back is cheaper than checking the types of the value in Python.
+                # Encode the value and read it back, which is cheaper than checking its types in
+                # Python.
                 data = encode(value)
                 same = (self._load(data) if self._decimals else decode(data)) == value
             except (TypeError, ValueError, ArithmeticError, RecursionError):
@@ -91,10 +97,10 @@ class Json(Generic[T]):
 
     @property
     def has_class(self) -> bool:
-        """Whether it reads objects of a class, whose fields may have defaults."""
+        """Whether `kind` was given, so that values may have fields with defaults."""
         return self._shape is not None
 
     @property
     def loads(self) -> Callable[[bytes], T]:
-        """The function that reads JSON."""
+        """The function that deserializes JSON bytes. Unlike `deserialize`, it takes no context."""
         return self._load if self._shape is None else self._shape.from_json

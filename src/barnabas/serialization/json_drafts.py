@@ -1,4 +1,4 @@
-"""What a JSON Schema means: its draft, its patterns, and which of its faults are harmless.
+"""Interprets a JSON Schema: picks its draft, runs its patterns and removes harmless mistakes.
 
 Serializers, the brokers' payload checks and the registry's comparison share these rules, so they
 agree on which data is valid.
@@ -50,13 +50,16 @@ _DOUBLE_DIGITS: Final = 15
 
 
 class Document(NamedTuple):
-    """A schema without its harmless faults, and jsonschema's validator class for its draft."""
+    """A JSON Schema that is ready for use, with its harmless mistakes removed.
+
+    `resource` holds the schema, and `draft` is jsonschema's validator class for its draft.
+    """
 
     resource: Any
     draft: Any
 
     def fault(self) -> str | None:
-        """Where and why it misses its draft's meta-schema."""
+        """Return where and why the schema violates its draft's meta-schema, or None if it is valid."""
         errors = self.draft(self.draft.META_SCHEMA).iter_errors(self.resource.contents)
         if (first := next(errors, None)) is None:
             return None
@@ -64,17 +67,25 @@ class Document(NamedTuple):
         return f"at #/{'/'.join(map(str, error.absolute_path))}: {error.message[:500]}"
 
     def validator(self, registry: Any) -> Any:
-        """For numbers that are `int` or `Decimal`. `registry` has the schemas that it refers to."""
+        """Return a validator for data whose numbers are `int` or `Decimal`.
+
+        `registry` has the schemas that this one refers to.
+        """
         return _with_our_keywords(self.draft)(self.resource.contents, registry=registry)
 
 
 def document(schema: Any, root: Document | None = None) -> Document:
-    """Takes over a parsed schema, and changes it. `root` is the document that refers to it."""
+    """Build a `Document` from a parsed schema, which is modified in place.
+
+    `root` is the document that refers to this schema, if any. Its draft is used if the schema
+    neither declares nor needs another one.
+    """
     declared = isinstance(schema, dict) and _DRAFT.fullmatch(str(schema.get("$schema")))
     name = declared[1].replace("-", "") if declared else _guess(schema)
     draft = getattr(_jsonschema, f"Draft{name or 7}Validator") if name or not root else root.draft
     for each in subschemas(schema):
-        each.pop("$schema", None)  # it would make jsonschema drop our keywords
+        # With `$schema`, jsonschema would switch to its stock validator, which lacks our keywords.
+        each.pop("$schema", None)
         if name != "3":
             _drop_slips(each)
     uri = draft.META_SCHEMA["$schema"]
@@ -84,7 +95,7 @@ def document(schema: Any, root: Document | None = None) -> Document:
 
 
 def subschemas(schema: Any) -> Iterator[dict[str, Any]]:
-    """The schema and all that are nested in it, by the keywords of any draft."""
+    """Yield the schema and all schemas that are nested in it under a keyword of any draft."""
     pending = [schema]
     for each in pending:
         if isinstance(each, list):
@@ -99,7 +110,10 @@ def subschemas(schema: Any) -> Iterator[dict[str, Any]]:
 
 
 def _guess(schema: Any) -> str | None:
-    """The draft that its keywords need, if draft 7 won't do. pydantic names none."""
+    """Return the draft that a schema's keywords need, or None if draft 7 will do.
+
+    This is for schemas that declare no draft, such as those from pydantic.
+    """
     found = list(subschemas(schema))
     if any(type(s.get(f"exclusive{end}")) is bool for s in found for end in ("Minimum", "Maximum")):
         return "4"
@@ -111,7 +125,7 @@ def _guess(schema: Any) -> str | None:
 
 
 def _drop_slips(schema: dict[str, Any]) -> None:
-    """Removes what has no effect on any value, but may miss the meta-schema."""
+    """Remove keywords and duplicates that affect no value but might violate the meta-schema."""
     unused = list(_ANNOTATIONS)
     for kinds, names in _OF_TYPE.items():
         if isinstance(schema.get("type"), str) and schema["type"] not in kinds:
@@ -129,7 +143,10 @@ def _drop_slips(schema: dict[str, Any]) -> None:
 
 @lru_cache(maxsize=256)
 def linear_matcher(pattern: str) -> Callable[[str], bool] | None:
-    """Searches as pydantic does, in linear time. None for look-around and back-references."""
+    """Return a function that searches a text for `pattern` in linear time, with pydantic's engine.
+
+    Returns None if the engine can't run the pattern, as with look-around and back-references.
+    """
     with suppress(_pydantic.SchemaError):
         fits = _pydantic.SchemaValidator({"type": "str", "pattern": pattern}).isinstance_python
         # In Java and Python, $ also matches before a final line end.
@@ -163,7 +180,10 @@ def _with_our_keywords(draft: Any) -> Any:
         return usual["additionalProperties"](validator, rest, value, schema)
 
     def multiple(validator: Any, step: Any, value: Any, schema: Any) -> Any:
-        """0.1 + 0.2 is a multiple of 0.1: the last digits of a double are noise."""
+        """Check `multipleOf`, but ignore the rounding error in the last digits of a double.
+
+        For example, 0.1 + 0.2 counts as a multiple of 0.1.
+        """
         if isinstance(value, Decimal) and value % step and Decimal(repr(float(value))) == value:
             value = (
                 type(value)(f"{value:.{_DOUBLE_DIGITS}g}") if abs(value / step) < 10**12 else value

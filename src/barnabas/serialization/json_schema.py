@@ -1,4 +1,4 @@
-"""JSON that a JSON Schema in a registry describes. Checked by jsonschema."""
+"""The JSON Schema serializer and deserializer, which use a registry and validate with jsonschema."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _unresolvable = library("referencing.exceptions", "jsonschema").Unresolvable
 
 
 class _Exact(Decimal):
-    """A number as the validator sees it. As floats, 19.99 is not a multiple of 0.01."""
+    """A number for the validator. It is a `Decimal` because the float 19.99 is no multiple of 0.01."""
 
     def __repr__(self) -> str:
         return str(self)
@@ -49,22 +49,28 @@ class PatternError(ValueError):
 class _Parsed(NamedTuple):
     validator: Any
     fault: str | None
-    """Why the schema is not valid. Records of such a schema are read unchecked, and not written."""
+    """Why the schema is invalid, or None.
+
+    With an invalid schema, records are read without validation and can't be written.
+    """
 
 
 class JsonSchema(Described[_Parsed], Generic[T]):
-    """Values as JSON in Confluent's wire format, validated when written and when read.
+    """Serializes and deserializes values as JSON in Confluent's wire format, and validates them.
 
-    A value that does not fit the schema raises `ValueError`.
+    A value that does not fit the schema raises `ValueError`, both when it is written and when it is
+    read.
 
     Args:
         registry, references, options: As for `Avro`.
-        schema: A JSON Schema; its keywords decide the draft unless it names one. A pydantic model can supply its own.
-        kind: A dataclass or pydantic model. By default dicts, lists, strings and numbers.
+        schema: A JSON Schema, as text. If it names no draft, the draft is inferred from its
+            keywords. If it is None and `kind` is a pydantic model, the model's schema is used.
+        kind: The class of the values, a dataclass or pydantic model. By default values are dicts,
+            lists, strings and numbers.
 
     Raises:
         ValueError: The schema is not JSON, or an option is invalid.
-        TypeError: `kind` is another class.
+        TypeError: `kind` is neither a dataclass nor a pydantic model.
 
     Example:
         serde = JsonSchema(RegistryClient(url), '{"type": "integer"}')
@@ -136,12 +142,13 @@ class JsonSchema(Described[_Parsed], Generic[T]):
             parsed = self._written_with(context)[1]
             try:
                 check_document(parsed.validator, self._shape.to_json(cast(T, _value)))
-            except Exception:  # `serialize` falls back, or reports it
+            except Exception:
+                # `serialize` will then register the fallback schema, or raise the error.
                 return True
         return False
 
     def deserialize(self, data: bytes, context: Context, /) -> T:
-        """Decode `data`, read at `context`. May block, and raise `RegistryError`."""
+        """Decode `data` from the topic in `context`. May block, and raise `RegistryError`."""
         parsed, content = self._read_with(data, context)
         if parsed.fault is None:
             with suppress(PatternError):
@@ -158,7 +165,11 @@ class JsonSchema(Described[_Parsed], Generic[T]):
         }
 
         def retrieve(uri: str) -> Any:
-            """A `$ref` arrives resolved against the `$id`s around it. Nothing is downloaded."""
+            """Return the referenced schema whose name matches `uri` best. Nothing is downloaded.
+
+            `uri` is a `$ref` that has already been resolved against the enclosing `$id`s, so the
+            names are matched by suffix.
+            """
             names = [name for name in used if f"/{uri}".endswith(f"/{name}")]
             names = names or [name for name in used if name.endswith(f"/{uri}")]
             return used[max(names, key=len)]
@@ -170,7 +181,10 @@ class JsonSchema(Described[_Parsed], Generic[T]):
 
 
 def validator_of(registry: RegistryClient, schema: Schema) -> Callable[[bytes], None]:
-    """A function that checks JSON text. Both raise `ValueError`; this one may call the registry."""
+    """Return a function that raises `ValueError` for JSON text that does not fit `schema`.
+
+    `validator_of` itself may call the registry, and raises `ValueError` if the schema is invalid.
+    """
     parsed = JsonSchema(registry)._parse(schema)
     if parsed.fault is not None:
         raise ValueError(f"not a valid JSON Schema: {parsed.fault}")
@@ -178,7 +192,10 @@ def validator_of(registry: RegistryClient, schema: Schema) -> Callable[[bytes], 
 
 
 def check_document(validator: Any, content: bytes) -> None:
-    """Validate a document. Raises a one-line `ValueError`, as jsonschema's repeats the whole schema."""
+    """Validate a JSON text. Raises `ValueError` with a one-line message.
+
+    jsonschema's error is not passed on, because its message repeats the entire schema.
+    """
     try:
         validator.validate(_for_validation(content))
     except _jsonschema.ValidationError as error:

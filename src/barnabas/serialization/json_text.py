@@ -1,4 +1,4 @@
-"""JSON text to plain data and back, without losing a digit."""
+"""Converts JSON text to plain data and back, without losing any digits."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from typing import Any, Final
 import msgspec
 
 _EXACT_CHARS: Final = 16
-"""A double holds any number of 15 digits and a point."""
+"""A number of up to this many characters (15 digits and a point) survives being read as a double.
+"""
 encode: Final = msgspec.json.Encoder().encode
 decode: Final = msgspec.json.Decoder().decode
-"""Reads every fraction as a float, which is exact for what `encode` wrote."""
+"""Parses JSON with every fraction as a float. That loses nothing if `encode` wrote the JSON."""
 _decode_raw_numbers: Final = msgspec.json.Decoder(float_hook=msgspec.Raw).decode
 
 
@@ -40,7 +41,7 @@ class Number(float):
 
 
 def decimal(text: str) -> Decimal:
-    """Raises `ValueError`, where `Decimal` raises an `ArithmeticError`."""
+    """Parse a `Decimal`. Invalid text raises `ValueError` instead of an `ArithmeticError`."""
     try:
         return Decimal(text)
     except InvalidOperation:
@@ -48,7 +49,7 @@ def decimal(text: str) -> Decimal:
 
 
 def float_or_decimal(text: str) -> float | Decimal:
-    """A float, unless that would lose digits."""
+    """Parse a JSON number as a float, or as a `Decimal` if a float would lose digits."""
     number = float(text)
     if (len(text) <= _EXACT_CHARS and 1e-300 < abs(number) < 1e300) or repr(number) == text:
         return number
@@ -58,7 +59,7 @@ def float_or_decimal(text: str) -> float | Decimal:
 
 
 class Loader:
-    """Parses JSON; `number` makes the value of a number that has a fraction or an exponent."""
+    """Parses JSON, and calls `number` to convert each number that has a fraction or an exponent."""
 
     def __init__(self, number: Callable[[str], object]) -> None:
         self._number = number
@@ -68,7 +69,7 @@ class Loader:
         return Loader, (self._number,)
 
     def load(self, data: bytes) -> Any:
-        """Raises `ValueError`."""
+        """Parse JSON into plain data. Raises `ValueError`."""
         try:
             try:
                 return self._decode(data)
@@ -84,11 +85,11 @@ loaded_as_written: Final = Loader(Number).load
 
 
 def dumped(plain: object, *, decimals: bool = False, convert: bool = False) -> bytes:
-    """Compact UTF-8. Tuples become arrays and keys become strings, as with `json.dumps`.
+    """Encode plain data as compact JSON in UTF-8. Raises `ValueError` or `TypeError`.
 
-    Unless `decimals`, a `Decimal` that `loaded` would return as a float is refused. For `convert`,
-    see `_converted`.
-    Raises `ValueError`, `TypeError`.
+    Tuples become arrays and keys become strings, as with `json.dumps`. A `Decimal` that `loaded`
+    would read back as a float is refused, unless `decimals` is set. With `convert`, NaN and pandas'
+    missing values become null, and dates and times become ISO 8601 text.
     """
     try:
         return encode(_checked(_converted(plain) if convert else plain, decimals))
@@ -97,12 +98,15 @@ def dumped(plain: object, *, decimals: bool = False, convert: bool = False) -> b
 
 
 def with_sorted_keys(data: bytes) -> bytes:
-    """The same JSON with the keys of every object in order."""
+    """Return the same JSON with the keys of every object sorted."""
     return msgspec.json.encode(_decode_raw_numbers(data), order="deterministic")
 
 
 def _checked(value: Any, decimals: bool) -> object:
-    """`value` in exactly JSON's types. msgspec would write NaN as null, and a date as a string."""
+    """Return `value` with only the types that JSON has, and raise an error for any other type.
+
+    Without this check, msgspec would silently write NaN as null and a date as a string.
+    """
     if value is None or type(value) in (str, int, bool):
         return value
     if isinstance(value, dict):
@@ -138,7 +142,7 @@ def _is_numpy(value: object) -> bool:
 
 
 def _converted(value: Any) -> object:
-    """`value` with None for NaN and for pandas' missing values, and ISO 8601 text for dates and times."""
+    """Replace NaN and pandas' missing values with None, and dates and times with ISO 8601 text."""
     if isinstance(value, dict):
         return {key: _converted(each) for key, each in value.items()}
     if isinstance(value, list | tuple):

@@ -1,4 +1,4 @@
-"""Libraries that not everybody needs."""
+"""Imports the optional libraries that some formats need."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from barnabas.extras import install_hint
 
 
 def library(name: str, extra: str) -> Any:
-    """An optional library. Raises `ImportError` that says what to install."""
+    """Import the module `name`. If it is missing, the `ImportError` says to install `extra`."""
     try:
         return import_module(name)
     except ModuleNotFoundError as error:

@@ -1,9 +1,12 @@
-"""The JSON Schema for the records of a pydantic model.
+"""Chooses the JSON Schema for the records of a pydantic model.
 
-pydantic has one schema for what a model reads and one for what it writes. The first is what other
-tools register, so it is used unless the model's own records would not fit it. Both can
-still be wrong about a record, for instance if a serializer has no return type. Such a record is
-written with a fallback, which is a superset and so may follow as the subject's next version.
+pydantic generates one schema for what a model reads (validation) and one for what it writes
+(serialization). Other tools register the validation schema, so it is used here too, unless the
+records that the model writes would not fit it.
+
+Either schema can still reject a record that the model writes, for instance if a field serializer
+has no return type. Such a record is written with a *fallback* schema. The fallback allows a
+superset of the values, so it can be registered as the subject's next version.
 """
 
 from __future__ import annotations
@@ -17,17 +20,21 @@ from pydantic_core import PydanticOmit
 
 
 class ModelSchemas(NamedTuple):
-    """As JSON. `fallback` is None if `usual` has nothing that is known to be unreliable."""
+    """The usual schema of a model and its fallback, both as JSON text.
+
+    `fallback` is None if `usual` has no constraint that is known to be unreliable.
+    """
 
     usual: str
     fallback: str | None
 
 
 def schemas_of(model: Any) -> ModelSchemas:
-    """Raises pydantic's errors for a model that has no JSON Schema."""
+    """Return the schemas of a pydantic model. Raises pydantic's errors if it has no JSON Schema."""
     usual, mode = model.model_json_schema(), "validation"
     fallback = usual
-    with suppress(TypeError, RuntimeError):  # a serializer returns a type without a schema
+    # These errors mean that a field serializer returns a type that has no JSON Schema.
+    with suppress(TypeError, RuntimeError):
         written = model.model_json_schema(mode="serialization")
         if not _Outlines(usual, written).fit(usual, written):
             usual, fallback, mode = written, written, "serialization"
@@ -36,7 +43,10 @@ def schemas_of(model: Any) -> ModelSchemas:
 
 
 class _Fallback(GenerateJsonSchema):
-    """Leaves out what pydantic states about a value, but does not hold for its JSON."""
+    """Generates a fallback schema, without the constraints that a model's JSON may violate.
+
+    pydantic states some constraints that hold for a Python value but not for its JSON.
+    """
 
     def generate_inner(self, schema: Any) -> dict[str, Any]:
         found = super().generate_inner(schema)
@@ -48,7 +58,8 @@ class _Fallback(GenerateJsonSchema):
             return {"anyOf": [found, {}]}
         if schema["type"] == "bytes" or str(found.get("format")).startswith("base64"):
             return {k: v for k, v in found.items() if k not in ("minLength", "maxLength")}
-        if "$ref" in found.get("propertyNames", ()):  # an enum's numbers become text
+        # As keys of a JSON object, an enum's numbers become strings and no longer match the enum.
+        if "$ref" in found.get("propertyNames", ()):
             return {k: v for k, v in found.items() if k != "propertyNames"}
         if "oneOf" in found and "discriminator" not in found:
             return {"anyOf" if k == "oneOf" else k: v for k, v in found.items()}
@@ -64,7 +75,10 @@ class _Fallback(GenerateJsonSchema):
 
 
 class _Outlines:
-    """Compares only JSON types and required names, which a serializer or an alias can change."""
+    """Checks roughly whether data of a model's serialization schema fits its validation schema.
+
+    It compares only JSON types and required names, which a field serializer or an alias can change.
+    """
 
     def __init__(self, read: dict[str, Any], written: dict[str, Any]) -> None:
         self._read, self._written = read, written

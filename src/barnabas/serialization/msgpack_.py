@@ -1,4 +1,4 @@
-"""MessagePack."""
+"""The MessagePack serializer and deserializer."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ _msgpack = library("msgpack", "msgpack")
 
 
 class MsgPack(Generic[T]):
-    """Values as MessagePack. Bad values raise `ValueError` or `TypeError`.
+    """Serializes and deserializes values as MessagePack.
+
+    Bad values raise `ValueError` or `TypeError`.
 
     Args:
-        kind: A dataclass or pydantic model. By default dicts, lists, strings, numbers and bytes.
+        kind: The class of the values, a dataclass or pydantic model. By default values are dicts,
+            lists, strings, numbers and bytes.
 
     Raises:
-        TypeError: `kind` is another class.
+        TypeError: `kind` is neither a dataclass nor a pydantic model.
 
     Example:
         assert MsgPack().serialize([1], Context("orders", "value")) == bytes([0x91, 1])

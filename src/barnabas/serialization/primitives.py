@@ -1,7 +1,8 @@
-"""Bytes, texts, numbers, UUIDs: byte for byte what Kafka's own Serdes for Java write and read.
+"""Serializers for bytes, strings, numbers, booleans and UUIDs, compatible with Java's Serdes.
 
-Numbers are big-endian, a UUID is its text, a boolean one byte (org.apache.kafka.common.serialization
-of Kafka 4.3). What Kafka's deserializer refuses, such as an integer of three bytes, is refused here.
+They write the same bytes as org.apache.kafka.common.serialization in Kafka 4.3. Numbers are
+big-endian, a UUID is written as text, and a boolean is one byte. Data that Kafka's deserializers
+refuse, such as an integer of three bytes, is refused here too.
 """
 
 from __future__ import annotations
@@ -17,7 +18,9 @@ UUID_TEXT_BYTES: Final = 36
 
 
 class Bytes:
-    """Bytes, unchanged (ByteArraySerializer). Leaving the client's setting out is cheaper.
+    """Passes bytes through unchanged (Java's ByteArraySerializer).
+
+    A client without a serializer does the same, and is faster.
 
     Example:
         assert Bytes().serialize(b"tea", Context("orders", "value")) == b"tea"
@@ -63,7 +66,7 @@ class String:
 
 
 class _Whole:
-    """A whole number of fixed width."""
+    """The base of the serializers for signed integers of a fixed width."""
 
     _form: Struct
 
@@ -85,7 +88,7 @@ class _Whole:
 
 
 class Short(_Whole):
-    """A whole number of 16 bits (ShortSerializer).
+    """A signed integer of 16 bits (ShortSerializer).
 
     Example:
         assert Short().serialize(1, Context("orders", "key")) == bytes([0, 1])
@@ -95,7 +98,7 @@ class Short(_Whole):
 
 
 class Integer(_Whole):
-    """A whole number of 32 bits (IntegerSerializer).
+    """A signed integer of 32 bits (IntegerSerializer).
 
     Example:
         assert Integer().serialize(1, Context("orders", "key")) == bytes([0, 0, 0, 1])
@@ -105,7 +108,7 @@ class Integer(_Whole):
 
 
 class Long(_Whole):
-    """A whole number of 64 bits (LongSerializer).
+    """A signed integer of 64 bits (LongSerializer).
 
     Example:
         assert Long().deserialize(bytes(8), Context("orders", "key")) == 0
@@ -115,12 +118,16 @@ class Long(_Whole):
 
 
 class _Real:
-    """A floating-point number."""
+    """The base of the serializers for floating-point numbers."""
 
     _form: Struct
 
     def serialize(self, value: float, _context: Context, /) -> bytes:
-        """Pack `value`. Raises `SerializationError` for a non-number, overflow or a rounded int."""
+        """Pack `value`.
+
+        Raises `SerializationError` if it is not a number, is too large, or is an int that would be
+        rounded.
+        """
         if not isinstance(value, int | float) or isinstance(value, bool):
             raise SerializationError(f"{type(value).__name__} is no number")
         try:

@@ -1,4 +1,4 @@
-"""Protobuf, with the schemas in a registry. Encoded by the classes that protoc makes."""
+"""The Protobuf serializer and deserializer, which use a registry and protoc's generated classes."""
 
 from __future__ import annotations
 
@@ -15,19 +15,20 @@ from barnabas.serialization.wire import header, message_indexes, unframed
 M = TypeVar("M")
 _message = library("google.protobuf.message", "protobuf")
 _KNOWN: Final = ("google/protobuf/", "google/type/", "confluent/")
-"""Files that every registry has."""
+"""Prefixes of the well-known imports. Every registry has these files, so they are not registered.
+"""
 
 
 class Protobuf(Generic[M]):
-    """Protobuf messages in Confluent's wire format.
+    """Serializes and deserializes Protobuf messages in Confluent's wire format.
 
-    The schema is the class's .proto file; the files that it imports are registered, or looked up,
-    under their names. Data is read as the class's message, whichever schema it was written with.
-    Unknown fields are kept.
+    The schema is the .proto file of the class. Each file that it imports is registered, or looked
+    up, under a subject with the file's name. Data is always read as a message of the class,
+    whichever schema it was written with. Unknown fields are kept.
 
     Args:
         registry, options: As for `Avro`.
-        kind: A class that protoc generated.
+        kind: A message class that protoc generated.
 
     Raises:
         TypeError: `kind` is not a message class.
@@ -62,14 +63,17 @@ class Protobuf(Generic[M]):
         return self._writer.waits(context)
 
     def deserialize(self, data: bytes, context: Context, /) -> M:
-        """Decode `data`, read at `context`. It does not call the registry."""
+        """Decode `data` from the topic in `context`. This never calls the registry."""
         return cast(M, self._kind.FromString(unframed(data, context, indexes=True)[1]))
 
     def _schema(self) -> Schema:
         return self._described(self._kind.DESCRIPTOR.file)
 
     def _described(self, file: Any) -> Schema:
-        """The schema of a .proto file, with what it imports in the registry. May ask."""
+        """Return the `Schema` of a .proto file, with a reference for each import.
+
+        The imports are registered or looked up first, so this may call the registry.
+        """
         references = []
         for used in file.dependencies:
             if used.name.startswith(_KNOWN):
@@ -84,7 +88,7 @@ class Protobuf(Generic[M]):
 
 
 def _path(descriptor: Any) -> bytes:
-    """The way to a message in its file, as the bytes tell it."""
+    """Return the encoded message indexes that locate a message in its .proto file."""
     path = []
     while descriptor is not None:
         above = descriptor.containing_type

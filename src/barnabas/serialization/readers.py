@@ -1,7 +1,10 @@
 """Builds objects from plain data, following the type annotations of their classes.
 
-msgspec parses the scalars. Containers and classes are walked here, because msgspec has no unions
-of untagged classes, which Avro schemas are full of.
+*Plain data* is the dicts, lists and scalars that a format's decoder returns. A *reader* is a
+function that converts plain data to one type.
+
+msgspec parses the scalars. Containers and classes are handled here, because msgspec does not
+support unions of untagged classes, which are common in Avro schemas.
 """
 
 from __future__ import annotations
@@ -48,18 +51,18 @@ class Named(dict[str, Any]):
 
 
 def is_model(kind: object) -> bool:
-    """Whether it is a pydantic model class; pydantic is not imported here."""
+    """Whether `kind` is a pydantic model class. The check does not import pydantic."""
     return isinstance(kind, type) and hasattr(kind, "model_validate")
 
 
 def is_record(kind: object) -> bool:
-    """Whether it is a dataclass or a model, generic or not."""
+    """Whether `kind` is a dataclass or a pydantic model, with or without type arguments."""
     kind = typing.get_origin(kind) or kind
     return is_model(kind) or (isinstance(kind, type) and dataclasses.is_dataclass(kind))
 
 
 def bare(kind: Any) -> Any:
-    """A type without `Annotated`, `NewType`, `Final` and aliases around it."""
+    """Strip wrappers such as `Annotated`, `NewType`, `Final` and aliases from a type."""
     while True:
         wrappers = (typing.Annotated, typing.Final, typing.Required, typing.NotRequired)
         if typing.get_origin(kind) in wrappers:
@@ -80,7 +83,7 @@ def _is_scalar(kind: Any) -> bool:
 
 
 def untyped(plain: Any) -> Any:
-    """Plain data for a field of type `Any`: without `Number` and `Named`."""
+    """Read a field of type `Any`, by replacing `Number` and `Named` with built-in types."""
     if isinstance(plain, Number):
         return json_text.float_or_decimal(plain.text)
     if isinstance(plain, dict):
@@ -89,26 +92,31 @@ def untyped(plain: Any) -> Any:
 
 
 class Readers:
-    """Makes the reader of a type. A reader raises `ValueError` for data that does not fit.
+    """Builds the reader for a type, and collects facts about the types that it visits.
 
-    `native`: the data is Avro's, which has times and decimals of its own and names its records.
+    A reader raises `ValueError` for data that does not fit its type. `native` says that the data
+    comes from Avro, in which times and decimals are already Python objects and records have names.
     """
 
     def __init__(self, *, native: bool) -> None:
         self._native = native
         self._classes: dict[Any, Reader] = {}
         self.plain_classes = True
-        """Whether all classes so far can be built without calling their `__init__`."""
+        """Whether all classes visited so far can be built without calling their `__init__`."""
         self.has_sets = False
         self.has_times = False
-        """Whether a field may be a time or a duration. The fields of models are not looked at."""
+        """Whether any field may be a time or a duration. This is assumed for every pydantic model.
+        """
         self.defaults: dict[object, dict[str, object]] = {}
-        """The plain defaults of each dataclass so far."""
+        """The field defaults of each dataclass visited so far, without default factories."""
         self.nested: dict[object, list[str]] = {}
-        """The fields of each dataclass that may hold other classes."""
+        """For each dataclass, the names of the fields that may contain other objects."""
 
     def reader(self, kind: Any, bound: dict[Any, Any] | None = None) -> Reader:
-        """`bound` gives the type variables. Raises `TypeError` for a type that cannot be read."""
+        """Return the reader for `kind`. Raises `TypeError` if that type is not supported.
+
+        `bound` maps type variables to their types.
+        """
         kind, bound = bare(kind), bound or {}
         if isinstance(kind, typing.TypeVar):
             return self.reader(bound.get(kind, Any))
@@ -158,7 +166,8 @@ class Readers:
 
     def _class(self, kind: Any) -> Reader:
         if kind not in self._classes:
-            # A class may have fields of its own type.
+            # A class may have fields of its own type. They use this placeholder while the reader is
+            # being built.
             self._classes[kind] = lambda plain: self._classes[kind](plain)
             self._classes[kind] = self._model(kind) if is_model(kind) else self._fields(kind)
         return self._classes[kind]
@@ -194,7 +203,8 @@ class Readers:
             if missing:
                 raise ValueError(f"{cls.__name__} lacks {', '.join(sorted(missing))}")
             given = {}
-            for name, each in readers.items():  # unknown fields are from a newer writer
+            # Unknown fields in the data are ignored, because they come from a newer writer.
+            for name, each in readers.items():
                 if name in plain:
                     try:
                         given[name] = each(plain[name])
@@ -213,10 +223,14 @@ class Readers:
         return lambda plain: kind.model_validate(self._for_pydantic(kind, plain), strict=False)
 
     def _for_pydantic(self, kind: Any, plain: Any) -> Any:
-        """`plain` with the named records of unions built: pydantic would take the first that fits."""
+        """Prepare plain data for pydantic, by building the named records in unions in advance.
+
+        pydantic itself would ignore a record's name, and take the first class that fits.
+        """
         kind = bare(kind)
         inner = [bare(each) for each in typing.get_args(kind)]
-        if isinstance(plain, Number):  # pydantic makes a Decimal of a float's str()
+        # Pydantic converts a float to a Decimal through str(), which keeps a `Number`'s digits.
+        if isinstance(plain, Number):
             exact = json_text.float_or_decimal(plain.text)
             return plain if isinstance(exact, float) else exact
         if not isinstance(plain, dict | list):
@@ -243,7 +257,7 @@ class Readers:
                 found = self._record(records, readers, plain)
                 if found is not None:
                     return found
-            # A member of exactly the data's type goes first: 1 stays an int in `float | int`.
+            # Try the member with exactly the data's type first, so 1 stays an int in `float | int`.
             for member in sorted(members, key=lambda member: member is not type(plain)):
                 with suppress(ValueError, TypeError):
                     return readers[member](plain)
@@ -253,7 +267,11 @@ class Readers:
         return read
 
     def _record(self, records: list[Any], readers: dict[Any, Reader], plain: Any) -> object:
-        """The class of the record's name, else the one whose fields fit best; None if none fits."""
+        """Read a dict as one of the classes in a union. Return None if no class fits.
+
+        The class with the record's name is used if there is one, and otherwise the class whose
+        fields fit best.
+        """
         if named := _by_name(records, plain):
             return readers[named[0]](plain)
         fits = []
@@ -271,7 +289,7 @@ class Readers:
 
 
 def field_names(value: Any) -> list[str]:
-    """The fields that a dataclass or a model writes."""
+    """Return the names of the fields that are serialized for a dataclass or model instance."""
     if is_model(type(value)):
         fields = type(value).model_fields
         return [*(name for name in fields if not fields[name].exclude), *(value.model_extra or ())]
@@ -279,7 +297,10 @@ def field_names(value: Any) -> list[str]:
 
 
 def _local_names(cls: type) -> dict[str, Any]:
-    """Names that annotations may use beside the module's: the class, and classes inside it."""
+    """Return the names, other than module globals, that the annotations of `cls` may use.
+
+    These are the class itself and the classes nested in it.
+    """
     inner = {name: value for name, value in vars(cls).items() if isinstance(value, type)}
     return {cls.__name__: cls, **inner}
 
@@ -313,7 +334,7 @@ def _float(plain: Any) -> float:
 
 
 def _choice(kind: Any, members: Sequence[Any]) -> Reader:
-    """The reader of an enum or a `Literal`."""
+    """Return the reader for an enum or a `Literal`."""
 
     def read(plain: Any) -> object:
         for member in members:
@@ -326,7 +347,11 @@ def _choice(kind: Any, members: Sequence[Any]) -> Reader:
 
 
 def _key(read: Reader, key: Any) -> object:
-    """A key of a mapping. JSON and Avro have only strings there, also for 1 and True."""
+    """Read a key of a mapping.
+
+    JSON and Avro only have string keys, so a key that `read` refuses is parsed as JSON and tried
+    again. This recovers keys such as 1 and True.
+    """
     try:
         return read(key)
     except ValueError:

@@ -1,7 +1,8 @@
 """Converts dataclasses and pydantic models to the data of a format, and back.
 
-Every format reads back what it is about to write and passes the result to `Shape.verify`. A value
-that would come back different, or not at all, never reaches the log.
+The conversions for one class are its `Shape`. Before a serializer returns the bytes of an object,
+it reads them back and compares the result with the object (`Shape.verify`). So a value that would
+be read back changed, or could not be read at all, never reaches a topic.
 """
 
 from __future__ import annotations
@@ -39,9 +40,10 @@ _TEXT_IN_JSON: Final = (
 
 
 def shape_of(kind: type[T], containers: bool = False) -> Shape[T]:
-    """The shape of a dataclass, a pydantic 2 model, or a union of them. Raises `TypeError`.
+    """Return the `Shape` of a dataclass, a pydantic 2 model, or a union of them.
 
-    `containers`: also of a type such as `list[X]` or `dict[str, X]`.
+    With `containers`, types such as `list[X]` and `dict[str, X]` are accepted too. Raises
+    `TypeError` for any other type.
     """
     if containers and (origin := typing.get_origin(kind)) in (list, set, frozenset, tuple, dict):
         return Shape(kind, (origin,))
@@ -53,7 +55,10 @@ def shape_of(kind: type[T], containers: bool = False) -> Shape[T]:
 
 
 class Shape(Generic[T]):
-    """The conversions of one class. They raise `ValueError`, `TypeError`, `SerializationError`."""
+    """Converts objects of one class to and from JSON, MessagePack data and Avro data.
+
+    The conversions raise `ValueError`, `TypeError` or `SerializationError`.
+    """
 
     def __init__(self, kind: type[T], classes: tuple[type, ...]) -> None:
         self._kind: Any = kind
@@ -63,24 +68,26 @@ class Shape(Generic[T]):
         read = readers.reader(kind)
         self._cuts = CutTimes(self._name, watching=readers.has_times)
         self.from_plain: Callable[[Any], T] = self._cuts.around(read)
-        """From the data of JSON or MessagePack."""
+        """Builds an object from decoded JSON or MessagePack."""
         self.from_native: Callable[[Any], T] = self._cuts.around(Readers(native=True).reader(kind))
-        """From the data of Avro."""
+        """Builds an object from decoded Avro."""
         self._decode: Callable[[bytes], T] | None = None
         self._has_sets, self._nested = readers.has_sets, readers.nested
         self._defaults = readers.defaults if any(readers.defaults.values()) else {}
         if readers.plain_classes:
-            with suppress(TypeError, NameError):  # a type that msgspec does not have
+            # If msgspec does not support one of the types, the readers do all the decoding.
+            with suppress(TypeError, NameError):
                 self._decode = msgspec.json.Decoder(kind, float_hook=float_or_decimal).decode
 
     def __reduce__(self) -> tuple[Any, ...]:
         return shape_of, (self._kind, True)
 
     def to_json(self, value: T, *, as_read: bool = False) -> bytes:
-        """JSON that `from_json` reads back: times, decimals and UUIDs as text, bytes in base64.
+        """Return JSON that `from_json` reads back as `value`.
 
-        Every field is written, also one that has its default, and the members of a set are sorted.
-        `as_read`: without the defaults that were missing in the JSON which the value was read from.
+        Times, decimals and UUIDs are written as text, bytes as base64, and sets in sorted order.
+        Every field is written, even if it has its default. With `as_read`, fields that were missing
+        in the JSON that `value` was read from are left out again.
         """
         if self._decode is not None and not self._has_sets:
             try:
@@ -95,7 +102,10 @@ class Shape(Generic[T]):
         return data
 
     def _completed(self, value: Any) -> Any:
-        """A copy for `encode` with all fields. The value itself can still be written as read."""
+        """Return a copy of `value` for `encode`, in which dataclasses are dicts with all fields.
+
+        `value` is not modified, so it can still be written with `as_read`.
+        """
         if type(value) in self._defaults:
             fields = {name: getattr(value, name) for name in field_names(value)}
             return fields | {n: self._completed(fields[n]) for n in self._nested[type(value)]}
@@ -104,7 +114,11 @@ class Shape(Generic[T]):
         return list(map(self._completed, value)) if isinstance(value, list | tuple) else value
 
     def _lacks_defaults(self, value: Any) -> bool:
-        """msgspec builds objects without their defaults, and writes only an object's own fields."""
+        """Whether msgspec would omit a field of `value` that has its default.
+
+        When msgspec decodes an object, it does not store the defaults of missing fields in the
+        instance. When it encodes one, it writes only the fields that the instance stores.
+        """
         if (defaults := self._defaults.get(type(value))) is not None:
             own = getattr(value, "__dict__", None)
             if own is not None and not own.keys() >= defaults.keys():
@@ -116,12 +130,14 @@ class Shape(Generic[T]):
         return False
 
     def from_json(self, data: bytes) -> T:
-        """The object that JSON text describes."""
+        """Build an object from JSON text."""
         if self._decode is not None:
             try:
                 value = self._decode(data)
             except (msgspec.DecodeError, RecursionError):
-                pass  # the readers accept more spellings, and name the field that is wrong
+                # Fall back to the readers, which accept more spellings and name the field that is
+                # wrong.
+                pass
             else:
                 if self._cuts.watching:
                     self._cuts.check(data, value)
@@ -129,19 +145,23 @@ class Shape(Generic[T]):
         return self.from_plain(loaded_as_written(data))
 
     def as_packed(self, value: T) -> object:
-        """Data for MessagePack: as for JSON, but bytes stay bytes."""
+        """Convert `value` to plain data for MessagePack. It is as for JSON, but bytes stay bytes."""
         return _plain(self._instance(value), _packed_scalar)
 
     def as_native(self, value: T) -> object:
-        """Data for Avro: `Named` records, with times, decimals, UUIDs and bytes as they are."""
+        """Convert `value` to plain data for Avro.
+
+        Objects become `Named` dicts. Times, decimals, UUIDs and bytes are left unchanged.
+        """
         return _plain(self._instance(value), _native_scalar)
 
     def verify(
         self, value: T, read: Callable[[bytes], T], data: bytes, *, floats32: bool = False
     ) -> None:
-        """Raises `SerializationError` unless `read(data)` gives `value` back.
+        """Raise `SerializationError` unless `read(data)` returns a value equal to `value`.
 
-        `floats32`: the schema declares single precision somewhere.
+        Set `floats32` if the schema has a single-precision field. All floats are then compared at
+        that precision.
         """
         try:
             back = read(data)
@@ -160,7 +180,7 @@ class Shape(Generic[T]):
 
 
 class _ModelShape(Shape[T]):
-    """A pydantic model, which has its own JSON rules (strict fields, bytes, aliases)."""
+    """The `Shape` of a pydantic model. It uses pydantic's JSON rules (strict fields, aliases)."""
 
     def __init__(self, kind: type[T], classes: tuple[type, ...]) -> None:
         super().__init__(kind, classes)
@@ -169,10 +189,11 @@ class _ModelShape(Shape[T]):
         self._has_digits = "'type': 'decimal'" in schema or "'type': 'any'" in schema
 
     def from_json(self, data: bytes) -> T:
-        """See `Shape`."""
+        """Build a model from JSON text, without losing digits of its decimals."""
         if self._has_digits or b"NaN" in data or b"Infinity" in data or data[:1] != b"{":
             plain = loaded_as_written(data)
-            if self._has_digits and _loses_digits(plain):  # pydantic parses numbers as floats
+            # Pydantic's JSON parser would round these numbers to floats.
+            if self._has_digits and _loses_digits(plain):
                 return self.from_plain(plain)
             data = dumped(plain)
         value = cast(T, self._kind.model_validate_json(data))
@@ -195,7 +216,10 @@ def _model_dump(value: Any, mode: str) -> Any:
 
 
 def _plain(value: Any, scalar: Callable[[Any], object], dump: Any = None) -> object:
-    """`value` as dicts, lists and scalars. `dump` is what pydantic made of it, inside a model."""
+    """Convert `value` to dicts, lists and scalars, with `scalar` converting each scalar.
+
+    If `value` is inside a pydantic model, `dump` is the matching part of the model's `model_dump`.
+    """
     if dump is None and is_model(type(value)):
         dump = _model_dump(value, "json" if scalar is _json_scalar else "python")
     data = value if dump is None else dump
@@ -228,7 +252,7 @@ def _plain(value: Any, scalar: Callable[[Any], object], dump: Any = None) -> obj
 
 
 def _in_order(members: list[Any]) -> list[Any]:
-    """The order of a set differs from one process to the next."""
+    """Sort the members of a set, whose order would otherwise differ between processes."""
     try:
         return sorted(members)
     except TypeError:
@@ -261,12 +285,16 @@ def _packed_scalar(value: Any) -> object:
 
 def _native_scalar(value: Any) -> object:
     if type(value).__module__.startswith(("pydantic", "ipaddress", "pathlib")):
-        return str(value)  # types that only models have: URLs, addresses, paths
+        # Pydantic models support URLs, IP addresses and paths, which are written as text.
+        return str(value)
     return bytes(value) if isinstance(value, bytearray) else value
 
 
 def _difference(sent: Any, back: Any, path: str, floats32: bool) -> str | None:
-    """Where and how `back` differs from `sent`, without showing the values; None if it does not."""
+    """Describe where and how `back` differs from `sent`, or return None if they are equal.
+
+    The description does not show the values.
+    """
     pairs: list[tuple[str, Any, Any]]
     if is_record(type(sent)) and type(back) is type(sent):
         pairs = [(f".{n}", getattr(sent, n), getattr(back, n, None)) for n in field_names(sent)]
@@ -287,10 +315,12 @@ def _difference(sent: Any, back: Any, path: str, floats32: bool) -> str | None:
 
 
 def _same(sent: Any, back: Any, floats32: bool) -> bool:
-    if sent == back or (sent != sent and back != back):  # NaN
+    # NaN is not equal to itself.
+    if sent == back or (sent != sent and back != back):
         return True
     if isinstance(sent, datetime.datetime) and isinstance(back, datetime.datetime):
-        # In the hour that a zone repeats, == is false for the same instant.
+        # During the hour that repeats when the clocks go back, == is false across time zones even
+        # for the same instant.
         return bool(sent.tzinfo and back.tzinfo) and not sent - back
     if floats32 and isinstance(sent, float) and isinstance(back, float):
         with suppress(OverflowError):

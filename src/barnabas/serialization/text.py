@@ -1,4 +1,7 @@
-"""Text files as editors, spreadsheets and shells save them: byte order marks, UTF-16, CRLF. Pure."""
+"""Decodes text files as editors, spreadsheets and shells save them. This module does no I/O.
+
+It handles byte order marks, UTF-16, UTF-32 and CRLF line ends.
+"""
 
 from __future__ import annotations
 
@@ -27,10 +30,10 @@ class TextError(ValueError):
 
 
 def detect_encoding(head: bytes) -> tuple[str, int]:
-    """The encoding of a file that starts with `head`, and the length of its byte order mark.
+    """Return the encoding of a file that starts with `head`, and the size of its byte order mark.
 
-    UTF-16 without a mark is recognised by the zero bytes of its ASCII characters. Anything else
-    counts as UTF-8.
+    UTF-16 without a mark is recognised by the zero bytes of its ASCII characters. Any other file
+    without a mark counts as UTF-8.
     """
     for mark, encoding in _MARKS:
         if head.startswith(mark):
@@ -45,16 +48,16 @@ def detect_encoding(head: bytes) -> tuple[str, int]:
 
 
 def refuse_binary(head: bytes) -> None:
-    """Raises `TextError` if `head` starts a well-known binary format."""
+    """Raise `TextError` if `head` is the start of a well-known binary format."""
     for signature, name in _SIGNATURES:
         if head.startswith(signature):
             raise TextError(f"it is {name}, not text; unpack or export it first")
 
 
 def decode_text(data: bytes, *, encoding: str | None = None, fallback: str | None = None) -> str:
-    """A whole file as text, without a byte order mark and with `\\n` for every line end.
+    """Decode an entire file, drop its byte order mark, and turn every line end into `\\n`.
 
-    `fallback` is the encoding of a file that is not valid UTF-8. Raises `TextError`.
+    `fallback` is the encoding to use if the file is not valid UTF-8. Raises `TextError`.
     """
     transcoder = Transcoder(encoding)
     converted = transcoder.feed(data) + transcoder.end()
@@ -66,7 +69,10 @@ def decode_text(data: bytes, *, encoding: str | None = None, fallback: str | Non
 
 
 def decode_utf8(data: bytes, first_line: int = 1) -> str:
-    """Raises `TextError` that names the line; `data` starts in line `first_line`."""
+    """Decode UTF-8, or raise a `TextError` that names the line of the first invalid byte.
+
+    `first_line` is the number of the line in which `data` starts.
+    """
     try:
         return data.decode()
     except UnicodeDecodeError as error:
@@ -89,7 +95,7 @@ class Transcoder:
         self._decoder: codecs.IncrementalDecoder | None = None
 
     def feed(self, data: bytes) -> bytes:
-        """The next bytes as UTF-8. Raises `TextError`."""
+        """Convert the next bytes of the stream to UTF-8. Raises `TextError`."""
         if self._head is not None:
             self._head += data
             if len(self._head) < 4 and any(mark.startswith(self._head) for mark, _ in _MARKS):
@@ -98,7 +104,7 @@ class Transcoder:
         return self._convert(data, final=False)
 
     def end(self) -> bytes:
-        """What is left at the end of the stream. Raises `TextError`."""
+        """End the stream, and return any bytes that were still buffered. Raises `TextError`."""
         return self._convert(b"" if self._head is None else self._start(self._head), final=True)
 
     def _start(self, head: bytes) -> bytes:

@@ -1,12 +1,16 @@
-"""Confluent's wire format: which schema of the registry the bytes were written with. Pure.
+"""Confluent's wire format, which names the registered schema that data was written with.
 
-    0 | schema id: 4 bytes, big-endian | Protobuf only: message indexes | the bytes of the format
+```
+0 | schema id: 4 bytes, big-endian | Protobuf only: message indexes | the encoded value
+```
 
-Message indexes say which message of the .proto file it is: how many numbers, then the numbers, each
-a zig-zag varint; the most common path, [0], is one byte 0.
+The message indexes are the path to a message in its .proto file. They are written as a count
+followed by the indexes, all as zig-zag varints. The most common path, [0], is shortened to the
+single byte 0.
 
-Instead of `0 | schema id` there may be `1 | GUID: 16 bytes`. Either may stand, with the message
-indexes, in the record header `__key_schema_id` or `__value_schema_id` and not in the data.
+`1 | GUID: 16 bytes` may replace `0 | schema id`. The id or GUID and the message indexes may also be
+in the record header `__key_schema_id` or `__value_schema_id`. The data then has only the encoded
+value.
 """
 
 from __future__ import annotations
@@ -23,7 +27,7 @@ _GUID_MAGIC: Final = b"\x01"
 _GUID_END: Final = 17
 MAX_ID: Final = 0x7FFFFFFF
 MAX_NESTING: Final = 32
-"""The deepest nesting of messages. Real schemas stay below it; it bounds hostile input."""
+"""The most message indexes in a path. Real schemas stay below it, and it bounds hostile input."""
 _MAX_VARINT_BYTES: Final = 5
 
 
@@ -57,9 +61,9 @@ def schema_id_of(data: bytes) -> int:
 
 
 def unframed(data: bytes, context: Context, *, indexes: bool = False) -> tuple[int | str, bytes]:
-    """The id or GUID of the schema, and the bytes of the format. Raises `ValueError`.
+    """Split a key or value into its schema's id or GUID and the encoded value.
 
-    `indexes`: message indexes follow the id.
+    Set `indexes` for Protobuf, to skip the message indexes after the id. Raises `ValueError`.
     """
     prefix = None
     if context.headers:
@@ -87,7 +91,9 @@ def message_indexes(path: Sequence[int]) -> bytes:
 
 
 def read_message_indexes(data: bytes, at: int) -> tuple[tuple[int, ...], int]:
-    """Return the path that begins in `data` at position `at`, and where the message begins.
+    """Read the message indexes that begin in `data` at position `at`.
+
+    Returns the path, and the position at which the message itself begins.
 
     Raises:
         ValueError: The indexes are cut off or invalid.
@@ -110,8 +116,8 @@ def read_message_indexes(data: bytes, at: int) -> tuple[tuple[int, ...], int]:
 
 
 def varint(number: int) -> bytes:
-    """A number that is not negative as a zig-zag varint."""
-    rest = number << 1  # zig-zag of what is not negative
+    """Encode a non-negative number as a zig-zag varint."""
+    rest = number << 1  # zig-zag encoding just doubles a non-negative number
     made = bytearray()
     while rest > 0x7F:
         made.append(rest & 0x7F | 0x80)

@@ -1,4 +1,17 @@
-"""Parsers and comparisons for Avro, Protobuf and JSON Schema. Each library is imported at first use."""
+"""Parses and compares Avro, Protobuf and JSON schemas.
+
+Callers use `parse` and `compare`. `source` defines their input and output, so begin there. Each
+format has a `Parsed` subclass in `*_schema`, and its compatibility rules in `*_compatibility`. The
+other modules support these:
+
+- `json_text` reads and prints the JSON of Avro and JSON Schema.
+- `json_nodes` turns JSON Schemas into a graph, and `json_facts` reasons about the values that the
+  graph allows.
+- `protobuf_dialect` rewrites .proto text for protoc, `protoc` runs the compiler, and
+  `protobuf_text` prints the result.
+
+The library for a format is imported when the format is first used.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +37,7 @@ __all__ = [
 TYPES: Final = ("JSON", "PROTOBUF", "AVRO")
 MAX_SCHEMA_CHARS: Final = 1_000_000
 MAX_TOTAL_CHARS: Final = 4_000_000
-"""Of a schema with all that it refers to."""
+"""The size limit of a schema together with all the schemas that it refers to."""
 MAX_REFERENCES: Final = 500
 MAX_REFERENCE_DEPTH: Final = 50
 _CACHED_CHARS: Final = 4_000_000
@@ -32,7 +45,10 @@ _MIN_CHARGE_CHARS: Final = 2_000
 
 
 class _Cache:
-    """The schemas that were used last, or why they do not parse, up to a total length. Threads share it."""
+    """A thread-safe LRU cache of parsed schemas, limited by the total length of their texts.
+
+    For a schema that does not parse, it holds the error message.
+    """
 
     def __init__(self) -> None:
         self._entries: dict[bytes, tuple[Parsed | str, int]] = {}
@@ -59,9 +75,9 @@ _cache: Final = _Cache()
 
 
 def parse(source: SchemaSource, *, strict: bool = False) -> Parsed:
-    """Parse a schema, or take it from the cache. `strict` adds the checks for new schemas.
+    """Parse a schema, or return it from the cache. `strict` adds the checks for new schemas.
 
-    Raises `InvalidSchema`, and `ImportError` without the extra `registry`.
+    Raises `InvalidSchema`, or `ImportError` if the extra `registry` is not installed.
     """
     try:
         parsed = _cache.get(source.digest)
@@ -85,7 +101,7 @@ def parse(source: SchemaSource, *, strict: bool = False) -> Parsed:
 
 
 def is_well_formed(source: SchemaSource) -> bool:
-    """Whether it has the outline of its format, so that some parser may accept it."""
+    """Whether the text looks roughly like its format, so that another parser might accept it."""
     if source.schema_type == "PROTOBUF":
         return bool(re.search(r"\b(syntax|edition|message|enum|import)\b", source.text))
     text = without_comments(source.text).strip()
@@ -93,14 +109,18 @@ def is_well_formed(source: SchemaSource) -> bool:
 
 
 def prepare(source: SchemaSource) -> None:
-    """Fill the cache with all that registering a schema needs."""
+    """Parse and validate a schema in advance, so that registering it finds the results cached."""
     with suppress(InvalidSchema):
         parse(SchemaSource(source.schema_type, parse(source).text, source.references))
         parse(source, strict=True)
 
 
 def compare(reader: Parsed, writer: Parsed, lenient: bool = False) -> list[Problem]:
-    """Why `reader` can't read all data of `writer`; empty if it can. Raises `InvalidSchema`."""
+    """Return the reasons why `reader` can't read all data written with `writer`.
+
+    The list is empty if it can. `lenient` selects `compatibilityPolicy=LENIENT`. Raises
+    `InvalidSchema` if the schemas are too complex to compare.
+    """
     if type(reader) is not type(writer):
         return [Problem("SCHEMA_TYPE_CHANGED", "the root", "the schemas have different formats")]
     try:
@@ -110,7 +130,10 @@ def compare(reader: Parsed, writer: Parsed, lenient: bool = False) -> list[Probl
 
 
 def _checked_size(source: SchemaSource) -> int:
-    """The characters of a schema and its references. Raises `InvalidSchema` beyond a limit."""
+    """Return the number of characters in a schema and its references.
+
+    Raises `InvalidSchema` if a size limit is exceeded, or if a reference has another format.
+    """
     if len(source.text) > MAX_SCHEMA_CHARS:
         raise InvalidSchema(f"it has more than {MAX_SCHEMA_CHARS} characters", Code.TOO_LARGE)
     chars = len(source.text)

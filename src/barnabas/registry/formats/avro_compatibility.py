@@ -1,6 +1,6 @@
-"""Avro's rules of schema resolution.
+"""Checks whether one Avro schema can read the data of another, by Avro's resolution rules.
 
-The library has a checker too, but it does not say which field is at fault.
+The `avro` library has such a checker too, but it does not say which field is at fault.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _PROMOTIONS: Final = {
     "bytes": ("string",),
     "string": ("bytes",),
 }
-"""What else each type can read."""
+"""For each type of a reader, the other types of a writer that it can read."""
 _NAMED: Final = ("record", "enum", "fixed")
 _MAX_PROBLEMS: Final = 20
 LOGICAL: Final = "barnabas.logical"
@@ -25,7 +25,7 @@ _UNITS: Final = ("date", "time-", "timestamp-", "local-timestamp-", "uuid", "big
 
 
 class Logical(NamedTuple):
-    """A logical type that readers apply. A decimal's name includes its scale."""
+    """An Avro logical type, such as `date`. The name of a decimal includes its scale."""
 
     name: str
     precision: int = 0
@@ -33,7 +33,10 @@ class Logical(NamedTuple):
 
 
 def logical_type(node: dict[str, Any]) -> Logical | None:
-    """Of a type as JSON. The specification says to ignore an unknown or invalid one."""
+    """Return the logical type of an Avro type that is given as JSON, or None.
+
+    The specification says to ignore a logical type that is unknown or invalid.
+    """
     name, precision = str(node.get("logicalType")), node.get("precision")
     if name == "decimal" and type(precision) is int:
         return Logical(
@@ -43,7 +46,11 @@ def logical_type(node: dict[str, Any]) -> Logical | None:
 
 
 class Resolution:
-    """One comparison. A pair of types that is being compared counts as readable, which ends cycles."""
+    """One comparison of a reader's schema with a writer's.
+
+    A pair of types counts as compatible while its comparison is in progress. This ends the
+    recursion for recursive types.
+    """
 
     def __init__(self, lenient: bool) -> None:
         self._lenient = lenient
@@ -51,7 +58,10 @@ class Resolution:
         self._budget = Budget()
 
     def problems(self, reader: Any, writer: Any, path: str) -> list[Problem]:
-        """Why `reader` can't read `writer`. Both are schemas of the `avro` library."""
+        """Return the reasons why `reader` can't read data written with `writer`.
+
+        Both are schema objects of the `avro` library.
+        """
         self._budget.spend()
         pair = (id(reader), id(writer))
         if pair not in self._known:
@@ -83,7 +93,10 @@ class Resolution:
             yield from self._named(reader, writer, path)
 
     def _same_layout(self, reader: Any, writer: Any, seen: set[tuple[int, int]]) -> bool:
-        """Whether they differ at most in namespaces. Java then matches a union's branches by position."""
+        """Whether two types have the same structure and names, apart from their namespaces.
+
+        If they do, Java matches the branches of their unions by position.
+        """
         if (id(reader), id(writer)) in seen:
             return True
         self._budget.spend()
@@ -94,11 +107,15 @@ class Resolution:
         return all(self._same_layout(*pair, seen) for pair in zip(read, written, strict=True))
 
     def _branch(self, union: Any, writer: Any, path: str) -> Iterator[Problem]:
-        """Readers take the first branch that matches, whether or not they can read it."""
+        """Check the branch of the reader's union that would be used for the writer's type.
+
+        Avro readers take the first branch that matches by type or name, even if that branch then
+        can't read the data.
+        """
         matching = [each for each in union.schemas if _matches(each, writer)]
         if writer.type in _NAMED:
             exact = [each for each in matching if _has_full_name(each, writer)]
-            # Java finds only records by their short names.
+            # If no full name matches, Java falls back to the short name, but only for records.
             matching = exact or [b for b in matching if (b.type, b.name) == ("record", writer.name)]
         else:
             matching.sort(key=lambda each: each.type != writer.type)
@@ -143,7 +160,7 @@ class Resolution:
 
 
 def _layout(schema: Any) -> tuple[list[object], list[Any]]:
-    """What a type is by itself, and the types within it."""
+    """Return the attributes of the type itself, and the types that are nested in it."""
     fields = getattr(schema, "fields", ())
     own = [getattr(schema, name, None) for name in ("type", "name", "symbols", "size")]
     inner = [getattr(schema, name) for name in ("items", "values") if hasattr(schema, name)]
@@ -160,7 +177,10 @@ def _has_full_name(reader: Any, writer: Any) -> bool:
 
 
 def _logical(reader: Any, writer: Any, path: str) -> Iterator[Problem]:
-    """Java applies the reader's logical type to the writer's number or bytes, without converting."""
+    """Report a change of logical type that would make the reader misread values or fail.
+
+    Java applies the reader's logical type to the writer's raw number or bytes, without converting.
+    """
     mine, theirs = reader.props.get(LOGICAL), writer.props.get(LOGICAL)
     if mine is None or (theirs is None and (mine.name, reader.type) != ("uuid", "string")):
         return

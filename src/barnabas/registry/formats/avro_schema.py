@@ -17,7 +17,10 @@ from barnabas.registry.formats.avro_compatibility import LOGICAL, Resolution, lo
 from barnabas.registry.formats.source import Budget, Parsed, Problem, SchemaSource
 
 MAX_MEMBERS: Final = 10_000
-"""Fields of a record, or branches of a union. The library's checks are quadratic in them."""
+"""The most fields in a record, or branches in a union.
+
+The `avro` library's checks take quadratic time in this number.
+"""
 _PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
 _BODIES: Final = {"record": "fields", "error": "fields", "enum": "symbols", "fixed": "size"}
 _ELEMENTS: Final = {"array": "items", "map": "values"}
@@ -26,13 +29,20 @@ _DROPPED: Final = frozenset(
     {*_BODIES.values(), *_ELEMENTS.values(), "name", "namespace", "doc", "aliases"}
     | {"__fastavro_parsed", "__named_schemas"}
 )
-"""Java drops reserved keys from a type that has no use for them. fastavro adds the last two."""
+"""Keys that don't count as custom properties of a type when schemas are compared.
+
+Java drops a reserved key from a type that has no use for it. The last two are added by fastavro.
+"""
 _STRING_CLASS: Final = "avro.java.string"
-"""Java's code generator adds it to every string and map."""
+"""A property that Java's code generator adds to every string and map."""
 
 
 class AvroSchema(Parsed):
-    """`schema` is the library's object, with logical types only as the property `LOGICAL`."""
+    """A parsed Avro schema.
+
+    `schema` is the `avro` library's schema object. The library never sees `logicalType`, because
+    logical types are passed to it as the custom property `LOGICAL`.
+    """
 
     def __init__(self, source: SchemaSource) -> None:
         self._names = _Names()
@@ -54,15 +64,19 @@ class AvroSchema(Parsed):
 
     @cached_property
     def normalized(self) -> str:  # type: ignore[override]
-        """With custom properties and aliases in order."""
+        """The schema's text, with custom properties and aliases sorted."""
         return self._print(self._imported - self._names.redefined, sort=True)
 
     def self_contained(self) -> str:
-        """The schema with each referenced type defined where it is first used."""
+        """Return the schema's text, with each referenced type defined where it is first used."""
         return self._print(frozenset())
 
     def means(self, stored: Self, *, loose: bool) -> bool:
-        """With references written out, and only what is left after Java has parsed it."""
+        """Whether this schema and `stored` differ only in how a library prints them.
+
+        Both are compared with their references written out, and without the details that Java drops
+        when it parses a schema.
+        """
         return self._meanings[loose] == stored._meanings[loose]
 
     @cached_property
@@ -71,7 +85,7 @@ class AvroSchema(Parsed):
         return [json_text.dump(json_text.as_doubles(each)) for each in trees]
 
     def validate(self) -> None:
-        """Names must be identifiers, and every default must fit its field."""
+        """Check that names are identifiers, and that every default fits its field's type."""
         budget = Budget()
         for name, definition in self._names.types.items():
             if name in self._imported - self._names.redefined:
@@ -117,7 +131,7 @@ class AvroSchema(Parsed):
         return isinstance(value, {"null": type(None), "boolean": bool}.get(kind, str))
 
     def problems_reading(self, writer: Self, lenient: bool) -> list[Problem]:
-        """By the specification's rules of schema resolution."""
+        """Compare with `writer` by the Avro specification's rules of schema resolution."""
         return Resolution(lenient).problems(
             self.schema, writer.schema, getattr(self.schema, "name", "")
         )
@@ -132,10 +146,10 @@ def _full_name(name: str, space: str) -> str:
 
 
 class _Names:
-    """Resolves names across a schema and its references.
+    """Resolves type names across a schema and its references.
 
-    In what `read` returns, a string is the full name of an entry of `types`, a list is a union, and
-    a dict is any other type.
+    `types` has the definition of each named type, by full name. `read` returns a tree in which a
+    string is a key of `types`, a list is a union, and a dict is any other type.
     """
 
     def __init__(self) -> None:
@@ -161,7 +175,7 @@ class _Names:
         kind = node.get("type") if isinstance(node, dict) else None
         if not isinstance(kind, str):
             raise InvalidSchema(
-                f'this is no type, or its "type" is no name: {json_text.dump(node)}'
+                f'this is not a type, or its "type" is not a name: {json_text.dump(node)}'
             )
         if kind in _PRIMITIVES:
             return node
@@ -234,9 +248,10 @@ def _aliases(node: dict[str, Any]) -> list[str]:
 
 
 class _Printer:
-    """Turns what `_Names` has read back into JSON, defining each type at its first use.
+    """Turns a tree from `_Names.read` back into JSON, defining each named type at its first use.
 
-    `plain` output is for the library: it has no custom properties, and every name has a dot.
+    The types in `known` are only referred to by name. With `plain`, the output is meant for the
+    `avro` library: it has no custom properties except `LOGICAL`, and every name contains a dot.
     """
 
     def __init__(
@@ -311,7 +326,7 @@ class _Printer:
 
 
 class _MeaningPrinter(_Printer):
-    """Leaves out what libraries add, drop or spell differently."""
+    """Prints a schema for comparison, without what Avro libraries add, drop or spell differently."""
 
     def __init__(self, names: _Names, loose: bool) -> None:
         super().__init__(names, sort=loose)
@@ -320,7 +335,8 @@ class _MeaningPrinter(_Printer):
     def _definition(self, full: str, space: str) -> dict[str, Any]:
         printed = _with_real_doc(super()._definition(full, space))
         if self._sort and printed["type"] == "fixed":
-            printed.pop("doc", None)  # Python's library drops it
+            # Python's library drops the doc of a fixed type.
+            printed.pop("doc", None)
         return printed
 
     def _field(self, field: dict[str, Any], space: str) -> dict[str, Any]:

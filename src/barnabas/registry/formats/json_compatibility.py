@@ -1,7 +1,41 @@
-"""Proves that a reader's JSON Schema allows all that a writer's allows, or says what it can't prove.
+"""Decides whether a reader's JSON Schema allows every value that a writer's schema allows.
 
-The writer's values are split into cases, by kind and by branch, until the facts of each case imply
-the reader's keywords. A change passes without a proof only where its `Policy` says so.
+The comparison is a proof. It reports a `Problem` for each keyword of the reader that it can't
+prove. It may therefore refuse a harmless change, but it accepts a change without proof only where
+the `Policy` says so.
+
+Terms (`json_nodes` and `json_facts` define the types):
+
+- A *part* is one `Node` that a value must satisfy: a schema itself, or a schema that it includes
+  through `allOf` or `$ref`.
+- The *facts* (`Facts`) are what is known about any value that the writer allows: the parts that it
+  satisfies, and the schemas that it does not.
+- A *case* is the facts narrowed to one kind of value, such as strings, or to one member of an enum.
+- A *choice* is an `anyOf`, a `oneOf` or a condition of the writer for which no branch has been
+  assumed yet.
+
+The proof has these steps:
+
+1. `_prove` splits the facts into cases, and pairs each case with each part of the reader.
+2. `_check` tests whether the case implies each keyword of the part. For example, the writer's
+   `maxLength: 5` implies the reader's `maxLength: 10`. The schemas of properties and items start
+   again at step 1.
+3. If a keyword is not implied, `_is_empty` tests whether the case allows any value at all. An empty
+   case passes.
+4. Otherwise `_by_cases` takes a choice, splits the case into its branches, and repeats step 2 for
+   each. All branches must pass. When no choice is left, the problems are reported.
+
+These rules keep the proof correct and finite:
+
+- Facts are never guessed. A missing fact can only cause a refusal, whereas a wrong one could accept
+  a breaking change.
+- `_is_empty` and `_excludes` always prove with `Policy.EXACT`, which assumes nothing. A case that
+  was wrongly found empty would pass every check.
+- A pair of reader and facts counts as proven while its proof is in progress, which ends the
+  recursion for recursive schemas. If that proof fails, all proofs made in the meantime are
+  discarded, because they may have relied on it.
+- Splitting can take exponential time, so each step is charged to a `Budget`, which raises
+  `InvalidSchema` when it runs out.
 """
 
 from __future__ import annotations
@@ -36,19 +70,31 @@ _PREFIX: Final = re.compile(r"\^((?:[\w-](?![*?{]))*)[^|]*")
 
 
 class Policy(enum.IntEnum):
-    """What a comparison assumes. Each includes those before it."""
+    """What a comparison assumes without proof. Each policy includes those listed before it."""
 
     EXACT = 0
     STRICT = 1
-    """A writer without `type` that describes properties or items writes objects or arrays. It
-    writes the property that a `discriminator` names."""
+    """Makes two assumptions about the writer.
+
+    If the writer's schema has no `type` but describes properties or items, it writes only objects
+    or arrays. If the reader's `oneOf` has a `discriminator`, the writer always writes that
+    property.
+    """
     LENIENT = 2
-    """A writer of an open object writes only the properties that it declares. A reader skips those
-    that it does not declare, but no alternative of a union, and fills in defaults. `format` is an annotation."""
+    """Also assumes that applications are tolerant.
+
+    A writer writes only the properties that it declares, even if its schema allows others. A reader
+    skips properties that it does not declare, and fills in defaults. It must still support every
+    alternative of the writer's unions. `format` is treated as an annotation.
+    """
 
 
 class Comparison:
-    """One comparison. A pair that is being compared counts as readable, which ends cycles."""
+    """One comparison of a reader's schema with a writer's, under one policy.
+
+    `_proven` and `_refuted` cache the result for each pair of reader node and facts. `_proven` also
+    has the pairs whose proof is in progress, which ends the recursion for recursive schemas.
+    """
 
     def __init__(self, policy: Policy, budget: Budget) -> None:
         self._policy, self._budget = policy, budget
@@ -58,13 +104,14 @@ class Comparison:
         self._proven: dict[tuple[Node, Facts], None] = {}
 
     def problems(self, reader: Node, writers: Iterable[Node], path: str) -> list[Problem]:
-        """Why `reader` may refuse a value that meets all of `writers`."""
+        """Return the reasons why `reader` may refuse a value that satisfies all of `writers`."""
         facts = Facts().meeting(*writers)
         if self._policy and (kind := _implied_kind(facts)):
             facts = facts.meeting(_ONLY[kind])
         return self._prove(reader, facts, path)
 
     def _prove(self, reader: Node, facts: Facts, path: str) -> list[Problem]:
+        """Try to prove that every value with these facts satisfies `reader`. Return what fails."""
         needed, pair = [each for each in reader.parts if each not in facts.parts], (reader, facts)
         if not needed or pair in self._proven:
             return []
@@ -90,6 +137,7 @@ class Comparison:
         return not self._prove(reader, facts, "#")
 
     def _by_cases(self, part: Node, case: Facts, *, is_first: bool = False) -> list[Problem]:
+        """Check one part against a case. If that fails, check each branch of a choice."""
         found = self._check(part, case.holding())
         if not found or not (choices := case.choices()):
             return found
@@ -97,7 +145,8 @@ class Comparison:
         choices.sort(
             key=lambda c: c[0].rules.get("conditions", {}).get(c[1], [None])[0] not in tested
         )
-        # Usually one choice is enough, and all together are exponential.
+        # First try each choice by itself. One is usually enough, and splitting by all of them
+        # together takes exponential time.
         for choice in choices if is_first and len(choices) > 1 else ():
             if not any(self._check(part, each.holding()) for each in case.split(*choice)):
                 return []
@@ -111,6 +160,7 @@ class Comparison:
         return [] if not found or self._exact._is_empty(case) else found
 
     def _is_empty(self, case: Facts) -> bool:
+        """Whether it can be proven that no value belongs to this case."""
         if case.contradicts_itself():
             return True
         members = case.members() if case.kind == "object" else []
@@ -121,6 +171,7 @@ class Comparison:
         return any(self._holds(each, known) for each in case.excluded)
 
     def _excludes(self, node: Node, case: Facts) -> bool:
+        """Whether it can be proven that no value of this case satisfies `node`."""
         return node in case.excluded or self._exact._holds(NOTHING, case.meeting(node))
 
     def _keywords(self, part: Node, case: Facts, path: str) -> Iterator[Problem]:
@@ -168,7 +219,10 @@ class Comparison:
         return otherwise is ANYTHING and self._needs_undeclared(condition, case)
 
     def _needs_undeclared(self, node: Node, case: Facts) -> bool:
-        """Whether LENIENT rules out `node`, because it requires what the writer never writes."""
+        """Whether `node` requires a property that the writer does not declare, under LENIENT.
+
+        LENIENT assumes that such a property is never written, so no value matches `node`.
+        """
         if not self._lenient or case.kind != "object":
             return False
         return any(_is_undeclared(case, name) for name in Facts().meeting(node).required())
@@ -216,7 +270,10 @@ class Comparison:
             yield Problem("FORMAT_ADDED", path, detail)
 
     def _applied(self, part: Node, case: Facts) -> Iterator[Node]:
-        """The subschemas that certainly evaluate the value along with `part`."""
+        """Yield `part` and those of its subschemas that are certain to apply to the same value.
+
+        These decide what `unevaluatedProperties` and `unevaluatedItems` count as evaluated.
+        """
 
         def step(node: Node) -> list[Node]:
             branches = (*node.rules.get("anyOf", ()), *node.rules.get("oneOf", ()))
@@ -249,6 +306,7 @@ class Comparison:
             yield from self.problems(part.rules["propertyNames"], known, f"{path}/propertyNames")
 
     def _named(self, part: Node, read: Members, case: Facts, path: str) -> Iterator[Problem]:
+        """Check the properties that the reader or the writer lists by name."""
         written = case.members()
         for name in dict.fromkeys(name for each in (*written, read) for name in each.named):
             place, mine = f"{path}/properties/{name}", read.of(name, possible=True)
@@ -270,10 +328,12 @@ class Comparison:
                 yield from found
 
     def _is_other_alternative(self, part: Node, case: Facts) -> bool:
-        """Whether the writer's case is one object of a union, and `part` is not its successor.
+        """Whether `part` stands for another alternative of the writer's union than `case` does.
 
-        A closed object may lose properties under LENIENT. By that rule alone it would also stand in for
-        any alternative that was dropped. It succeeds the one whose properties are most like its own.
+        LENIENT lets a reader's closed object omit properties of the writer. By that rule alone, any
+        closed object could stand in for an alternative that the reader has dropped. To prevent
+        this, `part` only counts as the new version of the alternative whose property names are most
+        like its own.
         """
         names = _declared(part)
         for union, keyword in case.decided:
@@ -291,7 +351,11 @@ class Comparison:
         return False
 
     def _unnamed(self, read: Members, case: Facts, path: str) -> Iterator[Problem]:
-        """The properties that neither side names. One of the writer's parts must cover them."""
+        """Check the properties that neither the reader nor the writer lists by name.
+
+        For each of the reader's patterns, and for its `additionalProperties`, a single part of the
+        writer must be enough to prove it.
+        """
         written = case.members() or [Members({}, {}, ANYTHING)]
         if self._lenient and _is_open(case):
             return
@@ -349,6 +413,7 @@ def _likeness(first: set[str], second: set[str]) -> float:
 
 
 def _implied_kind(facts: Facts) -> str | None:
+    """Return "object" or "array" if a schema without a `type` has keywords for only that kind."""
     keywords = {name for part in facts.parts for name in part.rules}
     if any(name != "if" for group in facts.all("conditions") for name in group):
         keywords.add("properties")
@@ -365,7 +430,11 @@ def _is_undeclared(case: Facts, name: str) -> bool:
 
 
 def _is_open(case: Facts) -> bool:
-    """Whether it names all its properties and says nothing about others, as a map would."""
+    """Whether the writer lists all its properties by name, and leaves any others unconstrained.
+
+    A schema that describes a map is not open in this sense, because it constrains unlisted
+    properties or lists none.
+    """
     named = {name for each in case.all("properties") for name in each}
     every = case.with_all_branches()
     is_silent = all(
@@ -376,7 +445,11 @@ def _is_open(case: Facts) -> bool:
 
 
 def _overlapping(written: Members, read: Members, pattern: str | None) -> list[Node]:
-    """One of these applies to each unnamed property that matches `pattern`, or none of `read`."""
+    """Return the writer's schemas for the unlisted properties whose names match `pattern`.
+
+    At least one of the returned schemas applies to each such property. If `pattern` is None, the
+    properties are those that match none of the patterns in `read`.
+    """
     if pattern is None:
         return [written.rest, *(n for p, n in written.patterns.items() if p not in read.patterns)]
     if pattern in written.patterns:

@@ -1,6 +1,9 @@
-"""What is known about a value that a writer's JSON Schema allows.
+"""What is known about the values that a writer's JSON Schema allows.
 
-Invariant: every such value meets its `Facts`. What can't be worked out is left out, never guessed.
+`json_compatibility` proves a reader's keywords from these facts, and describes the algorithm.
+
+Invariant: every value that the schema allows satisfies its `Facts`. A fact that can't be worked out
+is left out and never guessed, because a wrong fact could let a breaking change pass.
 """
 
 from __future__ import annotations
@@ -19,14 +22,20 @@ _FINITE: Final[dict[str, list[object]]] = {"null": [None], "boolean": [False, Tr
 
 
 class Members(NamedTuple):
-    """What one subschema says about an object's properties."""
+    """The constraints of one subschema on an object's properties.
+
+    The fields correspond to `properties`, `patternProperties` and `additionalProperties`.
+    """
 
     named: dict[str, Node]
     patterns: dict[str, Node]
     rest: Node
 
     def of(self, name: str, *, possible: bool = False) -> list[Node]:
-        """The schemas that certainly apply to a property, or all that are `possible`."""
+        """Return the schemas that certainly apply to the property `name`.
+
+        With `possible`, also return those that may apply because a pattern can't be evaluated.
+        """
         found = [self.named[name]] if name in self.named else []
         results = [(matches(pattern, name), each) for pattern, each in self.patterns.items()]
         found += [each for result, each in results if result]
@@ -37,21 +46,28 @@ class Members(NamedTuple):
 
 
 class Items(NamedTuple):
-    """What one subschema says about an array's elements."""
+    """The constraints of one subschema on an array's elements.
+
+    `first` corresponds to `prefixItems`, and `rest` to `items`.
+    """
 
     first: list[Node]
     rest: Node
 
     def at(self, index: int) -> Node:
-        """The schema of one element."""
+        """Return the schema of the element at `index`."""
         return self.first[index] if index < len(self.first) else self.rest
 
 
 class Facts(NamedTuple):
-    """The value meets all `parts` and none of `excluded`. A case also knows its `kind`.
+    """What is known about one JSON value.
 
-    `decided` has the unions and conditions whose branch is already among the parts. Those of the
-    first `held` parts are left to an outer step of the proof.
+    The value satisfies the keywords of every node in `parts`, and matches no schema in `excluded`.
+    A *case* is a `Facts` in which the value's `kind` is known, and perhaps the `value` itself.
+
+    `decided` has the unions and conditions for which a branch has been assumed and added to
+    `parts`. Unions and conditions in the first `held` parts are not split, because an outer step of
+    the proof does that.
     """
 
     parts: tuple[Node, ...] = ()
@@ -62,25 +78,25 @@ class Facts(NamedTuple):
     held: int = 0
 
     def holding(self) -> Facts:
-        """The same facts for an inner step, which splits only the parts that it adds."""
+        """Return the same facts for an inner step of the proof, which splits only parts it adds."""
         return self._replace(held=len(self.parts))
 
     def meeting(self, *nodes: Node) -> Facts:
-        """The value also meets these schemas."""
+        """Return these facts, plus the fact that the value satisfies all of `nodes`."""
         new = dict.fromkeys(p for node in nodes for p in node.parts if p not in self.parts)
         negated = (each.rules["not"] for each in new if "not" in each.rules)
         return self._replace(parts=(*self.parts, *new)).failing(*negated)
 
     def failing(self, *nodes: Node) -> Facts:
-        """The value meets none of these schemas."""
+        """Return these facts, plus the fact that the value satisfies none of `nodes`."""
         return self._replace(excluded=self.excluded.union(nodes)) if nodes else self
 
     def all(self, keyword: str) -> list[Any]:
-        """The values that a keyword has in the parts."""
+        """Return the value of `keyword` from each part that has it."""
         return [each.rules[keyword] for each in self.parts if keyword in each.rules]
 
     def cases(self) -> Iterator[Facts]:
-        """One for each kind that the value may have, or for each value if they can be listed."""
+        """Yield a case for each possible kind, or for each value if the values can be listed."""
         types, enums = self.all("type"), self.all("enum")
         for kind in [self.kind] if self.kind else KINDS:
             if not all(kind in each for each in types):
@@ -99,7 +115,7 @@ class Facts(NamedTuple):
                     yield self._replace(kind=kind, value=value)
 
     def choices(self) -> list[tuple[Node, str]]:
-        """The unions and conditions that are not decided."""
+        """Return the unions and conditions that can still be split, as (part, name) pairs."""
         return [
             (part, name)
             for part in self.parts[self.held :]
@@ -111,7 +127,7 @@ class Facts(NamedTuple):
         ]
 
     def split(self, part: Node, name: str) -> Iterator[Facts]:
-        """The cases of each branch of one of the `choices`."""
+        """Yield the cases of every branch of a union or condition that `choices` returned."""
         known = self._replace(decided=self.decided | {(part, name)})
         if name in ("anyOf", "oneOf"):
             branches = part.rules[name]
@@ -124,21 +140,25 @@ class Facts(NamedTuple):
             yield from known.meeting(otherwise).failing(condition).cases()
 
     def with_all_branches(self) -> Facts:
-        """Not facts, but every part that may still apply to the value."""
+        """Return the parts of these facts together with those of every undecided branch.
+
+        The result is not a statement about the value. It only lists every part that may still
+        apply.
+        """
         return Facts(self.parts).meeting(
             *(n for p, _ in self._replace(held=0).choices() for n in _possibly_applied(p))
         )
 
     def required(self) -> frozenset[str]:
-        """The properties that an object has."""
+        """Return the names of the properties that the object must have."""
         return frozenset().union(*self.all("required"))
 
     def members(self) -> list[Members]:
-        """All that is known about an object's properties."""
+        """Return all known constraints on the object's properties."""
         return [each for part in self.parts for each in members_of(part, _possibly_applied(part))]
 
     def items(self) -> list[Items]:
-        """All that is known about an array's elements."""
+        """Return all known constraints on the array's elements."""
         return [
             each
             for part in self.parts
@@ -146,12 +166,12 @@ class Facts(NamedTuple):
         ]
 
     def names(self) -> list[str] | None:
-        """All properties that an object can have, if it is closed."""
+        """Return the only property names that the object can have, or None if it is not closed."""
         closed = (m.named for m in self.members() if m.rest is NOTHING and not m.patterns)
         return min(map(list, closed), key=len, default=None)
 
     def size(self) -> tuple[int, int | Decimal]:
-        """The least and the greatest length of a string, an array or an object."""
+        """Return the minimum and maximum size of the string, array or object."""
         least, most = (self.all(f"{end}{SIZES[self.kind]}") for end in ("min", "max"))
         if self.kind == "array":
             most += [len(each.first) for each in self.items() if each.rest is NOTHING]
@@ -164,7 +184,7 @@ class Facts(NamedTuple):
         return max(least, default=0), min(most, default=INFINITY)
 
     def bound(self, name: str) -> Bound:
-        """A number's tightest `minimum` or `maximum`."""
+        """Return the tightest bound on the number. `name` is "minimum" or "maximum"."""
         bounds: list[Bound] = [Bound(-INFINITY, False), *self.all(name)]
         if self.value is not None:
             bounds.append(Bound(self.value.content * (1 if name == "minimum" else -1), False))
@@ -175,7 +195,7 @@ class Facts(NamedTuple):
         return Bound(limit, is_exclusive)
 
     def contradicts_itself(self) -> bool:
-        """Whether the limits of this case leave no value."""
+        """Whether the constraints of this case conflict, so that no value can satisfy them."""
         if not self.excluded.isdisjoint((ANYTHING, *self.parts)):
             return True
         if self.kind in NUMBERS:
@@ -194,7 +214,11 @@ class Facts(NamedTuple):
 
 
 def members_of(part: Node, applied: Iterable[Node]) -> Iterator[Members]:
-    """`applied` has the subschemas whose properties count as evaluated, with `part` itself."""
+    """Yield the constraints of `part` on an object's properties.
+
+    `applied` has `part` and the subschemas that apply to the same value. Their properties count as
+    evaluated for `unevaluatedProperties`.
+    """
     rules = part.rules
     rest = rules.get("additionalProperties", ANYTHING)
     yield Members(rules.get("properties", {}), rules.get("patternProperties", {}), rest)
@@ -207,7 +231,10 @@ def members_of(part: Node, applied: Iterable[Node]) -> Iterator[Members]:
 
 
 def items_of(part: Node, applied: Iterable[Node], covering: tuple[str, ...]) -> Iterator[Items]:
-    """As `members_of`. The keywords in `covering` count as evaluating every element."""
+    """Yield the constraints of `part` on an array's elements.
+
+    `applied` is as in `members_of`. A keyword in `covering` counts as evaluating every element.
+    """
     yield Items(part.rules.get("prefixItems", []), part.rules.get("items", ANYTHING))
     if evaluated := _evaluated(part, applied, "unevaluatedItems", covering):
         count = max(len(each.rules.get("prefixItems", ())) for each in evaluated)
@@ -217,7 +244,10 @@ def items_of(part: Node, applied: Iterable[Node], covering: tuple[str, ...]) -> 
 def _evaluated(
     part: Node, applied: Iterable[Node], keyword: str, covering: tuple[str, ...]
 ) -> list[Node]:
-    """`applied`, or nothing if `keyword` has no effect in `part`."""
+    """Return `applied` as a list if the `unevaluated...` keyword has an effect in `part`.
+
+    Returns an empty list if `part` lacks the keyword, or if a subschema may evaluate everything.
+    """
     found = list(applied) if keyword in part.rules else []
     for each in found:
         if each.rules.keys() & (*covering, "unjudged") or (
@@ -236,6 +266,6 @@ def _possibly_applied(part: Node) -> Iterator[Node]:
 
 
 def matches(pattern: str, text: str) -> bool | None:
-    """None for a pattern that can't be run in linear time."""
+    """Whether `pattern` occurs in `text`, or None if it can't be run in linear time."""
     matcher = linear_matcher(pattern)
     return None if matcher is None else matcher(text)

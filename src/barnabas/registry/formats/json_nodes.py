@@ -1,6 +1,7 @@
-"""JSON Schemas of any draft as one graph, in which equal subschemas are the same node.
+"""Converts JSON Schemas of any draft into one graph, in which equal subschemas share a node.
 
-`$ref`s are resolved and annotations are gone, so a comparison sees only what constrains data.
+`$ref`s are resolved and annotations are dropped, so a comparison sees only the keywords that
+constrain data.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from barnabas.registry.formats import json_text
 from barnabas.registry.formats.source import Budget
 
 KINDS: Final = ("object", "array", "string", "integer", "fraction", "boolean", "null")
-"""JSON's types, with `number` split in two."""
+"""The kinds of JSON value. These are JSON's types, with `number` split into two disjoint kinds."""
 _KIND_OF: Final = {dict: "object", list: "array", str: "string", int: "integer", bool: "boolean"}
 _SIZES: Final = tuple(
     f"{end}{of}" for end in ("min", "max") for of in ("Length", "Items", "Properties", "Contains")
@@ -33,33 +34,38 @@ _FORMATS: Final = frozenset(
     | {"json-pointer", "relative-json-pointer", "uuid", *(f"uuid{each}" for each in range(1, 9))}
     | {"ipvanyaddress", "ipvanynetwork", "ipv4network", "ipv6network", "name-email", "base64"}
 )
-"""Those that Java's validator or pydantic checks. Any other is an annotation."""
+"""The formats that Java's validator or pydantic checks. Any other format is only an annotation."""
 
 
 class Value(NamedTuple):
-    """A member of an enum. Equal where JSON Schema says so: 1 is 1.0, and is not true."""
+    """A member of an enum, which compares as JSON Schema says: 1 equals 1.0, but not true."""
 
     kind: str
     content: Any
-    """The JSON text of an object or array."""
+    """The value itself or, for an object or an array, its JSON text."""
 
     def __str__(self) -> str:
         return self.content if self.kind in KINDS[:2] else json_text.dump(self.content)
 
 
 class Bound(NamedTuple):
-    """A `minimum`, or a negated `maximum`, so that greater is tighter."""
+    """A `minimum` or a `maximum`. A maximum is negated, so that a greater bound is always tighter."""
 
     limit: int | Decimal
     is_exclusive: bool
 
 
 class Node:
-    """`rules` has the keywords of draft 2020-12, except:
+    """One subschema in the graph.
 
-    `type` is a set of `KINDS`, and `enum` one of `Value`s. `minimum` and `maximum` are `Bound`s.
-    `conditions` has a list of if, then and else for `if` and each dependency. `unjudged` names a
-    keyword whose meaning is unknown.
+    `rules` has its keywords as in draft 2020-12, with these differences:
+
+    - `type` is a set of `KINDS`, and `enum` is a set of `Value`s.
+    - `minimum` and `maximum` are `Bound`s.
+    - The target of a `$ref` is an entry of `allOf`.
+    - `conditions` has an [if, then, else] list for the keyword `if` and for each dependency.
+    - `defaults` names the required properties that have a default.
+    - `unjudged` names a keyword that the comparison can't interpret.
     """
 
     def __init__(self, **rules: Any) -> None:
@@ -67,12 +73,15 @@ class Node:
 
     @cached_property
     def parts(self) -> tuple[Node, ...]:
-        """Itself and all that its `allOf` leads to. Data must meet the own rules of each."""
+        """This node and all nodes that it includes through `allOf`, directly or indirectly.
+
+        A valid value satisfies the keywords of each. Nodes with no keyword but `allOf` are omitted.
+        """
         found = self.closure(lambda node: node.rules.get("allOf", ()))
         return tuple(each for each in found if each.rules.keys() - {"allOf"})
 
     def closure(self, step: Callable[[Node], Sequence[Node]]) -> list[Node]:
-        """Itself and all that repeated steps reach."""
+        """Return this node and every node that can be reached by applying `step` repeatedly."""
         found, seen = [self], {self}
         for node in found:
             for each in step(node):
@@ -94,7 +103,7 @@ class Subschema(NamedTuple):
     draft: Any
 
     def inner(self, schema: Any) -> Subschema:
-        """A subschema of this one."""
+        """Return a schema that is nested in this one as a `Subschema`."""
         if not isinstance(schema, dict):
             return self._replace(schema=schema)
         dialect = referencing.jsonschema.specification_with(self.draft.META_SCHEMA["$schema"])
@@ -102,25 +111,32 @@ class Subschema(NamedTuple):
         return Subschema(schema, resolver, self.draft)
 
     def target(self) -> Subschema:
-        """What its `$ref` names. Raises `Unresolvable`."""
+        """Return the subschema that this one's `$ref` points to. Raises `Unresolvable`."""
         found = self.resolver.lookup(self.schema["$ref"])
         draft = jsonschema.validators.validator_for(found.contents, self.draft)
         return Subschema(found.contents, found.resolver, draft)
 
 
 class Graph:
-    """The `roots` are the nodes of the given schemas. `unresolved` has the `$ref`s that lead nowhere."""
+    """The nodes of one or more schemas and of all their subschemas.
+
+    `roots` has the node of each given schema. `unresolved` lists the `$ref`s that have no target.
+    """
 
     def __init__(self, *schemas: Subschema) -> None:
         self.unresolved: list[str] = []
         self._nodes: dict[int, Node] = {}
         self._places: list[Subschema] = []
         self.roots = [self._node(each) for each in schemas]
-        for place in self._places:  # grows
+        for place in self._places:  # the list grows as `_rules` finds subschemas
             self._nodes[id(place.schema)].rules = dict(self._rules(place))
 
     def merge_equal(self) -> list[Node]:
-        """Keep one of each class of equal nodes, by refining a partition. Returns the roots."""
+        """Replace each group of equal nodes with a single node, and return the new roots.
+
+        This uses partition refinement, which also works for cycles. All nodes start in one class,
+        and classes are split by their nodes' rules until nothing changes.
+        """
         nodes, budget = [ANYTHING, NOTHING, *self._nodes.values()], Budget()
         chosen, count = dict.fromkeys(nodes, ANYTHING), 1
         while True:
@@ -179,7 +195,7 @@ class Graph:
 
 
 def value_of(value: Any) -> Value:
-    """A JSON value, whose fractions are `Decimal`s, as a member of an enum."""
+    """Wrap a parsed JSON value as a `Value`. Its fractions must be `Decimal`s."""
     if isinstance(value, Decimal):
         return Value("integer" if value == value.to_integral_value() else "fraction", value)
     content = json_text.dump(value, sort=True) if isinstance(value, dict | list) else value

@@ -1,4 +1,7 @@
-"""JSON Schema, drafts 4 to 2020-12. A `$ref` resolves within the schema and its references only."""
+"""Parses JSON Schemas of drafts 4 to 2020-12.
+
+A `$ref` is resolved only within the schema and its registered references. Nothing is downloaded.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,10 @@ _DIGITS: Final = 1000
 
 
 class JsonSchema(Parsed):
-    """`document` is the schema, with fractions as `Decimal`.
+    """A parsed JSON Schema.
 
-    `registry` has its references and can fetch nothing.
+    `document` is the schema as a JSON value, with fractions as `Decimal`. `registry` is a
+    `referencing.Registry` that holds the referenced schemas and can't fetch any others.
     """
 
     def __init__(self, source: SchemaSource) -> None:
@@ -40,7 +44,8 @@ class JsonSchema(Parsed):
                 for name, each in source.dependencies()
             ]
             bases |= {each.id() or name for name, each in named}
-            # A reference's name is the `$ref` as written, which is relative to its user's base.
+            # A reference is named by the `$ref` as it was written, which is relative to the base
+            # URI of the referring schema. So register it under every possible base.
             relative = [
                 (urljoin(base, name), each) for base in sorted(bases) for name, each in named
             ]
@@ -53,13 +58,17 @@ class JsonSchema(Parsed):
         self._references = [(name, each.digest) for name, each in source.references]
 
     def means(self, stored: Self, *, loose: bool) -> bool:
-        """Libraries print numbers in their own way, and some sort keywords."""
+        """Whether this schema and `stored` differ only in how a library prints them.
+
+        Libraries differ in how they print numbers, and some sort keywords. The order of keywords is
+        ignored only with `loose`.
+        """
         mine, theirs = (json_text.as_doubles(each.document) for each in (self, stored))
         is_alike = json_text.dump(mine, sort=loose) == json_text.dump(theirs, sort=loose)
         return is_alike and (loose or self.document == stored.document)
 
     def validate(self) -> None:
-        """The schema must fit its draft's meta-schema, and each `$ref` must resolve."""
+        """Check that the schema fits its draft's meta-schema, and that each `$ref` resolves."""
         with _as_invalid_schema():
             if fault := self._own.fault():
                 raise InvalidSchema(fault)
@@ -69,11 +78,11 @@ class JsonSchema(Parsed):
                 )
 
     def validator(self) -> Any:
-        """A `jsonschema` validator."""
+        """Return a `jsonschema` validator that checks data against this schema."""
         return self._own.validator(self.registry)
 
     def problems_reading(self, writer: Self, lenient: bool) -> list[Problem]:
-        """Loosening passes, and tightening fails."""
+        """Return the problems that arise if this schema allows fewer values than `writer`."""
         if (self.normalized, self._references) == (writer.normalized, writer._references):
             return []
         with _as_invalid_schema(), localcontext(prec=_DIGITS):
@@ -86,7 +95,11 @@ class JsonSchema(Parsed):
 
 @contextmanager
 def _as_invalid_schema() -> Iterator[None]:
-    """Stored schemas were not checked against a meta-schema, so a keyword may have any type."""
+    """Convert the errors that a malformed keyword causes into `InvalidSchema`.
+
+    A stored schema may never have been checked against a meta-schema, so a keyword's value may have
+    any type.
+    """
     try:
         yield
     except (TypeError, AttributeError, ValueError, LookupError, ArithmeticError) as error:

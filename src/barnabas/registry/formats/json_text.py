@@ -1,4 +1,7 @@
-"""The JSON of Avro and JSON Schema: read within limits, and printed with every digit kept."""
+"""Reads and prints the JSON of Avro schemas and JSON Schemas.
+
+The depth of nesting is limited, and numbers keep all their digits.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +21,17 @@ _STRING_OR_COMMENT: Final = re.compile(r'"(?:[^"\\\n]|\\.)*+"?|//[^\n]*|/\*.*?(?
 
 
 def without_comments(text: str) -> str:
-    """Avro's Java tools allow comments. They become blanks, so an error names the right place."""
+    """Replace comments, which Avro's Java tools allow, with spaces.
+
+    The rest of the text keeps its position, so that errors point to the right location.
+    """
     return _STRING_OR_COMMENT.sub(
         lambda found: found[0] if found[0][0] == '"' else re.sub(r"[^\n]", " ", found[0]), text
     )
 
 
 def load(text: str) -> Any:
-    """The value of a JSON text. Raises `InvalidSchema`."""
+    """Parse a JSON text, with fractions as `Decimal`. Raises `InvalidSchema`."""
     try:
         value = _DECODER.decode(text.removeprefix("\ufeff"))
     except (ValueError, ArithmeticError) as error:
@@ -37,7 +43,7 @@ def load(text: str) -> Any:
 
 
 def check_depth(value: object) -> None:
-    """Raises `InvalidSchema` if objects and arrays are nested beyond the limit."""
+    """Raise `InvalidSchema` if objects and arrays are nested deeper than `MAX_DEPTH`."""
     level = [value]
     for _ in range(MAX_DEPTH + 1):
         containers = [each for each in level if isinstance(each, dict | list)]
@@ -50,7 +56,10 @@ def check_depth(value: object) -> None:
 
 
 def as_doubles(value: object) -> object:
-    """Fractions as a library holds them after parsing, so that `1e3`, `1000.0` and `1000` are equal."""
+    """Round all fractions in a JSON value to doubles, as most libraries do when they parse.
+
+    Whole numbers become ints, so that `1e3`, `1000.0` and `1000` are printed alike.
+    """
     if isinstance(value, dict):
         return {name: as_doubles(each) for name, each in value.items()}
     if isinstance(value, list):
@@ -62,5 +71,5 @@ def as_doubles(value: object) -> object:
 
 
 def dump(value: object, *, sort: bool = False) -> str:
-    """Compact JSON."""
+    """Return a value as compact JSON. `sort` sorts the keys of objects."""
     return (_SORTING if sort else _ENCODER).encode(value).decode()

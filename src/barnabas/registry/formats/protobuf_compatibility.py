@@ -1,4 +1,7 @@
-"""Compares two Protobuf files: messages by name, and their fields by number."""
+"""Checks whether one Protobuf schema can read the data of another.
+
+Messages are matched by name, and their fields by number.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ _MESSAGES: Final = ("message", "group")
 
 
 class Comparison:
-    """Each side is a list of FileDescriptorProtos, with the schema itself last."""
+    """One comparison of a reader's schema with a writer's.
+
+    Each side is given as a list of FileDescriptorProtos: the imports, and then the schema itself.
+    """
 
     def __init__(self, reader: Sequence[Any], writer: Sequence[Any], lenient: bool) -> None:
         self._lenient = lenient
@@ -35,7 +41,7 @@ class Comparison:
         self._pending: list[tuple[str, str]] = []
 
     def problems(self) -> Iterator[Problem]:
-        """Why the reader can't read all of the writer's messages."""
+        """Yield the reasons why the reader can't read all of the writer's messages."""
         if self._reader.package != self._writer.package:
             detail = (
                 f"'{self._reader.package}' in the reader, '{self._writer.package}' in the writer"
@@ -50,7 +56,8 @@ class Comparison:
             else:
                 yield Problem("MESSAGE_REMOVED", name[1:], "the reader does not have this message")
         seen = set()
-        for pair in self._pending:  # grows by the types of fields, which may be imported
+        # `_field` appends the message types of fields to this list, including imported types.
+        for pair in self._pending:
             if pair not in seen:
                 seen.add(pair)
                 yield from self._message(self._read[pair[0]], self._written[pair[1]], pair[1][1:])
@@ -95,7 +102,8 @@ class Comparison:
             detail = "the reader requires this field, and its enum lacks values of the writer"
             yield Problem("REQUIRED_ENUM_NARROWED", place, detail)
         elif mine not in ("string", "bytes") and reader.label != writer.label:
-            # A repeated reader takes a single number, but a single one drops a packed list.
+            # A reader with a repeated field accepts a single number, but a reader with a singular
+            # field drops a packed list.
             is_implicit = (
                 self._writer.syntax in ("proto3", "editions") and not writer.proto3_optional
             )
@@ -107,13 +115,17 @@ class Comparison:
                 yield Problem("FIELD_NUMERIC_LABEL_CHANGED", place, detail)
 
     def _lacks_values(self, reader: Any, writer: Any) -> bool:
-        """A closed enum takes an unknown number as a missing field."""
+        """Whether the reader's field is a closed enum that lacks a number which the writer may
+        send.
+
+        A closed enum treats an unknown number as a missing field.
+        """
         known, written = self._closed.get(reader.type_name), self._enums.get(writer.type_name)
         return known is not None and (written is None or not written <= known)
 
 
 def _enums(files: Sequence[Any]) -> Iterator[tuple[str, set[int]]]:
-    """The numbers of each enum that may be closed."""
+    """Yield the full name and the numbers of each enum that may be closed (all but proto3's)."""
     for file in (each for each in files if each.syntax != "proto3"):
         for name, scope in ((f".{file.package}" if file.package else "", file), *_messages(file)):
             for enum in scope.enum_type:
@@ -121,7 +133,11 @@ def _enums(files: Sequence[Any]) -> Iterator[tuple[str, set[int]]]:
 
 
 def _as_encoded(files: Sequence[Any]) -> list[Any]:
-    """Copies in which extensions are fields of their messages, and delimited fields are groups."""
+    """Return copies of the files that describe their fields as they are encoded.
+
+    Extensions become fields of the messages that they extend, and delimited message fields become
+    groups.
+    """
     copies = [deepcopy(each) for each in files]
     messages = {name: each for file in copies for name, each in _messages(file)}
     for file in copies:
@@ -141,7 +157,10 @@ def _as_encoded(files: Sequence[Any]) -> list[Any]:
 
 
 def _offered(files: Sequence[Any]) -> list[tuple[str, Any]]:
-    """The messages of the schema. One without any stands for the files of its `import public`."""
+    """Return the messages that the schema, which is the last file, defines.
+
+    A file without messages stands for the files that it re-exports with `import public`.
+    """
     imports = {each.name: each for each in files[:-1]}
     pending = [files[-1]]
     found: list[tuple[str, Any]] = []
@@ -157,7 +176,8 @@ def _oneofs(reader: Any, writer: Any, path: str) -> Iterator[Problem]:
     read, written = ({f.number: oneof_of(side, f) for f in side.field} for side in (reader, writer))
     names = {each.number: each.name for each in writer.field}
     kept, existing = set(read.values()) - {None}, set(written.values()) - {None}
-    kept |= {name for number, name in written.items() if name and read.get(number)}  # renamed
+    # A oneof that the reader has renamed also counts as kept.
+    kept |= {name for number, name in written.items() if name and read.get(number)}
     origins: dict[str, set[object]] = {}
     for number, before in written.items():
         place, after = f"{path}.{names[number]} (field {number})", read.get(number)
@@ -188,7 +208,7 @@ def _is_required(field: Any) -> bool:
 
 
 def _messages(file: Any) -> Iterator[tuple[str, Any]]:
-    """Every message of a file, nested ones too, by its full name with a leading dot."""
+    """Yield each message of a file, including nested ones, with its full name (`.pkg.Name`)."""
     pending = [(f".{file.package}" if file.package else "", each) for each in file.message_type]
     for scope, message in pending:
         yield f"{scope}.{message.name}", message

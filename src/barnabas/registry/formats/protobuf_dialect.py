@@ -1,6 +1,11 @@
 """Rewrites the .proto text that Java's tools accept and print into text that protoc accepts.
 
-They parse with Wire, which checks neither options nor JSON names, and has lists where protoc has none.
+Java's tools parse with Square's Wire library, which is more lenient than protoc. Wire checks
+neither options nor the uniqueness of JSON names, and it allows lists in option values where protoc
+does not.
+
+A `mask_*` function hides a construct that protoc would refuse. The matching `unmask_*` function
+restores it in the compiled file.
 """
 
 from __future__ import annotations
@@ -27,12 +32,12 @@ Tokens = list[str]
 
 
 def tokens_of(text: str) -> Tokens:
-    """Without comments."""
+    """Split .proto text into tokens, dropping comments."""
     return list(filter(None, _TOKEN.findall(text)))
 
 
 def imports_of(tokens: Tokens) -> list[str]:
-    """The files that a text imports. Raises `InvalidSchema` if it is nested too deeply."""
+    """Return the names of the imported files. Raises `InvalidSchema` if nesting is too deep."""
     imports: list[str] = []
     depth, statement = 0, ""
     for token in tokens:
@@ -50,12 +55,18 @@ def imports_of(tokens: Tokens) -> list[str]:
 
 
 def uses_meta(tokens: Tokens) -> bool:
-    """Whether it has one of Confluent's options, which its converter uses without an import."""
+    """Whether the text uses one of Confluent's options, such as `confluent.field_meta`.
+
+    Confluent's converter writes these options without importing the file that declares them.
+    """
     return any(map(_META.match, tokens))
 
 
 def mask_entries(text: str) -> str:
-    """Java writes a map's entry type out. protoc refuses its option, so it gets another one."""
+    """Replace `option map_entry` with a placeholder option.
+
+    Java writes out the entry type of a map as a message with this option, which protoc refuses.
+    """
     return _MAP_ENTRY.sub(lambda found: found[1] or "option no_standard_descriptor_accessor", text)
 
 
@@ -74,7 +85,7 @@ def unmask_entries(file: Any) -> None:
 
 
 def mask_names(tokens: Tokens) -> Tokens:
-    """Gives a suffix to fields that share a JSON name, such as `Deleted` and `__deleted`."""
+    """Add a suffix to fields whose JSON names collide, such as `Deleted` and `__deleted`."""
     masked = list(tokens)
     spellings: dict[str, dict[str, int]] = {}
     for at in range(1, len(tokens) - 2):
@@ -87,7 +98,7 @@ def mask_names(tokens: Tokens) -> Tokens:
 
 
 def unmask_names(file: Any) -> None:
-    """Undo `mask_names`. Fields that share a JSON name get their own names as JSON names."""
+    """Undo `mask_names`. If JSON names collide, each field's name becomes its JSON name."""
     for _, message in messages_of(file):
         for each in (*message.field, *message.oneof_decl):
             each.name = each.name.partition(_MASK)[0]
@@ -98,7 +109,10 @@ def unmask_names(file: Any) -> None:
 
 
 def messages_of(file: Any) -> list[tuple[Any, Any]]:
-    """Every message, after the fields of the message that it is nested in."""
+    """Return a (parent's fields, message) pair for every message, including nested ones.
+
+    A top-level message has no parent, so its first element is empty.
+    """
     found: list[tuple[Any, Any]] = [((), each) for each in file.message_type]
     for _, message in found:
         found += [(message.field, each) for each in message.nested_type]
@@ -106,15 +120,16 @@ def messages_of(file: Any) -> list[tuple[Any, Any]]:
 
 
 def without_options(tokens: Tokens) -> str:
-    """The text with only the options that change how data is encoded or checked."""
+    """Return the text with only those options that change how data is encoded or checked."""
     kept = ("default", "json_name", "packed", "features", "allow_alias", "no_standard_descriptor")
     return _rewritten(tokens, lambda option: [option] if option[0].startswith(kept) else [])
 
 
 def without_lists(tokens: Tokens, repeated: Container[str]) -> str:
-    """The text with an option for each element of a list. `repeated` has the names of such fields.
+    """Return the text without the lists in option values that protoc refuses.
 
-    A list of messages for any other field holds the parts of one message.
+    An option whose value is a list is repeated for each element. Inside a value, a list of messages
+    is merged into one message, unless `repeated` has the name of its field.
     """
 
     def rewrite(option: Tokens) -> list[Tokens]:
@@ -141,7 +156,10 @@ def _merged(value: Tokens, repeated: Container[str]) -> Tokens:
 
 
 def _rewritten(tokens: Tokens, rewrite: Callable[[Tokens], list[Tokens]]) -> str:
-    """`rewrite` gives the replacements of one `name = value`."""
+    """Return the text with each option replaced by the options that `rewrite` returns for it.
+
+    `rewrite` receives the tokens of one `name = value`.
+    """
     found, at = [], 0
     while at < len(tokens):
         token = tokens[at]
@@ -164,7 +182,7 @@ def _rewritten(tokens: Tokens, rewrite: Callable[[Tokens], list[Tokens]]) -> str
 
 
 def _find(tokens: Tokens, start: int, wanted: str) -> int:
-    """The index of the next `wanted` outside brackets, else the end."""
+    """Return the index of the next `wanted` token outside brackets, or `len(tokens)`."""
     depth = 0
     for at in range(start, len(tokens)):
         if tokens[at] == wanted and not depth:

@@ -12,11 +12,11 @@ _Field: Final = descriptor_pb2.FieldDescriptorProto
 _MAX_FIELD: Final = 536_870_911
 _MAX_ENUM: Final = 2**31 - 1
 _Path: TypeAlias = tuple[int, ...]
-"""An element's place in SourceCodeInfo: numbers of descriptor.proto's fields, and indexes."""
+"""The path of an element in SourceCodeInfo: field numbers of descriptor.proto, and list indexes."""
 
 
 def scalar_name(field: Any) -> str:
-    """A field's kind of type: `int32`, `string`, `enum`, `message` and so on."""
+    """Return the kind of a field's type, such as `int32`, `string`, `enum` or `message`."""
     return str(_Field.Type.Name(field.type)).removeprefix("TYPE_").lower()
 
 
@@ -26,21 +26,29 @@ def json_name(name: str) -> str:
 
 
 def oneof_of(message: Any, field: Any) -> str | None:
-    """The name of a field's oneof. proto3's `optional` does not count as one."""
+    """Return the name of a field's oneof, or None.
+
+    The synthetic oneof of a proto3 `optional` field does not count.
+    """
     if not field.HasField("oneof_index") or field.proto3_optional:
         return None
     return str(message.oneof_decl[field.oneof_index].name)
 
 
 class Printer:
-    """Prints one file. `pool` has it and its imports, which define the custom options.
+    """Prints one file as .proto text.
 
-    Type names are full names, or spelled as in `written`, the text that was compiled.
+    `pool` holds the file and its imports, which define the custom options. `written` is the text
+    that was compiled. If it is given, type names are spelled as in that text, and otherwise they
+    are full names.
 
-    Records name their message by its position, and a map's entry type has a position too. So each
-    nested message must keep its own, even if entry types have to be written out for that. Java's
-    deserializer counts only those that are written out. With `entries_count`, the file came from a
-    serializer that counts them all, so they are written out whenever one comes before a message.
+    Records identify their message by its position in the file, and the entry type of a map takes a
+    position too. Printing must not change the position of any nested message. Where `map<K, V>`
+    would change one, the entry type is written out as a message instead.
+
+    Java's deserializer counts only the entry types that are written out. `entries_count` says that
+    the file came from a serializer that counts all of them. They are then written out whenever one
+    of them comes before a message.
     """
 
     def __init__(
@@ -59,7 +67,7 @@ class Printer:
         self._spans = {tuple(each.path): list(each.span) for each in places}
 
     def text(self) -> str:
-        """The whole file."""
+        """Return the .proto text of the file."""
         file = self._file
         head = [f'syntax = "{file.syntax or "proto2"}";']
         if file.syntax == "editions":
@@ -178,7 +186,11 @@ class Printer:
         return _block(f"enum {enum.name}", body)
 
     def _reserved(self, owner: Any, excess: int, most: int) -> list[str]:
-        """`excess` is 1 where the descriptor's ranges exclude their end."""
+        """Return the `reserved` statements of a message or an enum.
+
+        `excess` is 1 if the descriptor's ranges exclude their end, as a message's do, and otherwise
+        0. `most` is the number that is printed as `max`.
+        """
         ranges = [(each.start, each.end - excess) for each in owner.reserved_range]
         names = list(owner.reserved_name)
         if self._sort:
@@ -208,7 +220,11 @@ class Printer:
         return f" [{', '.join(options)}]" if options else ""
 
     def _options(self, owner: Any) -> list[str]:
-        """Custom options are unknown fields until they are parsed with the file's own pool."""
+        """Return the options of a descriptor as sorted `name = value` strings.
+
+        The options are parsed again with the file's pool, because custom options are unknown fields
+        without it.
+        """
         if not owner.HasField("options"):
             return []
         kind = self._pool.FindMessageTypeByName(owner.options.DESCRIPTOR.full_name)
@@ -227,18 +243,24 @@ class Printer:
         return sorted(printed, key=lambda each: each.partition(" ")[0])
 
     def _is_shadowed(self, full_name: str) -> bool:
-        """protoc looks for the first part of a name in the innermost package first."""
+        """Whether an option's name needs a leading dot, because part of the package would hide it.
+
+        protoc resolves the first component of a name starting from the innermost package.
+        """
         return full_name.partition(".")[0] in self._file.package.split(".")[1:]
 
 
 class _Scope:
-    """A file or a message. `messages` has the messages directly in it, by full name."""
+    """A file or a message, as a container of messages.
+
+    `messages` has the messages that are defined directly in it, by full name.
+    """
 
     def __init__(self, owner: Any, name: str, path: _Path, *, is_file: bool = False) -> None:
         self.owner, self.path, self.is_file = owner, path, is_file
         self.messages: dict[str, _Scope] = {}
         self.writes_entries = False
-        """Whether its maps are printed as repeated fields with their entry types."""
+        """Whether maps in this scope are printed as repeated fields with explicit entry types."""
         number, inner = (4, owner.message_type) if is_file else (3, owner.nested_type)
         for index, each in enumerate(inner):
             full = f"{name}.{each.name}"
@@ -257,7 +279,7 @@ def _value(field: Any, value: Any) -> str:
 
 
 def _without_plus(text: str) -> str:
-    """Java's parser does not read a plus sign in an exponent."""
+    """Remove the plus signs from exponents (`1e+5`), because Java's parser can't read them."""
     return re.sub(r'("(?:[^"\\]|\\.)*+")|(?<=\de)\+', lambda found: found[1] or "", text)
 
 
@@ -276,5 +298,5 @@ def _block(head: str, body: Sequence[str]) -> list[str]:
 
 
 def _sections(*sections: Iterable[str]) -> list[str]:
-    """The lines of the sections that have any, with an empty line between them."""
+    """Join the non-empty sections into one list of lines, with an empty line between them."""
     return [line for each in sections if each for line in ("", *each)][1:]

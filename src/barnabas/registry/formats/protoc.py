@@ -1,7 +1,8 @@
 """Runs protoc in a child process, which starts at the first use and ends with its parent.
 
 protoc reports errors on stderr and aborts on some input, so it must not run in a server's process.
-Run as a program, this file is the child. It imports nothing of Barnabas, to start quickly.
+The child runs this same file as a program. The file imports nothing from Barnabas, so that the
+child starts quickly.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ TIMEOUT_S: Final = 20
 
 
 class CompileError(Exception):
-    """protoc's messages."""
+    """protoc refused a file, crashed or timed out. The message has protoc's output, if any."""
 
 
 class _Compiler:
@@ -35,7 +36,10 @@ class _Compiler:
         atexit.register(self._stop)
 
     def compile(self, text: str, imports: bytes) -> bytes:
-        """The FileDescriptorSet of one file, given that of its imports. Raises `CompileError`."""
+        """Compile .proto text into a serialized FileDescriptorSet. Raises `CompileError`.
+
+        `imports` is the serialized FileDescriptorSet of the files that the text imports.
+        """
         with self._lock:
             if self._child is None or self._pid != os.getpid() or self._child.poll() is not None:
                 self._stop()
@@ -90,7 +94,7 @@ def _serve() -> None:
             with Path("messages").open("wb") as messages:
                 os.dup2(messages.fileno(), sys.stderr.fileno())
             arguments = ["-Isource", "--descriptor_set_in=imports", "--descriptor_set_out=out"]
-            # This timer needs no signal, and ends the process also while protoc holds the GIL.
+            # This timer needs no signal, and ends the process even while protoc holds the GIL.
             faulthandler.dump_traceback_later(TIMEOUT_S, exit=True)
             failed = protoc.main(
                 ["protoc", *arguments, "--include_source_info", "--retain_options", FILE_NAME]
@@ -98,7 +102,7 @@ def _serve() -> None:
             faulthandler.cancel_dump_traceback_later()
             result = None if failed else Path("out").read_bytes()
             response = (result, Path("messages").read_bytes()[:10_000])
-            # Windows deletes no folder that is in use.
+            # Windows can't delete a folder that is in use, so leave it and release its stderr file.
             os.chdir("/")
             with Path(os.devnull).open("wb") as null:
                 os.dup2(null.fileno(), sys.stderr.fileno())

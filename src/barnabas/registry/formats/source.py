@@ -1,4 +1,4 @@
-"""What a parser takes, and what it returns."""
+"""The input and output types that the parsers of all schema formats share."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ class SchemaSource:
         self.digest: bytes = hashlib.sha256(f"{schema_type!r}{named}{text}".encode()).digest()
 
     def dependencies(self) -> Iterator[tuple[str, SchemaSource]]:
-        """Every direct and indirect reference, each after those that it needs.
+        """Yield the name and source of every direct and indirect reference, dependencies first.
 
-        Where a name stands for several schemas, the first one counts.
+        If several schemas are referred to by the same name, only the first is yielded.
         """
         seen: set[str] = set()
 
@@ -52,38 +52,49 @@ class Problem(NamedTuple):
 
 
 class Parsed(ABC):
-    """A schema that parses."""
+    """A parsed schema. Each format has a subclass."""
 
     text: str
-    """Printed again, so that layout and comments don't count."""
+    """The schema printed in a standard layout, so that whitespace and comments make no difference.
+    """
     normalized: str
-    """Also with a fixed order wherever the order has no meaning."""
+    """Like `text`, but also sorted wherever the order has no meaning."""
     is_validated = False
 
     def validate(self) -> None:  # noqa: B027
-        """Raises `InvalidSchema` for faults that only stored schemas may have."""
+        """Run the strict checks for new schemas. Raises `InvalidSchema`.
+
+        A schema that is already stored stays usable even if it would fail them.
+        """
 
     def self_contained(self) -> str:
-        """Avro with its references written out; Protobuf as a base64 FileDescriptorProto."""
+        """Return the schema in the form that the API's `format` parameter requests.
+
+        That is Avro with its references written out, or Protobuf as a FileDescriptorProto in
+        base64.
+        """
         return self.text
 
     @abstractmethod
     def means(self, stored: Self, *, loose: bool) -> bool:
-        """Whether a library may print `stored` as this schema. See `identity.find` for `loose`."""
+        """Whether this schema could be `stored` after a client library has parsed and printed it.
+
+        `identity.find` lists the further differences that `loose` ignores.
+        """
 
     @abstractmethod
     def problems_reading(self, writer: Self, lenient: bool) -> list[Problem]:
-        """Why this schema can't read all that `writer` can write."""
+        """Return the reasons why this schema can't read all data written with `writer`."""
 
 
 class Budget:
-    """Bounds a comparison. Unions can make its work quadratic."""
+    """Limits the number of steps in one comparison, because unions can make its work quadratic."""
 
     def __init__(self) -> None:
         self._left = MAX_COMPARISONS
 
     def spend(self, steps: int = 1) -> None:
-        """Count steps. Raises `InvalidSchema` after the last."""
+        """Count `steps`. Raises `InvalidSchema` once the total exceeds `MAX_COMPARISONS`."""
         self._left -= steps
         if self._left < 0:
             raise InvalidSchema(f"the comparison needs more than {MAX_COMPARISONS} steps")

@@ -1,7 +1,8 @@
 """Checks Avro's binary encoding without building values.
 
-The libraries' readers are unfit for untrusted data: they take a negative union index for one from
-the end, accept an int of any size, and allocate what a count claims.
+The Avro libraries' readers are unfit for untrusted data. They treat a negative union index as
+counting from the end, accept an int of any size, and allocate as much memory as a count in the data
+claims.
 """
 
 from __future__ import annotations
@@ -11,14 +12,20 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 Skip: TypeAlias = Callable[[bytes, int], int]
-"""Returns the end of the value at a position. Raises `Misfit`, or `IndexError` at the data's end."""
+"""A function that checks the value at a position in the data, and returns where the value ends.
+
+It raises `Misfit`, or `IndexError` if the data ends early.
+"""
 _WIDTHS: Final = {"null": 0, "float": 4, "double": 8}
 MAX_EMPTY_ITEMS: Final = 1_000_000
-"""Of an array whose items take no bytes. A reader would allocate them all."""
+"""The most items in an array whose items take no bytes, such as nulls.
+
+The size of the data does not limit their number, and a reader would allocate them all.
+"""
 
 
 class Misfit(ValueError):
-    """Data that a schema can't have written. `fields` is the path to it, innermost first."""
+    """The data does not match its schema. `fields` is the path to the bad value, innermost first."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(reason)
@@ -26,7 +33,7 @@ class Misfit(ValueError):
 
 
 def check(skip: Skip, data: bytes) -> None:
-    """Raises `ValueError` unless `data` is exactly one value."""
+    """Raise `ValueError` unless `data` is exactly one valid value."""
     try:
         end = skip(data, 0)
     except IndexError:
@@ -39,7 +46,10 @@ def check(skip: Skip, data: bytes) -> None:
 
 
 def compile_schema(schema: Any, records: dict[str, Skip]) -> Skip:
-    """The `Skip` of a schema of the `avro` library. `records` has those compiled so far."""
+    """Build the `Skip` function for a schema object of the `avro` library.
+
+    `records` has the functions of the record types compiled so far, which allows recursive types.
+    """
     kind = schema.type
     if kind in ("record", "error"):
         if schema.fullname not in records:

@@ -1,9 +1,11 @@
-"""Which schemas the records of a batch name, and which of the records are refused.
+"""Finds the schemas that the records of a batch name, and the records that must be refused.
 
-A key or value names its schema by a prefix: an id or a GUID and, for Protobuf, message indexes. The
-prefix starts the data, or is the value of a header, which then takes precedence as it does for
-deserializers. No prefix starts another, so `all_accepted` only compares bytes. A null key or value
-always passes. Each function raises `CorruptRecord` for a batch that can't be read.
+A *part* of a record is its key or its value. A part names its schema by a *prefix*: an id or a
+GUID, followed for Protobuf by message indexes. The prefix is at the start of the data or in a
+record header. The header takes precedence, as it does for deserializers. A null part always passes.
+
+No valid prefix is the start of another one, so `all_accepted` only needs to compare bytes. Every
+function that reads a batch raises `CorruptRecord` if the batch is malformed.
 """
 
 from __future__ import annotations
@@ -22,9 +24,9 @@ from barnabas.serialization.wire import read_message_indexes
 from barnabas.wire.primitives import Buffer
 
 Path: TypeAlias = tuple[int, ...]
-"""A Protobuf message's indexes. Empty for the other formats."""
+"""The indexes that locate a Protobuf message in its file. Empty for the other formats."""
 Accepted: TypeAlias = Mapping[str, tuple[bytes, ...]]
-"""The prefixes that are known to pass, for "key" and for "value" if the topic checks them."""
+"""The prefixes that are known to pass, for each part ("key", "value") that the topic checks."""
 
 _ID_BYTES: Final = {b"\x00": 5, b"\x01": 17}
 _RECORDS_AT_ONCE: Final = 256
@@ -32,35 +34,42 @@ _MAX_REASON_CHARS: Final = 300
 
 
 class CheckedBatch(NamedTuple):
-    """A batch whose header has been checked, and how many bytes it may inflate to."""
+    """A batch whose header has been checked. `limit` is the most bytes it may decompress to."""
 
     data: Buffer
     limit: int
 
     def records(self) -> tuple[bytes, int]:
-        """The inflated records, and their number."""
+        """Return the decompressed records and their count."""
         header = read_header(self.data)
         return read_payload(self.data, 0, header, limit=self.limit), header.records_count
 
 
 class Verdict(NamedTuple):
-    """What the registry's state says about one id or GUID."""
+    """How to treat the records that name one id or GUID, according to the registry's state.
+
+    `refusal` is the reason to refuse them, or None. If `decode_with` is set, their data must also
+    decode with that schema.
+    """
 
     refusal: str | None
     by_message: Mapping[Path, str | None] | None = None
-    """For Protobuf where the subject depends on the message: each message's refusal."""
+    """The reason to refuse each Protobuf message, or None for a message that is allowed.
+
+    It is only set if the subject depends on the name of the message.
+    """
     decode_with: SchemaSource | None = None
 
 
 class Findings(NamedTuple):
-    """The result for some of a batch's records."""
+    """The result of checking a run of consecutive records in a batch."""
 
     errors: list[tuple[int, str]]
-    """Index in the batch, and reason."""
+    """The index in the batch of each refused record, with the reason."""
     first_key: bytes | None
     """The key of the first record in `errors`."""
     passed: set[tuple[str, bytes]]
-    """Part and prefix of the records whose schema is allowed."""
+    """The (part, prefix) pairs that passed the check."""
 
 
 def all_accepted(batch: CheckedBatch, accepted: Accepted) -> bool:
@@ -77,7 +86,7 @@ def _header(part: str, headers: Headers) -> bytes | None:
 
 
 def _prefixed(part: str, item: bytes | None, headers: Headers) -> tuple[bytes | None, bool]:
-    """The bytes that start with the prefix, and whether they are a header's."""
+    """Return the bytes that begin with a part's prefix, and whether they come from a header."""
     given = None if item is None else _header(part, headers)
     return (item, False) if given is None else (given, True)
 
@@ -88,7 +97,10 @@ def _schema_id(prefixed: bytes) -> bytes | None:
 
 
 def schema_ids(batch: CheckedBatch, parts: Sequence[str]) -> list[tuple[str, bytes]]:
-    """Each part's ids and GUIDs, with their magic byte, in the order of their first use."""
+    """Return the distinct (part, id or GUID) pairs of a batch, in order of first use.
+
+    Each id or GUID includes its magic byte.
+    """
     found: dict[tuple[str, bytes], None] = {}
     for columns in iter_columns(*batch.records(), _RECORDS_AT_ONCE):
         for part in parts:
@@ -101,15 +113,15 @@ def schema_ids(batch: CheckedBatch, parts: Sequence[str]) -> list[tuple[str, byt
 
 @dataclass(frozen=True)
 class Inspection:
-    """Judges each record. It can be pickled, to run in another process."""
+    """A job that checks each record of a batch. It can be pickled, to run in another process."""
 
     batch: CheckedBatch
     parts: Sequence[str]
     verdicts: Mapping[tuple[str, bytes], Verdict]
-    """For all of the batch's `schema_ids`."""
+    """A verdict for each pair that `schema_ids` returns for the batch."""
 
     def __call__(self, _bench: object = None) -> Iterator[Findings]:
-        """The findings of a few records at a time, until there are too many errors to list."""
+        """Yield the findings for a few records at a time. Stop after `MAX_RECORD_ERRORS` errors."""
         first = listed = 0
         for columns in iter_columns(*self.batch.records(), _RECORDS_AT_ONCE):
             errors: list[tuple[int, str]] = []
@@ -130,7 +142,10 @@ class Inspection:
                 return
 
     def _check(self, part: str, item: bytes | None, headers: Headers) -> bytes | None:
-        """The prefix of a key or value that passes. Raises `ValueError`."""
+        """Check a key or a value, and return its prefix, or None if it is null.
+
+        Raises `ValueError` with the reason if it is refused.
+        """
         prefixed, in_header = _prefixed(part, item, headers)
         if item is None or prefixed is None:
             return None
@@ -162,12 +177,12 @@ class Inspection:
 
 
 def described(schema_id: bytes) -> str:
-    """An id or a GUID with its magic byte, as messages name it."""
+    """Return "schema ID" for an error message. `schema_id` includes its magic byte."""
     return f"schema {id_or_guid(schema_id)}"
 
 
 def id_or_guid(schema_id: bytes) -> int | str:
-    """An id or a GUID with its magic byte, as the registry's state has it."""
+    """Decode a magic byte and the bytes after it into an id (int) or a GUID (str)."""
     if not schema_id[0]:
         return int.from_bytes(schema_id[1:])
     text = schema_id[1:].hex()

@@ -1,4 +1,4 @@
-"""Whether a schema id belongs to the subject that a topic requires."""
+"""Checks whether a schema id belongs to the subject that a topic requires."""
 
 from __future__ import annotations
 
@@ -8,13 +8,16 @@ from barnabas.registry.validation.batches import described, id_or_guid
 
 
 def holders(state: RegistryState, schema_id: bytes, context: str) -> list[Version]:
-    """The versions that have an id or a GUID, soft-deleted ones too."""
+    """Return the versions that have an id or a GUID, including soft-deleted ones."""
     found = id_or_guid(schema_id)
     return state.holders(found, context) if isinstance(found, int) else state.by_guid(found)
 
 
 def refusal(state: RegistryState, schema_id: bytes, subject: str, context: str) -> str | None:
-    """Why an id of `context` does not belong to a stored subject; None if a live version has it."""
+    """Return why records with this id are refused, or None if a live version of `subject` has it.
+
+    `subject` is a stored name, with its context prefix. The id is looked up in `context`.
+    """
     found = holders(state, schema_id, context)
     own = [each for each in found if each.subject == subject]
     if not all(each.deleted for each in own):

@@ -1,6 +1,7 @@
-"""The checks that need a parsed schema: the names of its records, and whether data decodes.
+"""The checks that need a parsed schema: finding its record names, and decoding data with it.
 
-A schema or a value can make them arbitrarily slow, so a broker runs them in another process.
+A schema or a value can make these checks arbitrarily slow, so a broker runs them in another
+process.
 """
 
 from __future__ import annotations
@@ -16,21 +17,31 @@ from barnabas.registry.formats import SchemaSource
 from barnabas.registry.validation import avro_data
 
 Decode: TypeAlias = Callable[[bytes, tuple[int, ...]], None]
-"""Takes data and, for Protobuf, its message's indexes. Raises `ValueError` if it does not fit."""
+"""A function that raises `ValueError` if data does not decode with its schema.
+
+It takes the data and, for Protobuf, the message indexes.
+"""
 Names: TypeAlias = dict[tuple[int, ...], str]
-"""By message indexes for Protobuf. Another format has one name, at `()`, or none."""
+"""The record names of a schema.
+
+Protobuf has a name for each message, keyed by its message indexes. The other formats have at most
+one name, under the key `()`.
+"""
 _CACHED: Final = 256
 _decoders: Final[dict[bytes, Decode]] = {}
 
 
 @dataclass(frozen=True)
 class RecordNames:
-    """Finds the names that subject name strategies use. It can be pickled."""
+    """A job that finds a schema's record names, which the subject name strategies use.
+
+    It can be pickled, to run in another process.
+    """
 
     source: SchemaSource
 
     def __call__(self, _bench: object = None) -> Iterator[Names | str]:
-        """Yields the names, or why the schema does not parse."""
+        """Yield one item: the names, or the reason why the schema does not parse."""
         try:
             parsed: Any = formats.parse(self.source)
         except InvalidSchema as error:
@@ -56,7 +67,7 @@ def _messages(
 
 
 def decoder(source: SchemaSource) -> Decode:
-    """The check of a schema's data."""
+    """Return a function that checks data against a schema. The functions are cached."""
     found = _decoders.get(source.digest)
     if found is None:
         make = {"AVRO": _avro, "PROTOBUF": _protobuf}.get(source.schema_type, _json)

@@ -1,4 +1,7 @@
-"""`RegistryAdmin`: what the command line and the console do with a registry, and diffs of schemas."""
+"""`RegistryAdmin`, which the command line and the console use to manage a registry.
+
+The module also has the types that it returns, and `difference`, which compares two schemas.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ _CONTEXT_LINES: Final = 3
 
 
 class Link(msgspec.Struct, frozen=True):
-    """A reference as the API writes it."""
+    """A reference to a version of another schema, in the REST API's format."""
 
     name: str
     subject: str
@@ -33,7 +36,7 @@ class Link(msgspec.Struct, frozen=True):
 
 
 class Content(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """All that makes a schema what it is."""
+    """A schema's text with its type, references, metadata and rule set."""
 
     schema_type: str = AVRO
     schema: str
@@ -42,17 +45,18 @@ class Content(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     rule_set: Config | None = None
 
     def body(self) -> Config:
-        """As a request has it."""
+        """Return this content as the JSON body of a request."""
         fields = {name: getattr(self, name) for name in Content.__struct_fields__}
         given = msgspec.to_builtins(Content(**fields))
-        return {k: v for k, v in given.items() if v or v == {}}  # {} removes inherited rules
+        # Empty values are omitted, except for {}, which removes inherited metadata or rules.
+        return {k: v for k, v in given.items() if v or v == {}}
 
     def text(self) -> str:
-        """The schema for people: JSON is indented, and keeps every digit."""
+        """Return the schema's text for display. JSON is indented, and numbers keep every digit."""
         return self.schema.strip() if self.schema_type == PROTOBUF else _indented(self.schema)
 
     def lines(self) -> list[str]:
-        """The text, followed by everything else that tells two versions apart."""
+        """Return the lines for a diff: the schema's text, then its references, metadata and rules."""
         lines = self.text().split("\n")
         lines += [f"reference {r.name} = {r.subject}:{r.version}" for r in self.references]
         for title, value in (("metadata", self.metadata), ("rules", self.rule_set)):
@@ -78,7 +82,7 @@ def _indented(text: str) -> str:
 
 
 def difference(old: Content, new: Content, context: int = _CONTEXT_LINES) -> list[str]:
-    """The hunks of a unified diff; empty if there is no difference."""
+    """Return the lines of a unified diff without its file header. Empty if nothing differs."""
     before, after = old.lines(), new.lines()
     if old.schema_type != new.schema_type:
         before, after = [f"type {old.schema_type}", *before], [f"type {new.schema_type}", *after]
@@ -86,18 +90,24 @@ def difference(old: Content, new: Content, context: int = _CONTEXT_LINES) -> lis
 
 
 def context_prefix(subject: str) -> str:
-    """`:.name:` for a subject in a context, and "" in the default one."""
+    """Return a subject's context prefix, such as `:.name:`, or "" in the default context."""
     prefix = f":{subject[1:].partition(':')[0]}:" if subject.startswith(":.") else ""
     return "" if prefix == ":.:" else prefix
 
 
 def referenced_subject(name: str, referrer: str) -> str:
-    """The subject that a reference means: one in its referrer's context, unless it names another."""
+    """Return the full name of the subject `name` that a schema in `referrer` refers to.
+
+    The subject is in the context of `referrer`, unless `name` has a context prefix.
+    """
     return name.removeprefix(":.:") if name.startswith(":.") else context_prefix(referrer) + name
 
 
 def split_version(text: str) -> tuple[str, int | None]:
-    """`SUBJECT`, `SUBJECT:latest` or `SUBJECT:3` as the subject and the version; None is the latest."""
+    """Split `SUBJECT`, `SUBJECT:latest` or `SUBJECT:3` into the subject and the version.
+
+    The version is None for the latest.
+    """
     subject, _, version = text.rpartition(":")
     if subject and version == "latest":
         return subject, None
@@ -113,7 +123,7 @@ def _path(*parts: object, **query: object) -> str:
 
 
 def _present(payload: Any) -> Any:
-    """Some registries write null for what others leave out."""
+    """Drop the null fields of a response. Some registries send null where others omit a field."""
     if isinstance(payload, list):
         return [_present(each) for each in payload]
     return (
@@ -129,16 +139,17 @@ class _Verdict(msgspec.Struct):
 
 
 class RegistryAdmin(RegistryClient):
-    """The calls below block, are never cached, and raise `RegistryError`.
+    """A `RegistryClient` with methods to list, change and delete subjects and their settings.
 
-    For configs and modes, the subject "" stands for the whole registry.
+    The added methods block, cache nothing, and raise `RegistryError`. For configs and modes, the
+    subject "" stands for the entire registry.
     """
 
     def _call(self, method: str, target: str, kind: Any, body: object = None) -> Any:
         return self._rest.ask(method, target, lambda t: msgspec.convert(_present(t), kind), body)
 
     def version(self, subject: str, version: int, form: str = "") -> Registered:
-        """As the base class, with references that name their context."""
+        """Like `RegistryClient.version`, but the subjects of references include their context."""
         found = super().version(subject, version, form)
         references = tuple(
             each._replace(subject=referenced_subject(each.subject, subject))
@@ -147,18 +158,18 @@ class RegistryAdmin(RegistryClient):
         return found._replace(schema=replace(found.schema, references=references))
 
     def names(self, *, deleted: bool = False) -> list[str]:
-        """The subjects of all contexts. `deleted` includes the soft-deleted ones."""
+        """Return the subjects of all contexts. `deleted` includes the soft-deleted ones."""
         return sorted(self._call("GET", _path("subjects", deleted=deleted), list[str]))
 
     def numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
-        """The versions of a subject; none for an unknown one."""
+        """Return a subject's version numbers, or an empty list if the subject is unknown."""
         with suppress(SchemaNotFound):
             target = _path("subjects", subject, "versions", deleted=deleted)
             return sorted(self._call("GET", target, list[int]))
         return []
 
     def stored(self, subject: str, version: int | None = None, *, deleted: bool = False) -> Stored:
-        """One version, or the latest."""
+        """Return one version of a subject, or the latest if `version` is None."""
         number = "latest" if version is None else version
         target = _path("subjects", subject, "versions", number, deleted=deleted)
         found: Stored = self._call("GET", target, Stored)
@@ -175,13 +186,14 @@ class RegistryAdmin(RegistryClient):
             found |= {each.subject: each for each in self._call("GET", target, list[Stored])}
             if len(found) >= len(names):
                 break
-        for name in set(names) - found.keys():  # changed meanwhile
+        # A subject can be missing from the pages if the registry changed between the requests.
+        for name in set(names) - found.keys():
             with suppress(SchemaNotFound):
                 found[name] = self.stored(name)
         return [found[name] for name in names if name in found]
 
     def with_id(self, schema_id: int, context: str = "") -> Content | None:
-        """The schema that has this id in a context."""
+        """Return the schema that has this id in a context, or None."""
         with suppress(SchemaNotFound):
             target = _path("schemas", "ids", schema_id, subject=context)
             found: Content = self._call("GET", target, Content)
@@ -189,17 +201,26 @@ class RegistryAdmin(RegistryClient):
         return None
 
     def max_id(self, known: Stored) -> int:
-        """The highest id that the context of `known` has given out, as far as the registry says."""
+        """Return the highest id that the context of `known` has given out.
+
+        If the registry does not report it, the id of `known` is returned.
+        """
         target = _path("schemas", "ids", known.id, subject=known.subject, fetchMaxId=True)
         return int(self._call("GET", target, Config).get("maxId", known.id))
 
     def max_ids(self) -> dict[str, int]:
-        """The same by `context_prefix`, also of emptied contexts. Other registries report none."""
+        """Return the highest id of each context, including emptied ones, by `context_prefix`.
+
+        Only Barnabas's registry has this route. For any other the result is empty.
+        """
         found = self._own_route("max-ids", dict[str, int])
         return {context_prefix(f":{name}:"): highest for name, highest in found.items()}
 
     def own_configs(self) -> dict[str, Config]:
-        """What was set for each subject and context, nothing inherited. Others report none."""
+        """Return the config of each subject and context that has one, without inherited settings.
+
+        Only Barnabas's registry has this route. For any other the result is empty.
+        """
         return self._own_route("configs", dict[str, Config])
 
     def _own_route(self, name: str, kind: Any) -> dict[str, Any]:
@@ -211,7 +232,7 @@ class RegistryAdmin(RegistryClient):
             return {}
 
     def find(self, subject: str, content: Content, *, normalize: bool = False) -> Stored | None:
-        """The subject's version that has this schema."""
+        """Return the subject's version that has this schema, or None."""
         with suppress(SchemaNotFound):
             target = _path("subjects", subject, normalize=normalize)
             found: Stored = self._call("POST", target, Stored, content.body())
@@ -219,7 +240,7 @@ class RegistryAdmin(RegistryClient):
         return None
 
     def problems(self, subject: str, content: Content) -> list[str]:
-        """Why the subject's level refuses this schema; empty if it does not."""
+        """Return the reasons why a schema is incompatible with the subject, or an empty list."""
         target = _path("compatibility", "subjects", subject, "versions", verbose=True)
         verdict: _Verdict = self._call("POST", target, _Verdict, content.body())
         if verdict.messages and verdict.messages[0].startswith("Invalid schema"):
@@ -227,7 +248,10 @@ class RegistryAdmin(RegistryClient):
         return [] if verdict.is_compatible else verdict.messages or ["It is not compatible."]
 
     def add(self, subject: str, content: Content, *, normalize: bool = False) -> int:
-        """Register a schema, and return its id. A `Stored` keeps its id and version: see IMPORT."""
+        """Register a schema, and return its id.
+
+        A `Stored` is registered with its id and version number, which needs the mode IMPORT.
+        """
         body = content.body()
         if isinstance(content, Stored):
             body |= {"id": content.id, "version": content.version}
@@ -235,29 +259,35 @@ class RegistryAdmin(RegistryClient):
         return self._rest.ask("POST", target, lambda payload: int(payload["id"]), body)
 
     def delete(self, subject: str, version: int | None = None, *, permanent: bool = False) -> None:
-        """Delete a version, or all. Only what is soft-deleted can be deleted permanently."""
+        """Delete one version, or the entire subject if `version` is None.
+
+        A version or subject must be soft-deleted before it can be deleted permanently.
+        """
         rest = () if version is None else ("versions", version)
         self._call("DELETE", _path("subjects", subject, *rest, permanent=permanent), Any)
 
     def config(self, subject: str = "") -> Config | None:
-        """The subject's own config."""
+        """Return the config that is set on the subject itself, or None if it has none."""
         with suppress(SchemaNotFound):
             found: Config = self._call("GET", _path("config", subject), Config)
             return found
         return None
 
     def level(self, subject: str = "") -> str:
-        """The compatibility level in effect."""
+        """Return the compatibility level in effect for the subject, even if it is inherited."""
         target = _path("config", subject, defaultToGlobal=bool(subject))
         return self._rest.ask("GET", target, lambda payload: str(payload["compatibilityLevel"]))
 
     def configure(self, subject: str, config: Config) -> None:
-        """Change the given settings, named as `config` returns them."""
+        """Change the given settings. Their names are those that the method `config` returns."""
         body = {"compatibility" if k == "compatibilityLevel" else k: v for k, v in config.items()}
         self._call("PUT", _path("config", subject), Any, body)
 
     def set_level(self, subject: str, level: str | None) -> None:
-        """None makes a subject follow the default level. Its other settings stay."""
+        """Set a subject's compatibility level, and keep its other settings.
+
+        None removes the level, so that the subject inherits the default.
+        """
         if level is not None:
             self.configure(subject, {"compatibilityLevel": level})
         elif (config := self.config(subject)) is not None:
@@ -266,14 +296,14 @@ class RegistryAdmin(RegistryClient):
                 self.configure(subject, rest)
 
     def mode(self, subject: str, *, inherited: bool = False) -> str | None:
-        """The subject's own mode or, with `inherited`, the one in effect."""
+        """Return the mode set on the subject, or None. With `inherited`, return the one in effect."""
         with suppress(SchemaNotFound):
             target = _path("mode", subject, defaultToGlobal=inherited)
             return self._rest.ask("GET", target, lambda payload: str(payload["mode"]))
         return None
 
     def set_mode(self, subject: str, mode: str | None) -> None:
-        """None removes the subject's own mode."""
+        """Set the subject's mode. None removes it, so that the subject inherits its mode."""
         if mode is not None:
             self._call("PUT", _path("mode", subject, force=True), Any, {"mode": mode})
             return

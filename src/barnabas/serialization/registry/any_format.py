@@ -1,4 +1,7 @@
-"""Decodes keys and values by the schema that they name, for tools that know no schema in advance."""
+"""Decodes keys and values with the schema that their id names.
+
+It is meant for tools, which know neither the schema nor the format in advance.
+"""
 
 from __future__ import annotations
 
@@ -18,8 +21,11 @@ from barnabas.serialization.wire import HEADER_BYTES, read_message_indexes, unfr
 
 @dataclass(frozen=True, eq=False)
 class Description:
-    """The schema of a record: a Protobuf `message`'s descriptor, or `texts` by the names of
-    references, with the schema itself last under ""."""
+    """The schema that a record was written with. `kind` is its format.
+
+    For Protobuf, `message` is the descriptor of the record's message. For the other formats,
+    `texts` has the referenced schemas by name, followed by the schema itself under the name "".
+    """
 
     kind: str
     texts: dict[str, str]
@@ -35,7 +41,10 @@ class AnyFormat:
         self._described: dict[tuple[int | str, tuple[int, ...]], Description] = {}
 
     def describe(self, data: bytes, context: Context) -> Description:
-        """One object for all records of a type. Raises as `value` does."""
+        """Return the schema of a record. Raises the same errors as `value`.
+
+        All records with the same schema id and Protobuf message get the same object.
+        """
         schema_id, _ = unframed(data, context)
         if found := self._described.get((schema_id, ())):
             return found
@@ -70,9 +79,9 @@ class AnyFormat:
         return found
 
     def value(self, data: bytes, context: Context) -> Any:
-        """Python values, or `msgspec.Raw` for JSON Schema.
+        """Decode a record into Python values, or into `msgspec.Raw` if it has a JSON Schema.
 
-        Raises `ValueError` for a bad record, `RegistryError` if the registry fails.
+        Raises `ValueError` for a bad record, and `RegistryError` if the registry fails.
         """
         described = self.describe(data, context)
         if described.kind == AVRO:
@@ -101,7 +110,10 @@ class AnyFormat:
 
 
 def file_descriptor(registry: RegistryClient, schema: Schema) -> Any:
-    """The FileDescriptor of a serialized Protobuf schema. Raises `ValueError`, `RegistryError`."""
+    """Load a Protobuf schema in the "serialized" form, and return its FileDescriptor.
+
+    Raises `ValueError` or `RegistryError`.
+    """
     from google.protobuf import descriptor_pb2, descriptor_pool
 
     from barnabas.serialization.registry.protobuf_files import GOOGLE, well_known
@@ -118,7 +130,8 @@ def file_descriptor(registry: RegistryClient, schema: Schema) -> Any:
         elif (file := well_known(name)) is None:
             if not GOOGLE.fullmatch(name):
                 raise ValueError(f"the schema imports {name}, which is not among its references")
-            file = make(name=name)  # enough for a file of another language's options
+            # An empty file is enough if the import only declares options for another language.
+            file = make(name=name)
         for needed in file.dependency:
             if needed not in added:
                 add(needed, texts.get(needed))

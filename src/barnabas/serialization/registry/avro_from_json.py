@@ -1,4 +1,4 @@
-"""JSON text as Avro. See `from_json`."""
+"""Encodes JSON text as Avro, for `from_json.SchemaEncoder`."""
 
 from __future__ import annotations
 
@@ -25,14 +25,21 @@ from barnabas.serialization.registry.from_json import (
 from barnabas.serialization.registry.schemas import Schema
 
 _TIME: Final = r"\d\d:\d\d(:\d\d([.,]\d{1,6}0*)?)?(Z|[-+]\d\d(:?\d\d)?)?"
-"""`fromisoformat` alone would cut off nanoseconds."""
+"""Matches a time with at most microseconds. `fromisoformat` would silently cut off nanoseconds."""
 _LATER: Final = {"double": 2, "float": 3, "map": 4, "bytes": 5, "fixed": 5}
-"""In a union these are tried last: text is a string before it is base64."""
+"""The rank of the union branches that are tried last. Other types have rank 0, logical types 1.
+
+So text is written as a string rather than being decoded as base64.
+"""
 _NUMBERS: Final = ("int", "long", "float", "double", "boolean")
 
 
 class AvroEncoder:
-    """A union takes its value as it is, or as `{"BRANCH": value}`."""
+    """Encodes JSON text with one Avro schema.
+
+    The value of a union may be given directly, or as `{"BRANCH": value}`. With `cells`, strings are
+    table cells, which may also stand for numbers, booleans and null.
+    """
 
     def __init__(self, registry: RegistryClient, schema: Schema, cells: bool) -> None:
         used = [each.schema.text for each in registry.referenced(schema).values()]
@@ -42,17 +49,18 @@ class AvroEncoder:
         self._cells = cells
 
     def encode(self, text: bytes) -> bytes:
-        """What follows the schema's id. Raises `ValueError`."""
+        """Return the Avro bytes that follow the schema id in a record. Raises `ValueError`."""
         root = self._schema.root
         value = self._check(root)(self._value("", self._parsed(text), root))
-        if type_of(root) == "bytes":  # Confluent's serializers write these without a length
+        # Confluent's serializers write a plain `bytes` schema without Avro's length prefix.
+        if type_of(root) == "bytes":
             return bytes(value)
         out = io.BytesIO()
         fastavro.schemaless_writer(out, self._schema.wrapped, {"value": value})
         return out.getvalue()
 
     def _parsed(self, text: bytes) -> Any:
-        """A key or value that is one string needs no quotes."""
+        """Parse the JSON input. A key or value that is a single string needs no quotes."""
         kind = type_of(self._schema.resolved(self._schema.root))
         if kind == "string":
             return text.decode()
@@ -69,7 +77,7 @@ class AvroEncoder:
         return self._made[id(schema)]
 
     def _value(self, path: str, value: Any, schema: Any) -> Any:
-        """`value` in the types that `Checks` takes."""
+        """Convert a JSON value to the Python types that `Checks` accepts for `schema`."""
         schema = self._schema.resolved(schema)
         kind = type_of(schema)
         if kind == "union":
@@ -93,7 +101,9 @@ class AvroEncoder:
         if self._cells and kind in _NUMBERS and isinstance(value, str):
             value = from_cell(value)
             is_date = isinstance(schema, dict) and schema.get("logicalType") == "date"
-            if is_date and type(value) is int:  # spreadsheets count days from 1900, Avro from 1970
+            # A number is ambiguous as a date: spreadsheets count days from 1900, and Avro from
+            # 1970.
+            if is_date and type(value) is int:
                 raise Unfit(path, value, "not a date; write it as YYYY-MM-DD")
         made = _scalar(path, value, schema)
         try:

@@ -31,10 +31,13 @@ from barnabas.serialization.registry.schemas import (
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")
 UNKNOWN_MS: Final = 60_000
-"""How long an unknown schema id is cached as unknown. Otherwise a producer that writes
-rubbish into a topic could make every reader query the registry endlessly."""
+"""How long a schema id is cached as unknown.
+
+Without this cache, a producer that writes rubbish into a topic could make every reader query the
+registry endlessly.
+"""
 MAX_SCHEMAS_IN_ONE: Final = 1_000
-"""Schemas that one refers to, and they again, in all."""
+"""The most schemas that one schema may refer to, directly or indirectly."""
 MAX_DEPTH: Final = 50
 
 
@@ -45,22 +48,23 @@ class RegistryClient:
     cache, unless it has an `ssl_context`. The constructor sends no request.
 
     A request raises `RegistryError` if it is refused, `SchemaNotFound` for an unknown subject,
-    version or id, and `RegistryUnavailable` if no address responds. In any method,
-    `form="serialized"` asks for a Protobuf schema as a descriptor in base64, and `normalize=True`
-    has the registry normalize the schema first.
+    version or id, and `RegistryUnavailable` if no address responds.
+
+    In any method, `form="serialized"` requests a Protobuf schema as a descriptor in base64, and
+    `normalize=True` makes the registry normalize the schema first.
 
     Args:
         url: One or more addresses, as a list or separated by commas. They may contain a login.
-        basic_auth, bearer_token: The login: "user:password", or a token.
-        ssl_context: For https.
-        timeout_ms, max_response_bytes: The limits of one response.
+        basic_auth, bearer_token: The login, as "user:password" or as a token.
+        ssl_context: The TLS settings for https addresses.
+        timeout_ms, max_response_bytes: The time and size limits of one response.
         retries: How many more times all addresses are tried.
-        retry_backoff_ms, retry_backoff_max_ms: The first pause between tries, which doubles, and
-            the longest.
+        retry_backoff_ms, retry_backoff_max_ms: The first and the longest pause between tries. The
+            pause doubles each time.
         max_cached: The capacity of each cache.
         latest_ttl_ms: How long a subject's latest version is cached. None is forever.
-        ignore_rules: Serializers refuse a schema with rules, such as field encryption, unless they
-            are named here.
+        ignore_rules: The names of rules to ignore. Serializers refuse a schema that has any other
+            rule, such as one for field encryption.
 
     Raises:
         ValueError: An address or a number is invalid.
@@ -88,7 +92,7 @@ class RegistryClient:
         ignore_rules: Collection[str] = (),
     ) -> None:
         if min(retries, retry_backoff_ms, retry_backoff_max_ms) < 0:
-            raise ValueError("retries and pauses are not negative")
+            raise ValueError("retries and their backoff times must not be negative")
         if min(timeout_ms, max_response_bytes, max_cached) < 1:
             raise ValueError("timeout_ms, max_response_bytes and max_cached must be 1 or more")
         self._rest = Rest(
@@ -105,7 +109,7 @@ class RegistryClient:
         self._max_cached = max_cached
         self.latest_ttl_ms = latest_ttl_ms
         self._lock = Lock()
-        """Held while something is asked, so that threads that miss the same ask once."""
+        """Held during a request, so that threads that miss the same cache entry send only one."""
         self._schemas: dict[tuple[int | str, str, str], Schema] = {}
         self._unknown: dict[tuple[int | str, str, str], tuple[int, SchemaNotFound]] = {}
         self._ids: dict[tuple[str, Schema, bool], Registered] = {}
@@ -120,7 +124,7 @@ class RegistryClient:
         self.__dict__.update(state)
         self._lock = Lock()
 
-    # -- what is known already; never blocks --
+    # -- cache look-ups, which never block --
 
     def known_schema(self, schema_id: int, form: str = "") -> Schema | None:
         """Return the cached schema of `schema_id` in `form`, or None. Never blocks."""
@@ -129,14 +133,20 @@ class RegistryClient:
     def known_unknown(
         self, schema_id: int | str, form: str = "", *, subject: str = ""
     ) -> SchemaNotFound | None:
-        """Return the cached error of a recent lookup of `schema_id`, `form` and `subject`."""
+        """Return the cached `SchemaNotFound` for `schema_id`, `form` and `subject`, or None.
+
+        The error is cached for a minute after a request has failed with it. Never blocks.
+        """
         at, error = self._unknown.get((schema_id, form, subject), (0, None))
         return error if error is not None and monotonic_ms() - at < UNKNOWN_MS else None
 
     # -- requests --
 
     def schema(self, schema_id: int | str, form: str = "", *, subject: str = "") -> Schema:
-        """Return the schema of `schema_id`, or of a GUID, in `form`. `subject` sets its context."""
+        """Return the schema that has `schema_id`, an id or a GUID, in `form`.
+
+        An id is looked up in the schema context of `subject`.
+        """
         key = (schema_id, form, subject)
         known = self._schemas.get(key)
         if known is not None:
@@ -157,13 +167,17 @@ class RegistryClient:
                 raise
 
     def register(self, subject: str, schema: Schema, *, normalize: bool = False) -> int:
-        """Return the id of `schema`, adding it to `subject` if needed. For `normalize` see the
-        class.
+        """Return the id of `schema`, and add it to `subject` if needed.
+
+        With `normalize`, the registry normalizes the schema first.
         """
         return self.registered(subject, schema, normalize=normalize).id
 
     def registered(self, subject: str, schema: Schema, *, normalize: bool = False) -> Registered:
-        """Like `register` of `subject`, `schema` and `normalize`, but also return the rules."""
+        """Add `schema` to `subject` if needed, and return its id together with its rules.
+
+        With `normalize`, the registry normalizes the schema first.
+        """
         target = f"/subjects/{_quoted(subject)}/versions" + _normalize(normalize)
 
         def read(payload: Any) -> Registered:
@@ -177,7 +191,10 @@ class RegistryClient:
             )
 
     def lookup(self, subject: str, schema: Schema, *, normalize: bool = False) -> Registered:
-        """Return the id and version of `schema` in `subject`. For `normalize` see the class."""
+        """Return the id and version that `schema` has in `subject`, without registering it.
+
+        With `normalize`, the registry normalizes the schema first.
+        """
         target = f"/subjects/{_quoted(subject)}" + _normalize(normalize)
         with self._lock:
             return self._remembered(
@@ -197,8 +214,9 @@ class RegistryClient:
             )
 
     def version(self, subject: str, version: int, form: str = "") -> Registered:
-        """Return one `version` of `subject` in `form`, even if soft-deleted: others may refer to
-        it.
+        """Return one `version` of `subject`, in `form`.
+
+        A soft-deleted version is returned too, because other schemas may refer to it.
         """
         with self._lock:
             return self._remembered(
@@ -220,11 +238,13 @@ class RegistryClient:
             return found
 
     def subjects(self) -> list[str]:
-        """The names of all subjects."""
+        """Return the names of all subjects."""
         return self._rest.ask("GET", "/subjects", _names)
 
     def referenced(self, schema: Schema, form: str = "") -> dict[str, Registered]:
-        """Return all schemas that `schema` refers to, in `form`, by name and dependencies first.
+        """Return all schemas that `schema` refers to, directly or indirectly, in `form`.
+
+        The result is keyed by reference name, and each schema comes after those that it depends on.
 
         Raises:
             RegistryError: The references are circular, too deep or too many.

@@ -1,4 +1,7 @@
-"""The base of formats that use a registry: the schema id header, and a cache of parsed schemas."""
+"""The base class of the Avro and JSON Schema serializers.
+
+It writes and reads the schema id in front of the data, and caches the parsed schemas.
+"""
 
 from __future__ import annotations
 
@@ -15,13 +18,16 @@ MAX_PARSED: Final = 1_000
 
 
 class _Cache(dict[tuple[int | str, str], P]):
-    """Parsed schemas by id and subject: each schema context counts its own ids. Pickles as empty."""
+    """A bounded cache of parsed schemas, by (id, subject). It is empty after pickling.
+
+    The subject is part of the key because each schema context counts its ids separately.
+    """
 
     def __reduce__(self) -> tuple[type, tuple[()]]:
         return _Cache, ()
 
     def keep(self, key: tuple[int | str, str], parsed: P) -> P:
-        """Remember a schema, and forget the oldest if there are too many."""
+        """Add a schema and return it. If the cache is full, the oldest entry is evicted."""
         while len(self) >= MAX_PARSED:
             self.pop(next(iter(self)), None)
         self[key] = parsed
@@ -29,7 +35,10 @@ class _Cache(dict[tuple[int | str, str], P]):
 
 
 class Described(Generic[P]):
-    """A format whose bytes name a schema of the registry. Any thread may use it."""
+    """The base of a format whose records carry the id of a registered schema. Thread-safe.
+
+    `P` is the subclass's type for a parsed schema.
+    """
 
     def __init__(self, registry: RegistryClient, writer: Writer, kind: str) -> None:
         self._registry = registry
@@ -39,7 +48,7 @@ class Described(Generic[P]):
         self._for_writing: _Cache[P] = _Cache()
 
     def _parse(self, schema: Schema) -> P:
-        """A schema, ready for use. May ask the registry for those that it refers to."""
+        """Parse a schema. This may call the registry to fetch the schemas that it refers to."""
         raise NotImplementedError
 
     def serialize_waits(self, _value: object, context: Context, /) -> bool:
@@ -58,7 +67,7 @@ class Described(Generic[P]):
         return not all(self._registry.known_unknown(found, subject=s) for s in (subject, ""))
 
     def _written_with(self, context: Context) -> tuple[bytes, P]:
-        """The first bytes, and the schema that what follows has to have."""
+        """Return the schema id header for a new record, and the parsed schema to encode it with."""
         registered = self._writer.registered(context)
         key = (registered.id, registered.subject)
         parsed = self._for_writing.get(key)
@@ -69,9 +78,9 @@ class Described(Generic[P]):
         return header(registered.id), parsed
 
     def _read_with(self, data: bytes, context: Context) -> tuple[P, bytes]:
-        """The schema that `data` was written with, and the bytes of the format.
+        """Return the parsed schema that `data` was written with, and `data` without its schema id.
 
-        Raises `ValueError`, `RegistryError`.
+        Raises `ValueError` or `RegistryError`.
         """
         found, content = unframed(data, context)
         subject = self._writer.subject(context)
@@ -79,7 +88,9 @@ class Described(Generic[P]):
         if parsed is None:
             try:
                 schema = self._registry.schema(found, subject=subject)
-            except SchemaNotFound:  # the record may be a copy from another topic
+            except SchemaNotFound:
+                # The record may have been copied from another topic, so try again without the
+                # subject.
                 schema = self._registry.schema(found)
             schema.refuse_rules("READ")
             parsed = self._for_reading.keep((found, subject), self._checked(found, schema))

@@ -1,6 +1,7 @@
 """Encodes JSON text with a registered schema, for tools. A value is written exactly, or refused.
 
-The JSON is what `consume` prints: bytes are base64, and times are ISO 8601.
+The JSON has the format that the command `consume` prints, with bytes in base64 and times in ISO
+8601.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _MAX_SHOWN_CHARS: Final = 60
 
 
 class Unfit(ValueError):
-    """A part of the value can't be written as it is."""
+    """A part of the value does not fit the schema, or would be changed by encoding it."""
 
     def __init__(self, path: str, value: object, reason: str) -> None:
         shown = str(value) if isinstance(value, Decimal) else repr(value)
@@ -36,7 +37,7 @@ class Unfit(ValueError):
 
 
 class SchemaEncoder:
-    """Writes keys or values with one version of a subject. Only the constructor blocks."""
+    """Encodes keys or values with one version of a subject. Only the constructor blocks."""
 
     def __init__(
         self,
@@ -47,11 +48,16 @@ class SchemaEncoder:
         *,
         cells: bool = False,
     ) -> None:
-        """`choice` is `SUBJECT[:VERSION]`, or `latest` or a version of the topic's own subject.
+        """Fetch and parse the schema. Raises `RegistryError`, `ValueError` or `ImportError`.
 
-        `message` names a Protobuf message; the default is the first. With `cells`, strings are the
-        cells of a table, which also stand for numbers and booleans, and if empty for null.
-        Raises `RegistryError`, `ValueError`, `ImportError`.
+        Args:
+            registry: The client to fetch the schema with.
+            context: The topic, and whether keys or values are encoded.
+            choice: `SUBJECT[:VERSION]`. Just `latest` or a number selects a version of the subject
+                `TOPIC-key` or `TOPIC-value`.
+            message: The name of a Protobuf message. The default is the schema's first message.
+            cells: Treat strings as table cells, which may also stand for numbers and booleans. An
+                empty cell stands for null unless its field is a string.
         """
         if choice == "latest" or choice.isdecimal():
             choice = f"{context.topic}-{context.part}:{choice}"
@@ -76,7 +82,7 @@ class SchemaEncoder:
             self._encode = _json_encoder(registry, found, cells)
 
     def encode(self, text: bytes) -> bytes:
-        """The bytes of a record. Raises `ValueError`."""
+        """Encode JSON text as a key or value, including the schema id. Raises `ValueError`."""
         try:
             return self._header + self._encode(text)
         except RecursionError:
@@ -117,7 +123,7 @@ def _json_encoder(
 
 
 def parse(text: bytes) -> Any:
-    """JSON, with a `Decimal` for each fraction. Raises `ValueError`."""
+    """Parse JSON, with a `Decimal` for each fraction. Raises `ValueError`."""
     try:
         return json.loads(
             text.decode(), parse_float=decimal, parse_constant=_constant, object_pairs_hook=_object
@@ -140,18 +146,24 @@ def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
 
 
 def from_cell(text: str) -> object:
-    """The number or boolean that a table's cell spells, else its text."""
+    """Return the number or boolean that a table cell spells, or otherwise the cell's text."""
     word = text.strip().lower()
     return parse(word.encode()) if word in ("true", "false") or NUMBER.fullmatch(word) else text
 
 
 def whole_cell(value: object) -> object:
-    """A cell for an integer field: `1.0` as `1`. `1.000` stays, because it may mean a thousand."""
+    """Prepare a table cell for an integer field, by turning `1.0` or `1.00` into `1`.
+
+    `1.000` is left unchanged, because it may mean a thousand.
+    """
     return found[1] if isinstance(value, str) and (found := _WHOLE.fullmatch(value)) else value
 
 
 def by_field_names(row: dict[str, Any], fields: Collection[str]) -> dict[str, Any]:
-    """`row` with `ID` renamed to `id`, if exactly one field without a column differs only in case."""
+    """Rename the columns of `row` that differ from a field only in case, such as `ID` for `id`.
+
+    A column is renamed only if exactly one field matches it, and that field has no other column.
+    """
     renamed: dict[str, Any] = {}
     for name, cell in row.items():
         alike = [] if name in fields else [each for each in fields if each.lower() == name.lower()]
@@ -161,7 +173,7 @@ def by_field_names(row: dict[str, Any], fields: Collection[str]) -> dict[str, An
 
 
 def exact_float(path: str, value: object, bits: int) -> float:
-    """The binary number that gives back all digits of `value`. Raises `Unfit`."""
+    """Convert a number to a float of 32 or 64 bits. Raises `Unfit` if that would lose digits."""
     name, code = ("float", "<f") if bits == 32 else ("double", "<d")
     if value in _NOT_FINITE:
         return float(str(value))
@@ -180,7 +192,7 @@ def exact_float(path: str, value: object, bits: int) -> float:
 
 
 def from_base64(path: str, value: object) -> bytes:
-    """Raises `Unfit`."""
+    """Decode a base64 string. Raises `Unfit` for any other value."""
     if isinstance(value, str):
         with suppress(ValueError):
             return base64.b64decode(value, validate=True)

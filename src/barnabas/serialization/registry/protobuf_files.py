@@ -25,12 +25,18 @@ _MESSAGES: Final = {
         *(f"int32 {each}" for each in ("hours", "minutes", "seconds", "nanos")),
     ),
 }
-"""Files of one message. Connect writes Google's two, so they work without Google's package."""
+"""Well-known files with a single message, given as the message's name and its fields.
+
+Connect writes the two Google types, so they are defined here to work without Google's package.
+"""
 
 
 @cache
 def well_known(name: str) -> Any:
-    """A shared FileDescriptorProto, or None."""
+    """Return the FileDescriptorProto of a well-known file, or None if `name` is not one.
+
+    The result is cached and shared, so callers must not change it.
+    """
     if GOOGLE.fullmatch(name):
         with suppress(ImportError):
             module = import_module(name.removesuffix(".proto").replace("/", ".") + "_pb2")
@@ -50,7 +56,7 @@ def well_known(name: str) -> Any:
 
 
 def field_parameters(field: Any) -> dict[str, str]:
-    """The `params` of a FieldDescriptor's option `(confluent.field_meta)`."""
+    """Return the `params` in the option `(confluent.field_meta)` of a FieldDescriptor."""
     options, extension = _field_meta()
     found = options.FromString(field.GetOptions().SerializeToString())
     return dict(found.Extensions[extension].params)

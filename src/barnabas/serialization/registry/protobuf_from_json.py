@@ -1,6 +1,7 @@
-"""JSON text as Protobuf. See `from_json`.
+"""Encodes JSON text as Protobuf, for `from_json.SchemaEncoder`.
 
-Protobuf's own parser rounds numbers and skips what is not base64, so every scalar is checked first.
+The Protobuf library's JSON parser rounds numbers and skips invalid characters in base64, so every
+scalar is checked here first.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _ENUM_NAME: Final = re.compile(r"[A-Za-z_]\w*")
 
 
 class ProtobufEncoder:
-    """Takes Protobuf's JSON mapping of one message."""
+    """Encodes JSON text, in Protobuf's JSON mapping, as one message type of a schema."""
 
     def __init__(
         self, registry: RegistryClient, schema: Schema, message: str | None, cells: bool
@@ -57,7 +58,7 @@ class ProtobufEncoder:
         self._cells = cells
 
     def encode(self, text: bytes) -> bytes:
-        """What follows the schema's id. Raises `ValueError`."""
+        """Return the message indexes and bytes that follow the schema id. Raises `ValueError`."""
         value = self._message("", parse(text), self._descriptor)
         try:
             made = _json_format.ParseDict(value, self._class())
@@ -125,7 +126,7 @@ class ProtobufEncoder:
         return value
 
     def _well_known(self, path: str, value: Any, descriptor: Any) -> Any:
-        """Google's types have JSON forms of their own."""
+        """Check a value for one of Google's well-known types, which have special JSON forms."""
         if descriptor.file.name.endswith("/wrappers.proto"):
             return self._single(path, value, descriptor.fields_by_name["value"])
         if descriptor.name == "Any":
@@ -136,14 +137,20 @@ class ProtobufEncoder:
 
 
 def _is_enum(value: object) -> bool:
-    """A name or an int32. Protobuf's parser would keep the low 32 bits of a larger number."""
+    """Whether `value` is a name or an int32, and so could be an enum value.
+
+    Protobuf's parser would silently keep the low 32 bits of a larger number.
+    """
     if type(value) in (str, int) and _INTEGER.fullmatch(str(value)):
         return -(2**31) <= int(str(value)) < 2**31
     return isinstance(value, str) and bool(_ENUM_NAME.fullmatch(value))
 
 
 def _doubles(path: str, value: Any) -> Any:
-    """A Struct holds every number as a double."""
+    """Convert all numbers in a JSON value to doubles, which is how a Struct stores them.
+
+    Raises `Unfit` if a number would lose digits.
+    """
     if isinstance(value, dict):
         return {name: _doubles(f"{path}.{name}", each) for name, each in value.items()}
     if isinstance(value, list):
@@ -154,7 +161,7 @@ def _doubles(path: str, value: Any) -> Any:
 def _messages(
     found: Sequence[Any], above: tuple[int, ...]
 ) -> Iterator[tuple[Any, tuple[int, ...]]]:
-    """Each message with its indexes."""
+    """Yield each message, including nested ones, with its message indexes."""
     for index, each in enumerate(found):
         yield each, (*above, index)
         yield from _messages(each.nested_types, (*above, index))

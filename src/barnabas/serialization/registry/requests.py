@@ -1,4 +1,7 @@
-"""Requests to a registry's REST API, and what its answers mean. Pure but for the tries of `Rest`."""
+"""Sends requests to a registry's REST API, and decodes its responses.
+
+Only the class `Rest` does I/O.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ class RegistryUrl(NamedTuple):
 
 
 def places(url: str | Sequence[str]) -> tuple[RegistryUrl, ...]:
-    """The addresses in one text with commas, or in a list. Raises `ValueError`."""
+    """Parse a list of registry URLs, or a string of them with commas. Raises `ValueError`."""
     texts = url.split(",") if isinstance(url, str) else list(url)
     found = tuple(_place(text.strip()) for text in texts if text.strip())
     if not found:
@@ -53,7 +56,10 @@ def places(url: str | Sequence[str]) -> tuple[RegistryUrl, ...]:
 
 
 def _place(text: str) -> RegistryUrl:
-    """Errors never show the URL: a malformed one may have a password anywhere."""
+    """Parse one registry URL. Raises `ValueError`.
+
+    The error never shows the URL, because a malformed one may have a password anywhere.
+    """
     try:
         parts = urlsplit(text)
         secure = parts.scheme == "https"
@@ -73,11 +79,15 @@ def _place(text: str) -> RegistryUrl:
 
 
 def authorization(basic_auth: str | None, bearer_token: str | None) -> str | None:
-    """The header. Raises `ValueError` for a user without a password, or for both."""
+    """Return the value of the Authorization header, or None without a login.
+
+    Raises `ValueError` if the login is malformed, or if both kinds are given.
+    """
     if basic_auth is not None and bearer_token is not None:
         raise ValueError("give basic_auth or bearer_token, not both")
     if bearer_token is not None:
-        token = bearer_token.strip()  # read from a file, it ends with a line break
+        # A token that was read from a file ends with a line break.
+        token = bearer_token.strip()
         if not token.isascii() or not token.isprintable():
             raise ValueError("bearer_token contains characters that an HTTP header cannot hold")
         return f"Bearer {token}"
@@ -89,7 +99,7 @@ def authorization(basic_auth: str | None, bearer_token: str | None) -> str | Non
 
 
 class Rest:
-    """Asks one address after the other, and all of them again, until one gives an answer."""
+    """Sends a request to each address in turn until one responds, and retries if none does."""
 
     def __init__(
         self,
@@ -111,11 +121,14 @@ class Rest:
         self._max_response_bytes = max_response_bytes
         self._context = context
         self._first = 0
-        """The address that answered last."""
+        """The index of the address that responded last. The next request tries it first."""
 
     def ask(self, method: str, target: str, read: Callable[[Any], T], body: object = None) -> T:
-        """What `read` makes of the answer; it raises `ValueError`, `TypeError` or `KeyError` for
-        one that makes no sense, which counts as none. Blocks. Raises `RegistryError`."""
+        """Send a request, and return the result of `read` for the response's JSON. Blocks.
+
+        If `read` raises `ValueError`, `TypeError` or `KeyError`, the response counts as unusable
+        and the next address is tried. Raises `RegistryError`.
+        """
         data = None if body is None else json.dumps(body).encode()
         met = ""
         for attempt in range(self._retries + 1):
@@ -139,7 +152,7 @@ class Rest:
                 return found
         raise RegistryUnavailable(
             f"no schema registry answers {method} {target} after {self._retries + 1} tries at "
-            f"{len(self._places)} address(es), at last {met}; is the URL right, is it running?"
+            f"{len(self._places)} address(es), last error: {met}; is the URL right, is it running?"
         )
 
     def _request(
@@ -156,7 +169,9 @@ class Rest:
         )
 
     def _redacted(self, answer: HttpAnswer, place: RegistryUrl) -> HttpAnswer:
-        """An error page without our credentials, which some proxies echo."""
+        """Remove our credentials from the body of an error response, because some proxies echo
+        them.
+        """
         authorized = self._authorized or authorization(place.user, None)
         if authorized is None or answer.status < 300:
             return answer
@@ -171,7 +186,7 @@ class Rest:
 
 
 class _NoAnswer(Exception):
-    """No usable response: try another server, or retry."""
+    """The server gave no usable response, so try the next address or retry."""
 
 
 def _understood(answer: HttpAnswer, what: str, read: Callable[[Any], T]) -> T:
@@ -192,13 +207,13 @@ def _understood(answer: HttpAnswer, what: str, read: Callable[[Any], T]) -> T:
         return read(json.loads(answer.body))
     except (ValueError, TypeError, KeyError, RecursionError) as error:
         raise _NoAnswer(
-            f"status {answer.status}, and no answer of a registry "
+            f"status {answer.status}, but not a registry's response "
             f"({type(error).__name__}: {error})"[:MAX_SHOWN_CHARS]
         ) from error
 
 
 def _said(body: bytes) -> tuple[int, str]:
-    """The registry's own code and words of an error."""
+    """Return the error code and message in a response body. The code is 0 if it has none."""
     try:
         payload = json.loads(body)
         return int(payload.get("error_code", 0)), str(payload.get("message", ""))[:MAX_SHOWN_CHARS]
@@ -207,12 +222,12 @@ def _said(body: bytes) -> tuple[int, str]:
 
 
 def read_id(payload: Any) -> int:
-    """The id in an answer. Raises `ValueError`, `TypeError`, `KeyError`."""
+    """Return the id in a response. Raises `ValueError`, `TypeError` or `KeyError`."""
     return _natural(payload["id"], MAX_ID)
 
 
 def read_schema(payload: Any) -> Schema:
-    """The schema in an answer. Raises `ValueError`, `TypeError`, `KeyError`."""
+    """Return the schema in a response. Raises `ValueError`, `TypeError` or `KeyError`."""
     return Schema(
         _text(payload["schema"]),
         _text(payload.get("schemaType") or AVRO),
@@ -221,7 +236,10 @@ def read_schema(payload: Any) -> Schema:
 
 
 def read_rules(payload: Any) -> list[Rule]:
-    """The rules in an answer that apply to reading or writing. Raises `TypeError`."""
+    """Return the enabled rules in a response that apply to reading or writing.
+
+    Raises `TypeError` if the rule set is malformed.
+    """
     try:
         rule_set = payload.get("ruleSet") or {}
         return [
@@ -235,7 +253,7 @@ def read_rules(payload: Any) -> list[Rule]:
 
 
 def read_version(payload: Any) -> int:
-    """The version in an answer. Raises `ValueError`, `TypeError`, `KeyError`."""
+    """Return the version in a response. Raises `ValueError`, `TypeError` or `KeyError`."""
     return _natural(payload["version"], MAX_ID)
 
 
@@ -249,7 +267,7 @@ def _references(payload: Any) -> tuple[Reference, ...]:
 
 
 def schema_body(schema: Schema) -> Mapping[str, object]:
-    """A schema as the API takes it."""
+    """Return the JSON body of a request that carries `schema`."""
     body: dict[str, object] = {"schema": schema.text}
     if schema.kind != AVRO:
         body["schemaType"] = schema.kind

@@ -1,4 +1,4 @@
-"""The schemas that a registry stores, and its errors."""
+"""The types for the schemas in a registry, and the errors of the registry client."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ class Reference(NamedTuple):
 
 
 class Rule(NamedTuple):
-    """A rule of a data contract, such as ENCRYPT. `mode`: WRITE, READ or WRITEREAD."""
+    """A rule of a data contract. `kind` is its type, such as ENCRYPT.
+
+    `mode` says when it applies: WRITE, READ or WRITEREAD.
+    """
 
     name: str
     kind: str
@@ -28,7 +31,7 @@ class Rule(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """A schema as a registry keeps it. `kind`: AVRO, PROTOBUF or JSON.
+    """A schema as a registry stores it. `kind` is its format: AVRO, PROTOBUF or JSON.
 
     Example:
         schema = Schema('"string"', "AVRO")
@@ -40,7 +43,10 @@ class Schema:
     rules: tuple[Rule, ...] = field(default=(), compare=False)
 
     def refuse_rules(self, mode: str) -> None:
-        """Raise `RegistryError` if a rule applies in `mode`, WRITE or READ. None is executed."""
+        """Raise `RegistryError` if a rule applies in `mode`, which is WRITE or READ.
+
+        Barnabas does not execute rules, so it refuses such a schema rather than skip them.
+        """
         for rule in self.rules:
             if mode in rule.mode:
                 raise RegistryError(
@@ -51,7 +57,7 @@ class Schema:
 
 
 class Registered(NamedTuple):
-    """A schema in a registry. `subject` and `version` are "" and -1 if they were not looked up."""
+    """A schema with its id. `subject` is "" and `version` is -1 if they were not looked up."""
 
     id: int
     schema: Schema
@@ -60,7 +66,10 @@ class Registered(NamedTuple):
 
 
 class RegistryError(Exception):
-    """The registry refused a request. `status` is the HTTP status, `code` its own, such as 42201."""
+    """The registry refused a request.
+
+    `status` is the HTTP status, and `code` is the registry's error code, such as 42201.
+    """
 
     def __init__(self, message: str, *, status: int = 0, code: int = 0) -> None:
         super().__init__(message)

@@ -1,6 +1,7 @@
-"""The registry that a client's settings name, under the names of Confluent's clients.
+"""Builds a registry client from a Kafka client's settings, named as in Confluent's clients.
 
-A login belongs to the URL that it stands with, so it is never sent to another registry.
+The login in the settings belongs to their `schema.registry.url`. It is never sent to another
+registry that the caller names instead.
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ def registry_from_settings(settings: Mapping[str, object]) -> RegistryClient:
 def registry_of(
     settings: Mapping[str, object], url: str | None = None, *, retries: int = 3
 ) -> RegistryAdmin | None:
-    """A client of the registry at `url`, else at `schema.registry.url`; None without either.
+    """Return a client for `url`, or else for `schema.registry.url`, or None if neither is set.
 
-    It sends no request. Raises `ValueError`.
+    No request is sent. Raises `ValueError` if a setting is invalid.
     """
     own = _text(settings, URL)
     url = url or own

@@ -17,7 +17,10 @@ from barnabas.serialization.registry.schemas import (
 
 _log = logging.getLogger("barnabas.serialization")
 Strategy: TypeAlias = Callable[[Context, str], str]
-"""The subject for a context and the name of the record (Avro), message (Protobuf) or title (JSON)."""
+"""A subject name strategy, which returns the subject for a context and a name.
+
+The name is that of the Avro record or the Protobuf message, or the title of the JSON Schema.
+"""
 SubjectName: TypeAlias = Literal["topic", "record", "topic-record"] | Strategy
 
 _STRATEGIES: Final[dict[str, Strategy]] = {
@@ -26,16 +29,16 @@ _STRATEGIES: Final[dict[str, Strategy]] = {
     "topic-record": lambda context, name: f"{context.topic}-{name}",
 }
 MAX_SUBJECTS: Final = 10_000
-"""Subjects whose schema is remembered by one serializer."""
+"""The most subjects for which one serializer caches its registered schema."""
 
 
 class WriterOptions(TypedDict, total=False):
     """How a serializer finds its schema's id. These are Confluent's settings, with underscores."""
 
     subject_name_strategy: SubjectName
-    """"topic" (orders-value), "record", "topic-record", or a function."""
+    """The subject: "topic" (`orders-value`), "record", "topic-record", or a `Strategy` function."""
     auto_register_schemas: bool
-    """Register the schema where it is not known yet; without, it has to be there."""
+    """Register the schema if the subject lacks it. If False, it must be registered already."""
     use_latest_version: bool
     """Write with the newest version that the registry has, and register nothing."""
     normalize_schemas: bool
@@ -60,8 +63,11 @@ class Writer:
         use_latest_version: bool = False,
         normalize_schemas: bool = False,
     ) -> None:
-        """`schema` may be a function that asks the registry; `name` is that of the record. Raises
-        `ValueError`."""
+        """Set up the writer without calling the registry. Raises `ValueError` for a bad strategy.
+
+        `schema` may be a function that returns the schema, and that function may call the registry.
+        `name` is the record name that the subject name strategy receives.
+        """
         strategy = subject_name_strategy
         if isinstance(strategy, str) and strategy not in _STRATEGIES:
             raise ValueError(
@@ -79,7 +85,7 @@ class Writer:
         self._found: dict[str, _Found] = {}
 
     def subject(self, context: Context) -> str:
-        """The subject of the keys or values of a topic."""
+        """Return the subject for the topic and the part (key or value) in `context`."""
         strategy = self._strategy
         if isinstance(strategy, str):
             strategy = _STRATEGIES[strategy]
@@ -95,12 +101,15 @@ class Writer:
         return found.registered
 
     def waits(self, context: Context) -> bool:
-        """Whether `registered` would ask the registry."""
+        """Whether `registered` would call the registry for this `context`."""
         return self._known(self.subject(context)) is None
 
     def registered(self, context: Context) -> Registered:
-        """The schema to write with, and its id. Blocks where it is not known yet. Raises
-        `RegistryError`, `ValueError`."""
+        """Return the schema to write with, and its id. Blocks unless the result is cached.
+
+        If the latest version can't be refreshed because the registry is unavailable, the cached one
+        stays in use. Raises `RegistryError` or `ValueError`.
+        """
         subject = self.subject(context)
         known = self._known(subject)
         if known is not None:
@@ -111,7 +120,9 @@ class Writer:
         except RegistryUnavailable as error:
             if subject not in self._found:
                 raise
-            _log.warning("the latest schema of %s is not asked for anew: %s", subject, error)
+            _log.warning(
+                "can't refresh the latest schema of %s, keeping the old one: %s", subject, error
+            )
             found = self._found[subject].registered
         while len(self._found) >= MAX_SUBJECTS:
             self._found.pop(next(iter(self._found)), None)
