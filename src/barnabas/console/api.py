@@ -25,10 +25,10 @@ from barnabas.host import HostPorts
 
 
 class Api:
-    """A cluster's operations by name, and the background work that they need."""
+    """The operations of one cluster, by name, and the background work that they need."""
 
     def __init__(self, config: ConsoleConfig, clusters: Sequence[str], ports: HostPorts) -> None:
-        """`clusters` are the names of all that the console shows."""
+        """Set up the operations. `clusters` has the names of all clusters that the console shows."""
         self.config, self._clusters = config, clusters
         self.monitor = monitor = Monitor(config.admin, ports)
         self._sql = SqlPool(config)
@@ -51,13 +51,13 @@ class Api:
         self.operations = {each.run.__name__: each for each in operations}
 
     async def run(self) -> None:
-        """Sample the cluster and look after the SQL workers, until cancelled."""
+        """Sample the cluster and stop idle SQL workers, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.monitor.run())
             group.create_task(self._sql.run())
 
     async def status(self, _: Search) -> object:
-        """What every page needs."""
+        """Return the console's settings and any connection error. Every page polls this."""
         return {
             "version": __version__,
             "name": self.config.name,
@@ -70,11 +70,11 @@ class Api:
         }
 
     async def cluster(self, request: Search) -> object:
-        """See `overview.cluster`."""
+        """Return the data of the cluster page: brokers, quorum, throughput and partitions."""
         return overview.cluster(self.monitor, request.search)
 
     async def streams(self, _: Search) -> object:
-        """Each Streams instance's topology and counters, and the rates of all topics."""
+        """Return each Streams instance's topology and counters, and the write rates of all topics."""
 
         async def instance(url: str) -> dict[str, Any]:
             try:
@@ -87,5 +87,5 @@ class Api:
         return {"instances": instances, "rates": overview.current_rates(self.monitor)}
 
     async def sql(self, request: Query) -> bytes:
-        """See `SqlPool.execute`."""
+        """Run a SQL query in a worker process, and return the result as JSON."""
         return await self._sql.execute(request)

@@ -8,7 +8,11 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class ConsoleConfig:
-    """`admin`, `consumer` and `producer` are client settings. URLs may contain `user:password@`."""
+    """The settings of the console and of the cluster that it shows.
+
+    `admin`, `consumer` and `producer` are the settings of its Kafka clients. The URLs may contain
+    `user:password@`.
+    """
 
     admin: Mapping[str, object]
     consumer: Mapping[str, object]
@@ -16,9 +20,9 @@ class ConsoleConfig:
     host: str = "localhost"
     port: int = 8080
     login: str | None = field(default=None, repr=False)
-    """`user:password`. Required unless `host` is loopback."""
+    """The login for the page, as `user:password`. It is required unless `host` is loopback."""
     tls_file: str | None = None
-    """A PEM file with the key and the certificate."""
+    """A PEM file with the certificate and the private key for serving HTTPS."""
     read_only: bool = False
     connect_url: str | None = None
     streams_urls: Sequence[str] = ()
@@ -26,10 +30,10 @@ class ConsoleConfig:
     sql_timeout_s: float = 30
     sql_memory_mb: int = 1024
     tls_key_file: str | None = None
-    """The key, if `tls_file` has only the certificate."""
+    """A file with the private key, if `tls_file` has only the certificate."""
     ca_file: str | None = None
     """A PEM file with more CAs to trust for `connect_url` and `streams_urls`."""
     name: str = "default"
     """The cluster's name in the page's menu."""
     others: Sequence[ConsoleConfig] = ()
-    """More clusters. Their address, login and TLS for the page are not used."""
+    """Further clusters to show. Their `host`, `port`, `login` and TLS files are ignored."""

@@ -1,4 +1,7 @@
-"""The payload of a JSON value, its fields, and conditions on them. Numbers keep every digit."""
+"""Extracts fields from JSON values, and evaluates filter conditions on them.
+
+Values are kept as JSON text and compared as `Decimal`, so that numbers keep every digit.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,8 @@ _CONDITION: Final = re.compile(
 )
 _NUMBER: Final = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d{1,4})?", re.ASCII)
 _LIKE_A_NUMBER: Final = re.compile(r"[-+]?[\d.,]+")
-#: Python's `json.dumps` writes these words, which JSON lacks. Strings match only to be skipped.
+#: Matches NaN and Infinity, which Python's `json.dumps` writes although they are not JSON. It also
+#: matches whole strings, so that these words are skipped inside a string.
 _NOT_FINITE: Final = re.compile(r'"(?:[^"\\]|\\.)*+"?|(NaN|-?Infinity)')
 _INDEX: Final = re.compile(r"\[(\d+)\]")
 _SAMPLE_VALUES: Final = 50
@@ -39,7 +43,10 @@ _PATH_CHARS: Final = 200
 
 
 def members(text: str) -> dict[str, str]:
-    """The JSON of an object's fields, or of an array's items by index; else nothing."""
+    """Return the JSON text of each field of an object, or of each item of an array by its index.
+
+    The result is empty for any other value, and for invalid JSON.
+    """
     if "NaN" in text or "Infinity" in text:
         text = _NOT_FINITE.sub(lambda each: f'"{each[1]}"' if each[1] else each[0], text)
     try:
@@ -51,7 +58,7 @@ def members(text: str) -> dict[str, str]:
 
 
 def payload(text: str) -> str | None:
-    """What is inside the envelope of Connect's `JsonConverter`; None without one."""
+    """Return the payload of a value in Connect's `JsonConverter` envelope, or None if it has none."""
     if '"payload"' in text and (found := members(text)).keys() == {"schema", "payload"}:
         is_schema = found["schema"] == "null" or "type" in members(found["schema"])
         return found["payload"] if is_schema else None
@@ -59,9 +66,10 @@ def payload(text: str) -> str | None:
 
 
 def field(text: str, path: str) -> str | None:
-    """The field `a.b.0` as it is shown: a string without its quotes. None if it is missing.
+    """Return the field at a path such as `a.b.0`, or None if it is missing.
 
-    Unless a field has that very name, `$.a.b[0]`, `.a.b[0]` and `"a".b.0` mean the same.
+    A string is returned without its quotes, and any other value as JSON. The path may also be
+    written `$.a.b[0]`, `.a.b[0]` or `"a".b.0`, but a field with exactly that name takes precedence.
     """
     if (found := _field(text, path)) is not None:
         return found
@@ -92,7 +100,10 @@ def _paths(text: str) -> Iterator[str]:
 
 
 class MissingFields:
-    """Those of `paths` that no value has had so far. A field that is null is not missing."""
+    """Tracks which field paths occur in none of the values so far, to suggest corrections for them.
+
+    A field whose value is null counts as present.
+    """
 
     def __init__(self, paths: Iterable[str]) -> None:
         self._missing = list(paths)
@@ -100,7 +111,7 @@ class MissingFields:
         self._values = 0
 
     def check(self, values: Iterator[str]) -> None:
-        """Read `values` for as long as a field is missing."""
+        """Look for the missing fields in `values`. It stops reading as soon as none is missing."""
         while self._missing and (text := next(values, None)) is not None:
             self._missing = [path for path in self._missing if field(text, path) is None]
             self._values += 1
@@ -108,7 +119,10 @@ class MissingFields:
                 self._known.update(islice(_paths(text), _SAMPLE_PATHS - len(self._known)))
 
     def suggestions(self) -> dict[str, list[str]] | None:
-        """Each missing field with similar ones of the first values. None if no value was read."""
+        """Return similar paths for each missing field, or None if no value has been read.
+
+        The suggestions come from the first `_SAMPLE_VALUES` values.
+        """
         return {path: self._similar(path) for path in self._missing} if self._values else None
 
     def _similar(self, path: str) -> list[str]:
@@ -120,14 +134,18 @@ class MissingFields:
 
 
 class Condition(NamedTuple):
-    """A comparison of a field with a number or a text."""
+    """A comparison of a field with a number or a text. `sign` is the operator, such as `<=`."""
 
     path: str
     sign: str
     wanted: Decimal | str
 
     def holds(self, text: str) -> bool:
-        """A missing field is null. What cannot be compared is only unequal."""
+        """Whether the JSON value `text` satisfies the condition.
+
+        A missing field counts as null. If the two sides cannot be compared, such as a text and a
+        number, only `!=` holds.
+        """
         found = field(text, self.path)
         if found is None or found == "null":
             return self.sign in (("=", "==") if self.wanted == "null" else ("!=",))
@@ -139,7 +157,7 @@ class Condition(NamedTuple):
 
 
 def conditions(text: str) -> list[Condition]:
-    """Parse `country = NZ and amount > 10`. Raises `ConsoleError`."""
+    """Parse a filter such as `country = NZ and amount > 10`. Raises `ConsoleError`."""
     found, rest = [], text.strip()
     while rest:
         if not (match := _CONDITION.match(rest)):

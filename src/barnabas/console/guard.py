@@ -1,4 +1,4 @@
-"""One check in front of every route: the login, the host name, and requests from foreign pages."""
+"""Middleware in front of every route. It checks the login, the Host header and the origin."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _RESPONSE_HEADERS: Final = [
 
 
 class Guard(http_server.Guard):
-    """Other sites may link to the page, but not frame it or call its API."""
+    """Adds protection against other web sites to the shared guard.
+
+    Other sites may link to the console, but may not put it in a frame or call its API.
+    """
 
     wrong_host = "Without a login, open the console as localhost."
 
@@ -37,7 +40,7 @@ class Guard(http_server.Guard):
         await super().__call__(scope, receive, send_with_headers)
 
     def refusal(self, scope: Scope, headers: Headers, /) -> Response | None:
-        """Only the console's own page may call the API."""
+        """Refuse API requests from other pages, then apply the shared guard's checks."""
         if scope["path"].startswith("/api/") and not _is_from_own_page(headers):
             text = "Requests from other pages are refused. Scripts send X-Requested-With: barnabas."
             return self.error(403, text)
@@ -45,7 +48,11 @@ class Guard(http_server.Guard):
 
 
 def _is_from_own_page(headers: Headers) -> bool:
-    """A foreign page cannot set the header without a preflight request, which is never granted."""
+    """Whether the request comes from the console's own page, or from a script.
+
+    Both send `X-Requested-With: barnabas`. Another site's page can set that header only after a
+    CORS preflight request, which the console never grants.
+    """
     if headers.get("x-requested-with") != "barnabas":
         return False
     if "sec-fetch-site" in headers:

@@ -1,4 +1,4 @@
-"""A group's lag, and how well it is known. Unknown is never zero."""
+"""Computes a group's lag, and how exact the number is. An unknown lag is never shown as zero."""
 
 from __future__ import annotations
 
@@ -7,14 +7,17 @@ from typing import Literal, NamedTuple
 
 
 class Lag(NamedTuple):
-    """Records that wait; None if unknown. `bound` is set where the number is not exact."""
+    """The number of records that a group has yet to consume, or None if that is unknown.
+
+    `bound` is set if the number is not exact.
+    """
 
     lag: int | None
     bound: Literal["at most", "at least", "about"] | None = None
 
     @staticmethod
     def total(parts: Iterable[Lag]) -> Lag:
-        """The sum over partitions."""
+        """Sum the lags of partitions. The sum is marked inexact if a part is inexact or unknown."""
         every = list(parts)
         known = [each.lag for each in every if each.lag is not None]
         if not known:
@@ -26,10 +29,11 @@ class Lag(NamedTuple):
 
 
 def partition_lag(committed: int | None, first: int | None, end: int | None) -> Lag:
-    """Before its first commit a member may be anywhere in the partition, so all of it may wait.
+    """Return a group's lag in one partition, from its committed offset and the log's two ends.
 
-    Records that were deleted unread do not count as lag. An offset beyond the end belongs to a log that
-    was truncated or recreated, and says nothing about this one.
+    Before the first commit a member may be at any offset, so the lag is "at most" the whole
+    partition. Records that were deleted unread do not count as lag. A committed offset beyond the
+    end comes from a log that was truncated or recreated, so the lag is then unknown.
     """
     if end is not None and committed is not None:
         return Lag(None) if committed > end else Lag(end - min(end, max(committed, first or 0)))

@@ -1,4 +1,8 @@
-"""Samples the cluster in the background. Pages read the samples, so more viewers add no load."""
+"""Samples the cluster in the background. Pages read the samples, so more viewers add no load.
+
+Four loops run independently. Brokers and topics are sampled every half second, offsets with groups
+and the quorum every second, and disk usage every five seconds.
+"""
 
 from __future__ import annotations
 
@@ -36,24 +40,30 @@ Offsets = dict[tuple[str, int], int]
 CLIENT_ERRORS: Final = (AdminError, ClientError, KafkaError)
 _TIMEOUT_MS: Final = 4_000
 _NEVER: Final = 2**63
+#: How many samples of rates and lag are kept for the charts.
 _HISTORY: Final = 300
+#: How many times a new topic is described while waiting for its leaders.
 _ELECTION_LOOKS: Final = 10
 _IDLE_S: Final = 600
 _log = logging.getLogger("barnabas.console")
 
 
 class Readable(NamedTuple):
-    """The offsets of a topic's partitions that answer, and the numbers of the others."""
+    """The readable offset range of each partition of a topic.
+
+    `firsts` and `ends` have the partitions that responded. `offline` has the numbers of the others.
+    """
 
     firsts: Offsets
     ends: Offsets
     offline: list[int]
     topic_id: str
-    """In hex. Offsets that a page keeps hold only for the topic with this id."""
+    """The topic's id in hex. Offsets that a page stores are valid only for the topic with this id.
+    """
 
 
 class Monitor:
-    """The latest state of the cluster, and a few minutes of rates and lag."""
+    """Holds the latest samples of the cluster, and a few minutes' history of rates and lag."""
 
     def __init__(self, settings: Mapping[str, object], ports: HostPorts) -> None:
         self._settings, self._ports = admin_settings(settings, {}), ports
@@ -61,50 +71,53 @@ class Monitor:
         self._admin: Admin | None = None
         self._viewed = time.monotonic()
         self.ready = asyncio.Event()
-        """Set once the cluster has answered, or has failed to."""
+        """Set once the first attempt to describe the cluster has ended, even with an error."""
         self.error: str | None = None
         self.description: ClusterDescription | None = None
         self.quorum: QuorumDescription | None = None
         self.brokers: dict[int, dict[str, Any]] = {}
-        """Every broker seen since the start, also those that are down now."""
+        """Every broker seen since the console started, including those that are down."""
         self.topics: dict[str, TopicDescription] = {}
         self.firsts: Offsets = {}
         self.ends: Offsets = {}
-        """Of the partitions that answered the last sample."""
+        """The end offsets of the partitions that responded in the last sample."""
         self.sizes: Counter[str] = Counter()
         self.sized: Counter[str] = Counter()
-        """How many replicas of each topic are in `sizes`."""
+        """For each topic, the number of replicas whose bytes are included in `sizes`."""
         self.remote_sizes: Counter[str] = Counter()
         self._last_ends: dict[tuple[str, int], tuple[int, float]] = {}
         self.measured: set[str] = set()
-        """The topics whose rate the last sample knows."""
+        """The topics whose write rate is known from the last sample."""
         self.groups: dict[str, GroupListing] = {}
         self.members: dict[str, int] = {}
-        """How many each group has, where that is known."""
+        """The number of members of each group, where it is known."""
         self.group_lags: dict[str, dict[tuple[str, int], Lag]] = {}
-        """For each partition that a group has an offset for, or is assigned."""
+        """Each group's lag in every partition that it has an offset for or is assigned."""
         self.events: deque[tuple[int, str]] = deque(maxlen=50)
         self.rates: deque[tuple[int, dict[str, float]]] = deque(maxlen=_HISTORY)
-        """Offsets written per second, by topic; topics without writes are left out."""
+        """Samples of (time, offsets written per second by topic). Idle topics are left out."""
         self.lags: deque[tuple[int, dict[str, int]]] = deque(maxlen=_HISTORY)
 
     @property
     def client(self) -> Cluster:
-        """The connection. Raises `ConsoleError` while the cluster is unreachable."""
+        """The connection to the cluster. Raises `ConsoleError` while the cluster is unreachable."""
         if self._client is None or self.error is not None:
             raise ConsoleError(self.error or "Connecting to the cluster.", 503)
         return self._client
 
     @property
     def admin(self) -> Admin:
-        """As `client`. All requests share it, so that it knows the topics that it has created."""
+        """The admin client. Raises `ConsoleError` while the cluster is unreachable.
+
+        All requests share one instance, so that it remembers the topics that it has just created.
+        """
         client = self.client
         if self._admin is None:
             self._admin = Admin.over(client)
         return self._admin
 
     def viewed(self) -> None:
-        """Sampling stops when no page has asked for ten minutes."""
+        """Record a request from a page. Sampling pauses after ten minutes without one."""
         self._viewed = time.monotonic()
 
     async def run(self) -> None:
@@ -130,7 +143,7 @@ class Monitor:
                     _log.debug("A sample failed: %s", error)
                 except Exception:
                     _log.exception("A sample failed.")
-            # A large cluster is sampled less often, so that requests still get the loop.
+            # Sample a large cluster less often, so that the event loop still has time for requests.
             await asyncio.sleep(max(pause_s, 5 * (time.thread_time() - began)))
 
     async def _metadata(self) -> None:
@@ -149,7 +162,8 @@ class Monitor:
             what = "The login failed" if refused else "The cluster cannot be reached"
             self.error = f"{what}: {reason}."
         else:
-            for name, topic in topics.items():  # brokers mark only their coordinators' topics
+            # Brokers mark only their coordinators' topics as internal, so mark the others here.
+            for name, topic in topics.items():
                 if name == "_schemas" or name.startswith("__"):
                     topics[name] = replace(topic, internal=True)
             self._note_brokers(description)
@@ -189,23 +203,27 @@ class Monitor:
 
     async def _quorum(self) -> None:
         found = None
-        with suppress(*CLIENT_ERRORS):  # a cluster on ZooKeeper has none
+        with suppress(*CLIENT_ERRORS):  # a cluster on ZooKeeper has no quorum
             found = await self.admin.describe_metadata_quorum(timeout_ms=_TIMEOUT_MS)
         self.quorum = found
 
     async def offsets(self, names: list[tuple[str, int]], spec: int) -> Offsets:
-        """The offsets of those partitions that answer."""
+        """List the offsets for the `OffsetSpec` `spec`. Partitions that fail are left out."""
         call = self.admin.list_offsets(dict.fromkeys(names, spec), timeout_ms=_TIMEOUT_MS)
         return {name: at.offset for name, at in (await partial_results(call)).items()}
 
     async def readable(
         self, topic: str, partition: int | None = None, *, committed: bool = True
     ) -> Readable:
-        """What can be read of a topic now. A partition without a leader is not waited for."""
+        """Fetch the readable offset range of a topic's partitions, or of one `partition`.
+
+        A partition without a leader is reported as offline. Only for a new topic does the call wait
+        for leaders, for about a second.
+        """
         for _ in range(_ELECTION_LOOKS):
             described = (await self.admin.describe_topics([topic]))[topic]
             partitions = described.partitions
-            # A new topic is listed a moment before it has leaders.
+            # A new topic is listed shortly before its partitions have leaders.
             if topic in self.topics or all(each.leader >= 0 for each in partitions):
                 break
             await asyncio.sleep(0.1)
@@ -237,7 +255,8 @@ class Monitor:
         ]
 
     async def _offsets(self) -> None:
-        # Commits first: with older ends, a group that keeps up would seem to be ahead.
+        # Read the committed offsets before the end offsets. In the other order, a group that keeps
+        # up would seem to be ahead of the end.
         positions = await self._groups()
         share_lags = await self._share_lags()
         ends = await self.offsets(self._led(), OffsetSpec.LATEST)
@@ -259,16 +278,20 @@ class Monitor:
             for group, own in positions.items()
         } | share_lags
         totals = {group: Lag.total(lags.values()) for group, lags in self.group_lags.items()}
-        # A sum that lacks partitions would be a dip in the chart.
+        # Leave out totals that lack some partitions. They would show as a false dip in the chart.
         complete = {g: t.lag for g, t in totals.items() if t.bound in (None, "at most")}
         self.lags.append((wall_ms(), {g: lag for g, lag in complete.items() if lag is not None}))
 
     async def _groups(self) -> dict[str, dict[tuple[str, int], int | None]]:
-        """Each group's committed offsets, and None for partitions that are only assigned."""
+        """Sample the groups, and return their committed offsets.
+
+        A partition that is assigned but has no committed offset maps to None.
+        """
         admin = self.admin
         try:
             self.groups = asked = await admin.list_groups(timeout_ms=_TIMEOUT_MS)
-        except AdminError as error:  # a broker is down: its groups stay, in an unknown state
+        except AdminError as error:
+            # A broker is down. Keep its groups in the list, with the state Unknown.
             asked = {each.group_id: each for some in error.results.values() for each in some}
             self.groups = {n: replace(g, state="Unknown") for n, g in self.groups.items()} | asked
         active = [n for n, g in asked.items() if g.state != "Empty"]
@@ -287,7 +310,7 @@ class Monitor:
         return positions
 
     async def _share_lags(self) -> dict[str, dict[tuple[str, int], Lag]]:
-        """Only the broker knows which of a share group's records are finished."""
+        """Fetch the lag of share groups. Only the broker knows which of their records are finished."""
         listed = self.groups.items()
         names = [n for n, g in listed if g.protocol_type == SHARE and g.state != "Unknown"]
         call = self.admin.list_share_group_offsets(names, timeout_ms=_TIMEOUT_MS)

@@ -1,4 +1,4 @@
-"""What the cluster, topic and group lists show: the monitor's samples as plain values."""
+"""Turns the monitor's samples into plain values for the cluster, topic and group lists."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from barnabas.console.monitor import Monitor
 _MAP_PARTITIONS: Final = 500
 _MAP_PARTITIONS_PER_TOPIC: Final = 100
 _CHART_TOPICS: Final = 5
-#: An idle quorum has no lag, so a dead voter shows only by the age of its last fetch.
+#: A quorum member is shown as silent if its last fetch is this much older than the newest one. An
+#: idle quorum has no lag, so this is the only sign of a dead voter.
 _SILENT_MS: Final = 5_000
 
 
 def _severity(partition: PartitionDescription) -> int:
-    """2 without a leader, 1 with a replica out of sync, else 0."""
+    """Return 2 for a partition without a leader, 1 if a replica is out of sync, and otherwise 0."""
     return 2 if partition.leader < 0 else int(len(partition.isr) < len(partition.replicas))
 
 
@@ -28,7 +29,10 @@ def partition_row(partition: PartitionDescription) -> dict[str, Any]:
 
 
 def cluster(monitor: Monitor, search: str) -> dict[str, Any]:
-    """Brokers, quorum, throughput, and the partitions of topics whose name contains `search`."""
+    """Return the data of the cluster page: brokers, quorum, throughput and the partition map.
+
+    The map has only the topics whose name contains `search`.
+    """
     partitions = [each for topic in monitor.topics.values() for each in topic.partitions]
     leaders = Counter(each.leader for each in partitions)
     replicas = Counter(node for each in partitions for node in each.replicas)
@@ -83,7 +87,7 @@ def cluster(monitor: Monitor, search: str) -> dict[str, Any]:
 
 
 def _partition_map(topics: list[TopicDescription]) -> dict[str, Any]:
-    """A page's worth of partitions. If not all fit, those in trouble are chosen first."""
+    """Choose the partitions for the map. If not all fit, unhealthy ones are preferred."""
 
     def order(topic: TopicDescription) -> tuple[int, bool, str]:
         return -max(map(_severity, topic.partitions), default=0), topic.internal, topic.name
@@ -104,7 +108,7 @@ def _partition_map(topics: list[TopicDescription]) -> dict[str, Any]:
 
 
 def rate_history(monitor: Monitor, topic: str) -> list[tuple[int, float]]:
-    """Records per second over time; empty while it is not known."""
+    """Return a topic's (time, records per second) samples. Empty while its rate is unknown."""
     if topic not in monitor.measured:
         return []
     return [(at, rates.get(topic, 0)) for at, rates in monitor.rates]
@@ -116,9 +120,11 @@ def current_rates(monitor: Monitor) -> dict[str, float]:
 
 
 def topics(monitor: Monitor) -> list[dict[str, Any]]:
-    """A row for each topic. `records` lacks the `uncounted` partitions, which did not answer.
+    """Return a row for each topic.
 
-    `size` lacks the `unsized` replicas. `remote_size` is what tiered storage holds.
+    `uncounted` is the number of partitions that did not respond, and so are missing from `records`.
+    `unsized` is the number of replicas that are missing from `size`. `remote_size` is the number of
+    bytes in tiered storage.
     """
     records: Counter[str] = Counter()
     counted: Counter[str] = Counter()
@@ -152,7 +158,7 @@ def lag_history(monitor: Monitor, group: str) -> list[tuple[int, int]]:
 
 
 def groups(monitor: Monitor, topic: str | None = None) -> list[dict[str, Any]]:
-    """A row for each group, or for those that read `topic`, with their lag in it."""
+    """Return a row for each group. With `topic`, only its readers are listed, with their lag in it."""
     rows = []
     for name, group in sorted(monitor.groups.items()):
         lags = {

@@ -1,4 +1,14 @@
-"""The record browser: pages of records, newest first or from a position on. All of it blocks."""
+"""The record browser: reads pages of records, newest first or forwards from a position.
+
+Every call blocks, so the API runs them in threads.
+
+A page merges the records of all partitions by timestamp. Each partition is read in *windows*, which
+are ranges of offsets that grow fourfold with each pass. Reading stops when the contents of the page
+are certain, or after `_SEARCH_S` seconds. The response has a *cursor* with the offset at which each
+partition continues, so the server keeps no position between pages.
+
+`firsts` and `ends` are the first and end offsets of the partitions to read.
+"""
 
 from __future__ import annotations
 
@@ -31,10 +41,12 @@ from barnabas.serialization.registry.schemas import RegistryError
 
 _JSON_ESCAPES: Final = re.compile(r'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
 _NESTED_JSON: Final = 3
+#: How long the schema registry is not used after it has failed.
 _REGISTRY_PAUSE_S: Final = 10
 _SEARCH_S: Final = 2
 _JSON_SIGN: Final = re.compile(r"(?:(?<!\s)\s++)?([:,{}\[\]])\s*+")
 _PAGE_BYTES: Final = 1 << 20
+#: The most offsets to read, over all partitions, in the first pass and in each later pass.
 _FIRST_WINDOWS: Final = 5_000
 _MAX_WINDOWS: Final = 100_000
 _MAX_HEADERS: Final = 100
@@ -42,36 +54,39 @@ _CELL_CHARS: Final = 300
 
 
 class Browse(msgspec.Struct):
-    """A request for one page."""
+    """A request for one page of records."""
 
     topic: str
     start: str = msgspec.field(default="", name="from")
-    """A position as `--from` takes it. Empty: newest first."""
+    """The position to read forwards from, in the syntax of `--from`. If empty, newest come first.
+    """
     partition: int | None = None
     search: str = ""
     cursor: dict[int, int] | None = None
-    """The `cursor` of the previous page."""
+    """The `cursor` of the previous response, to continue with the next page."""
     after: dict[int, int] | None = None
-    """The `ends` of the previous response, for a live tail."""
+    """The `ends` of the previous response, to get only newer records when following a topic live.
+    """
     topic_id: str | None = None
-    """Of the previous response. If the topic was created again since, paging starts over."""
+    """The `topic_id` of the previous response. If the topic was recreated since, paging restarts.
+    """
     until: str = ""
-    """A position as `--until` takes it."""
+    """The position to stop at, in the syntax of `--until`."""
     zone: str | None = None
-    """The zone of times without one; by default the console's."""
+    """The time zone for times that have none. The default is the zone of the console's process."""
     key_format: str = "auto"
     value_format: str = "auto"
     limit: Annotated[int, msgspec.Meta(ge=1, le=500)] = 50
     columns: Annotated[list[str], msgspec.Meta(max_length=20)] = []
-    """Fields of the value to show."""
+    """The paths of fields of the value to show as columns."""
     where: Annotated[str, msgspec.Meta(max_length=2000)] = ""
-    """Conditions on fields of the value."""
+    """A filter on fields of the value, which `fields.conditions` parses."""
     stored: bool = False
-    """Whether small records come with their bytes, as from `Browser.record`."""
+    """Whether small records also include their raw bytes, as in `Browser.record`."""
 
 
 class Locate(msgspec.Struct):
-    """A request for one whole record."""
+    """A request for one complete record."""
 
     topic: str
     partition: Index
@@ -85,12 +100,20 @@ def _comparable(text: str) -> str:
 
 
 def _unindented(text: str) -> str:
-    """Without spaces around JSON's signs. The console shows JSON indented, however it is stored."""
+    """Remove the whitespace around JSON punctuation, for searching.
+
+    The console shows JSON indented however it is stored, so a search text may be spaced differently
+    from the record.
+    """
     return _JSON_SIGN.sub(r"\1", text)
 
 
 def _spellings(text: str) -> Iterator[str]:
-    """The text as it is, and without JSON's escapes. JSON inside a string has several layers."""
+    """Yield the forms of `text` to search in: as it is, and with JSON's escapes resolved.
+
+    JSON that is nested in a JSON string is escaped several times, so each layer yields another
+    form.
+    """
     yield _comparable(text)
     for _ in range(_NESTED_JSON):
         text, count = _JSON_ESCAPES.subn(lambda found: json.loads(f'"{found[0]}"'), text)
@@ -112,7 +135,10 @@ def _stored(batch: Batch, at: int) -> dict[str, object]:
 
 
 class Browser:
-    """Reads committed records and decodes them. What does not decode is shown in hex, with why."""
+    """Reads committed records and decodes them.
+
+    Data that cannot be decoded is shown in a fallback format such as hex, together with the reason.
+    """
 
     def __init__(self, settings: Mapping[str, object], registry_url: str | None) -> None:
         self._settings = reader_settings(settings)
@@ -122,9 +148,10 @@ class Browser:
     def shown(
         self, data: bytes | None, context: Context, limit: int | None, form: str = "auto"
     ) -> dict[str, Any] | None:
-        """A key or value as text of at most `limit` characters, and the format that it is in.
+        """Decode a key or value for the page: its text, and the format that it was decoded with.
 
-        With a limit it is for a list, and leaves out Connect's envelope.
+        `limit` is given for the rows of a list. The text is then truncated to that many characters,
+        and Connect's `JsonConverter` envelope is removed.
         """
         if data is None:
             return None
@@ -141,31 +168,33 @@ class Browser:
         }
 
     def _decoded(self, data: bytes, context: Context, form: str) -> tuple[str, str, str | None]:
-        """The format, the text, and why the wanted format failed."""
+        """Return the format used, the text, and the reason if the requested format failed."""
         until, problem = self._registry_failure
         has_schema = form in ("auto", "registry") and names_a_schema(data, context)
         if not has_schema or until < time.monotonic():
             try:
                 found = self._decoder.decode(data, context, form)
                 if has_schema and found.format == "hex":
-                    found = self._decoder.decode(data, context, "registry")  # raises the reason
+                    # Decode again to raise the error that made "auto" fall back to hex.
+                    found = self._decoder.decode(data, context, "registry")
                 return found.format, found.text(), None
             except ValueError as error:
                 problem = str(error)
             except (RegistryError, ImportError) as error:
-                # Each further record would wait for the same time-out.
+                # Stop using the registry for a while. Otherwise each further record would wait for
+                # the same timeout.
                 problem = f"the schema registry cannot be used: {error}"
                 self._registry_failure = time.monotonic() + _REGISTRY_PAUSE_S, problem
         found = self._plain.decode(data, context, "hex" if has_schema else "auto")
         return found.format, found.text(), problem
 
     def offsets(self, position: Start, firsts: Offsets, ends: Offsets) -> Offsets:
-        """The offsets of a position."""
+        """Resolve a position, such as a time, to an offset in each partition."""
         with Consumer(self._settings) as consumer:
             return offsets_at(consumer, self._settings, position, firsts, ends) if ends else {}
 
     def record(self, request: Locate, firsts: Offsets, ends: Offsets) -> dict[str, Any]:
-        """One record, uncut, and under `stored` its bytes in base64."""
+        """Return one record without truncation. `stored` has its raw bytes in base64."""
         name, offset = (request.topic, request.partition), request.offset
         if name not in ends:
             raise ConsoleError(f"Partition {request.partition} is offline.", 503)
@@ -179,7 +208,10 @@ class Browser:
         raise ConsoleError(f"There is no record at offset {offset}: it was deleted.", 404)
 
     def page(self, request: Browse, firsts: Offsets, ends: Offsets) -> dict[str, Any]:
-        """Records of the partitions in `ends`, a cursor if there are more to look at, and the ends."""
+        """Return one page of records from the partitions in `ends`.
+
+        The result also has the end offsets, and a cursor if there are more records to search.
+        """
         self._decoder.check(request.key_format)
         self._decoder.check(request.value_format)
         filtered = [each.path for each in fields.conditions(request.where)]
@@ -193,13 +225,16 @@ class Browser:
         with Consumer(self._settings) as consumer:
 
             def resumed(given: dict[int, int] | None, default: Offsets) -> Offsets:
-                # A cursor holds even if a relative start has moved past it since the last page.
+                # Use the cursor's offset even if a relative start position has moved past it since
+                # the last page.
                 return {
                     n: clamp((given or {}).get(n[1], default[n]), firsts[n], highs[n]) for n in ends
                 }
 
             lows, highs = offsets_at(consumer, self._settings, start, firsts, ends), ends
-            if times.high is None:  # no offset ends a range of time
+            # Timestamps are in no order, so no offset marks the end of a time range. Only other
+            # kinds of `until` are resolved to offsets.
+            if times.high is None:
                 highs = offsets_at(consumer, self._settings, until, lows, ends)
             stops = highs if request.start else resumed(request.after, lows)
             at = resumed(request.cursor, lows if request.start else highs)
@@ -229,10 +264,14 @@ class Browser:
         stops: Offsets,
         missing: fields.MissingFields,
     ) -> tuple[dict[tuple[str, int], list[dict[str, Any]]], int]:
-        """Move `at` towards `stops` in growing windows, until the page is certain or time is up.
+        """Read the partitions until the page is certain or the time is up.
 
-        A partition is read on while its next records could come before the last of a full page.
-        It keeps one match more than a page can take, which is where the next page starts.
+        `at` has each partition's position, and is moved towards `stops` in growing windows. A
+        partition is read further as long as its next records could sort before the last record of a
+        full page. Each window keeps one match more than a page can hold, because the next page
+        starts at that match.
+
+        Returns the matches of each partition, and the number of records scanned.
         """
         forward, most = bool(request.start), request.limit + 1
         found: dict[tuple[str, int], list[dict[str, Any]]] = {name: [] for name in at}
@@ -266,6 +305,7 @@ class Browser:
     def _matches(
         self, batch: Batch, request: Browse, times: TimeRange, missing: fields.MissingFields
     ) -> list[int]:
+        """Return the indexes of the records that pass the time range, the filter and the search."""
         wanted = _comparable(request.search)
         unindented = _unindented(wanted).strip() if _JSON_SIGN.search(wanted) else None
 
@@ -275,7 +315,8 @@ class Browser:
                     form, text, _ = self._decoded(data, context, form)
                     yield (form == "json" and fields.payload(text)) or text
                     if form not in ("text", "json"):
-                        yield data.decode(errors="replace")  # text inside a binary format
+                        # Also search any text that is embedded in a binary format.
+                        yield data.decode(errors="replace")
             for name, value in batch.headers[at]:
                 yield f"{name}={(value or b'').decode(errors='replace')}"
 
@@ -336,7 +377,10 @@ def _undecided(
     at: Offsets,
     stops: Offsets,
 ) -> list[tuple[str, int]]:
-    """The partitions that may have more for this page. `reached` has the times they are read to."""
+    """Return the partitions that may have more records for this page.
+
+    `reached` has the timestamp up to which each partition has been read.
+    """
     unread = [n for n in at if at[n] != stops[n] and len(found[n]) < request.limit]
     sign = 1 if request.start else -1
     ranks = sorted(sign * each["timestamp"] for matches in found.values() for each in matches)
@@ -348,7 +392,7 @@ def _undecided(
 def _parts(
     batch: Batch, at: int, request: Browse | Locate
 ) -> Iterator[tuple[bytes | None, Context, str]]:
-    """The key and the value, each with its context and its wanted format."""
+    """Yield a record's key and then its value, each with its context and its requested format."""
     headers = batch.headers[at]
     yield batch.keys[at], Context(batch.topic, "key", headers), request.key_format
     yield batch.values[at], Context(batch.topic, "value", headers), request.value_format

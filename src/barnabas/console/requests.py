@@ -1,4 +1,4 @@
-"""What the operations of the API share: the parts of requests, and how an operation is declared."""
+"""Types that all operations of the API share: common request bodies, and `Operation`."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ Offset = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
 class Search(Struct):
-    """An optional filter."""
+    """A request with an optional search text. Operations without parameters use it too."""
 
     search: str = ""
 
 
 class Named(Struct):
-    """A topic, a group, a connector or a user."""
+    """A request that names one object, such as a topic, a group, a connector or a user."""
 
     name: Name
 
 
 class Operation(NamedTuple):
-    """A handler, the type of its request, and whether `--read-only` refuses it.
+    """One API operation: its handler, its request type, and whether `--read-only` refuses it.
 
-    The handler's name is the operation's. It returns plain values, or JSON as bytes.
+    The operation has the name of its handler. The handler returns plain values, or JSON as bytes.
     """
 
     run: Callable[[Any], Awaitable[Any]]

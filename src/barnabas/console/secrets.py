@@ -1,4 +1,4 @@
-"""Keeps the secrets of a connector's config from the page, and puts them back when it is saved."""
+"""Hides the secrets in a connector's config from the page, and restores them when it is saved."""
 
 from __future__ import annotations
 
@@ -28,14 +28,16 @@ _IN_A_VALUE: Final = re.compile(
       (?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|\{{(?:[^}}]|\}}\}})*\}}|[^;\n]+)""",
     re.I | re.X,
 )
-_SHORTEST_REDACTED: Final = 4  # shorter ones occur in ordinary words
+# Shorter secrets are not redacted from messages, because they also occur in ordinary words.
+_SHORTEST_REDACTED: Final = 4
 _PLACEHOLDER: Final = re.compile(r"\$\{[^{}]*\}")
 
 
 def masked(config: Mapping[str, str], passwords: Container[str]) -> dict[str, str]:
-    """The config without secrets. `passwords` are the settings that the connector declares so.
+    """Return the config with `[hidden]` in place of each secret.
 
-    Other secrets are found by their names, and inside URLs, connection strings and JSON.
+    `passwords` names the settings that the connector declares as passwords. Other secrets are
+    recognised by the setting's name, and inside URLs, connection strings and JSON.
     """
     return {name: _masked(name, value, passwords) for name, value in config.items()}
 
@@ -49,16 +51,18 @@ def _masked(name: str, value: str, passwords: Container[str]) -> str:
 
 
 def _lead(found: re.Match[str]) -> str:
-    """What comes before the secret in a match of `_IN_A_VALUE`."""
+    """Return the text before the secret in a match of `_IN_A_VALUE`."""
     return found[found.lastindex or 0]
 
 
 def unmasked(
     edited: Mapping[str, str], stored: Mapping[str, str], passwords: Container[str]
 ) -> dict[str, str]:
-    """`edited` with the stored value of each setting that is still as `masked` gave it.
+    """Return `edited` with its hidden secrets restored from `stored`.
 
-    Raises `ConsoleError` for a mask in a value that was changed: it would be saved as the secret.
+    A setting is restored only if it is exactly as `masked` returned it. A changed value that still
+    contains `[hidden]` raises `ConsoleError`, because that word would otherwise be saved as the
+    secret.
     """
     shown = masked(stored, passwords)
     for name, value in edited.items():
@@ -68,7 +72,10 @@ def unmasked(
 
 
 def redacted(text: str, config: Mapping[str, str], passwords: Container[str]) -> str:
-    """A message of the worker without the config's secrets, also where it quotes only a part."""
+    """Remove the config's secrets from a message of the Connect worker.
+
+    A secret inside a longer value, such as a URL's password, is removed even if it is quoted alone.
+    """
     found = set()
     for name, shown in masked(config, passwords).items():
         if shown == HIDDEN:

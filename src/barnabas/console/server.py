@@ -33,7 +33,11 @@ _REQUEST_TIMEOUT_S: Final = 60
 async def serve(
     config: ConsoleConfig, stop: asyncio.Event, announce: Callable[[str], None]
 ) -> None:
-    """Serve until `stop` is set. `announce` gets the page's URL. Raises `ConsoleError`."""
+    """Serve the console until `stop` is set.
+
+    `announce` is called with the page's URL once the server is listening. Raises `ConsoleError` if
+    the console cannot start.
+    """
     with _listen(config) as listener:
         ports = open_ports(asyncio.get_running_loop())
         try:
@@ -86,7 +90,9 @@ def _application(config: ConsoleConfig, apis: Mapping[str, Api]) -> ASGIApp:
     async def result(request: Request) -> object:
         name = request.query_params.get("cluster", config.name)
         if name not in apis:
-            raise ConsoleError(f"There is no cluster {name}; there is {', '.join(apis)}.", 404)
+            raise ConsoleError(
+                f"There is no cluster {name}. The clusters are: {', '.join(apis)}.", 404
+            )
         api, monitor = apis[name], apis[name].monitor
         operation = api.operations.get(request.path_params["name"])
         if operation is None:

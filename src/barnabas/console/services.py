@@ -1,4 +1,7 @@
-"""Requests to Connect and to Streams applications, at the addresses given at the start only."""
+"""Sends HTTP requests to Connect workers and Streams applications.
+
+Only the addresses that were given when the console started are ever contacted.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,16 @@ _WRITE_TIMEOUT_MS: Final = 25_000
 
 
 def without_login(url: str) -> str:
-    """The URL as the page may show it."""
+    """Return the URL without `user:password@`, so that the page can show it."""
     parts = urlsplit(url)
     return parts._replace(netloc=parts.netloc.rpartition("@")[2]).geturl()
 
 
 def trusting(ca_file: str | None) -> ssl.SSLContext | None:
-    """The system's CAs, and those of a PEM file. Raises `ConsoleError`."""
+    """Return a TLS context that trusts the system's CAs and those in `ca_file`, if a file is given.
+
+    Raises `ConsoleError` if the file cannot be loaded.
+    """
     if ca_file is None:
         return None
     context = ssl.create_default_context()
@@ -37,7 +43,10 @@ def trusting(ca_file: str | None) -> ssl.SSLContext | None:
 async def call(
     url: str, method: str, target: str, body: object = None, *, trust: ssl.SSLContext | None
 ) -> Any:
-    """The JSON of a response. Without `trust`, HTTPS trusts the system's CAs. Raises `ConsoleError`."""
+    """Send a request, and return the decoded JSON of the response.
+
+    If `trust` is None, HTTPS trusts the system's CAs. Raises `ConsoleError` if the request fails.
+    """
     parts = urlsplit(url)
     headers = {"Content-Type": "application/json", "Accept": "application/json"}
     if login := unquote(parts.netloc.rpartition("@")[0]):

@@ -57,7 +57,11 @@ class _Worker:
 
 
 class SqlPool:
-    """The most recently used worker goes first: it has the records of the last queries."""
+    """A pool of SQL worker processes, which are started on demand.
+
+    A query goes to the idle worker that was used last, because that worker still has the records of
+    the recent queries.
+    """
 
     def __init__(self, config: ConsoleConfig) -> None:
         self._config = config
@@ -65,7 +69,7 @@ class SqlPool:
         self._slots = asyncio.Semaphore(_WORKERS)
 
     async def run(self) -> None:
-        """End workers that have been idle for long, and all of them when cancelled."""
+        """Stop workers that have been idle for `_IDLE_S`. When cancelled, stop all idle workers."""
         try:
             while True:
                 await asyncio.sleep(10)
@@ -76,7 +80,7 @@ class SqlPool:
                 await self._idle.pop().kill()
 
     async def execute(self, query: Query) -> bytes:
-        """The result as JSON. Raises `ConsoleError`."""
+        """Run a query, and return the result as JSON. Raises `ConsoleError`."""
         limit = self._config.sql_timeout_s
         try:
             async with asyncio.timeout(limit), self._slots:

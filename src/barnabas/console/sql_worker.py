@@ -1,7 +1,8 @@
 """The process that runs the page's SQL. It reads and writes one line of JSON per query.
 
-DuckDB's own limits miss some allocations and loops, so the real limits are those of this process:
-it exits when it is too large, and the console kills it when it takes too long.
+DuckDB's own limits miss some allocations and loops, so the limits are enforced on this whole
+process. It exits when it uses too much memory, and the console kills it when a query takes too
+long.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ _CSV_ROWS: Final = 100_000
 
 
 def _watch(limit_bytes: int, directory: str, parent: Parent) -> None:
+    """Exit the process when it exceeds the memory limit, or when the console has ended."""
     while parent.is_alive():
         if memory_in_use()[1] > limit_bytes:
             os._exit(OUT_OF_MEMORY)
@@ -38,7 +40,7 @@ def _watch(limit_bytes: int, directory: str, parent: Parent) -> None:
 
 
 def _is_exact_in_javascript(number: str) -> bool:
-    """Whether the page's double shows the same digits. Other numbers are sent as text."""
+    """Whether a JavaScript number keeps every digit of `number`. If not, it is sent as text."""
     exact = Decimal(number)
     return exact.is_finite() and abs(exact) < 2**53 and Decimal(repr(float(exact))) == exact
 
@@ -77,7 +79,7 @@ def _kind(arrow_type: str) -> str:
 
 
 def main() -> None:
-    """The first line has the settings."""
+    """Read the settings from the first line of stdin, then run a query for each further line."""
     setup = json.loads(sys.stdin.buffer.readline())
     limits = setup["memory_mb"] << 20, setup["directory"], Parent(setup["parent"])
     threading.Thread(target=_watch, args=limits, daemon=True).start()

@@ -1,4 +1,4 @@
-"""The client's errors as sentences for the page: words, not error codes."""
+"""Turns the client's errors into sentences for the page, without error codes."""
 
 from __future__ import annotations
 
@@ -43,16 +43,17 @@ _SENTENCES: Final = {
 
 
 def in_words(error: BaseException) -> str:
-    """What went wrong, with the cluster's own explanation if it gave one."""
+    """Describe an error, and add the cluster's own explanation if it gave one."""
     if isinstance(error, AdminError):
         items: dict[str, list[str]] = {}
         for item, cause in error.failures.items():
             items.setdefault(in_words(cause), []).append(item_text(item))
         lines = [f"{_some(names)}: {text}" for text, names in items.items()]
-        return "\n".join(lines[:_SHOWN] + ["More failed, too."] * (len(lines) > _SHOWN))
+        return "\n".join(lines[:_SHOWN] + ["Further errors are not shown."] * (len(lines) > _SHOWN))
     if not isinstance(error, KafkaError):
         return _without_codes(str(error))
-    if error.code is ErrorCode.SECURITY_DISABLED:  # the cluster's explanation says the same
+    # The cluster's explanation would only repeat this sentence.
+    if error.code is ErrorCode.SECURITY_DISABLED:
         return _sentence(error.code)
     return f"{_sentence(error.code)} {_without_codes(error.message or '')}".strip()
 
@@ -66,7 +67,10 @@ def _sentence(code: ErrorCode) -> str:
 
 
 def _without_codes(text: str) -> str:
-    """Time-outs and failed deliveries quote the last error that they met."""
+    """Replace the names of error codes in `text` with lower-case words.
+
+    The messages of timeouts and failed deliveries quote the code of their last error.
+    """
     for code in sorted(ErrorCode, key=lambda each: -len(each.name)):
         if "_" in code.name:
             text = text.replace(code.name, code.name.lower().replace("_", " "))

@@ -1,4 +1,4 @@
-"""ACLs and SCRAM users."""
+"""The console's operations on ACLs and SCRAM users."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ E = TypeVar("E", bound=IntEnum)
 
 
 class Acl(Struct):
-    """One ACL. The kinds are Kafka's names in lower case, such as `topic`, `read` and `prefixed`."""
+    """One ACL. Enums are given by Kafka's names in lower case, such as `topic` or `read`."""
 
     principal: Name
     resource_type: str
@@ -31,7 +31,7 @@ class Acl(Struct):
     host: Name = "*"
 
     def binding(self) -> AclBinding:
-        """Raises `ConsoleError`."""
+        """Convert to the admin client's `AclBinding`. An unknown enum name raises `ConsoleError`."""
         return AclBinding(
             _member(operations.ResourceType, self.resource_type),
             self.name,
@@ -44,19 +44,22 @@ class Acl(Struct):
 
 
 class Acls(Struct):
-    """ACLs to add."""
+    """A request to add ACLs."""
 
     acls: list[Acl]
 
 
 class SetUser(Named):
-    """The password is hashed in the console's process."""
+    """A request to set a user's password. The password is hashed in the console's process."""
 
     password: Name
 
 
 def _member(kind: type[E], name: str) -> E:
-    """Without the wildcards of filters: a deletion must match one ACL only."""
+    """Look up an enum member by its lower-case name.
+
+    The wildcards that ACL filters use are refused, because a deletion must match only one ACL.
+    """
     known = {e.name.lower(): e for e in kind if e.name not in ("UNKNOWN", "ANY", "MATCH")}
     if name not in known:
         raise ConsoleError(f"{name!r} is none of {', '.join(known)}.")
@@ -78,7 +81,7 @@ class SecurityOperations:
         ]
 
     async def acls(self, _: Search) -> object:
-        """All ACLs."""
+        """List all ACLs."""
         return [
             Acl(
                 each.principal,
@@ -93,7 +96,7 @@ class SecurityOperations:
         ]
 
     async def create_acls(self, request: Acls) -> None:
-        """Add ACLs; none if one of them would not do what it says."""
+        """Add ACLs. If any of them can never match or is probably a mistake, none is added."""
         acls = [each.binding() for each in request.acls]
         for acl in acls:
             if problem := never_matches(acl) or likely_mistake(acl):
@@ -116,7 +119,7 @@ class SecurityOperations:
             raise ConsoleError("There is no such ACL.", 404)
 
     async def users(self, _: Search) -> object:
-        """The users that have a SCRAM password."""
+        """List the users that have a SCRAM password."""
         found = await self._monitor.admin.describe_user_scram_credentials()
         return [
             {"name": name, "mechanisms": [each.mechanism.name.replace("_", "-") for each in has]}
@@ -124,13 +127,13 @@ class SecurityOperations:
         ]
 
     async def set_user(self, request: SetUser) -> None:
-        """Add a user, or change a password, for both mechanisms."""
+        """Add a user or change a password, for both SCRAM-SHA-256 and SCRAM-SHA-512."""
         passwords = {request.name: request.password}
         for mechanism in (ScramMechanism.SCRAM_SHA_256, ScramMechanism.SCRAM_SHA_512):
             await self._monitor.admin.alter_user_scram_credentials(passwords, mechanism)
 
     async def delete_user(self, request: Named) -> None:
-        """Remove a user's passwords. Its ACLs stay."""
+        """Remove a user's passwords. The user's ACLs are kept."""
         admin, name = self._monitor.admin, request.name
         for each in (await admin.describe_user_scram_credentials([name]))[name]:
             await admin.alter_user_scram_credentials({name: None}, each.mechanism)

@@ -1,4 +1,4 @@
-"""The configs of topics and brokers."""
+"""The console's operations on the configs of topics and brokers."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ _SOURCES: Final = {
 
 
 class Configure(Named):
-    """A value of None restores the default. The broker `default` stands for all brokers."""
+    """A request to change the configs of a topic or a broker.
+
+    A value of None restores the default. The broker name `default` stands for all brokers.
+    """
 
     configs: dict[str, str | None]
 
     def changes(self) -> list[ConfigChange]:
-        """As the admin client takes them."""
+        """Convert `configs` to the admin client's `ConfigChange`s."""
         return [
             ConfigChange(name, AlterOp.DELETE if value is None else AlterOp.SET, value)
             for name, value in self.configs.items()
@@ -34,7 +37,7 @@ class Configure(Named):
 
 
 class PreviewConfigs(Configure):
-    """`name` is a topic or a broker."""
+    """A request to preview a change. `kind` says whether `name` is a topic or a broker."""
 
     kind: Literal["topic", "broker"] = "topic"
 
@@ -59,11 +62,11 @@ class Configs:
         ]
 
     async def topic_configs(self, request: Named) -> object:
-        """All configs, those set on the topic first."""
+        """List a topic's configs, starting with those that are set on the topic."""
         return await self._configs(_resource("topic", request.name))
 
     async def broker_configs(self, request: Named) -> object:
-        """All configs, in the order of the precedence of their sources. Secrets have no value."""
+        """List a broker's configs, sorted by the precedence of their source. Secrets have no value."""
         return await self._configs(_resource("broker", request.name))
 
     async def _configs(self, resource: ConfigResource) -> object:
@@ -87,16 +90,16 @@ class Configs:
         ]
 
     async def preview_configs(self, request: PreviewConfigs) -> object:
-        """What the change would delete, in sentences."""
+        """Return a warning for each way in which the change would let the cluster delete more data."""
         resource = _resource(request.kind, request.name)
         return await config_losses(self._monitor.admin, resource, request.changes(), wall_ms())
 
     async def configure_topic(self, request: Configure) -> None:
-        """Set or remove configs."""
+        """Set or remove configs of a topic."""
         changes = {_resource("topic", request.name): request.changes()}
         await self._monitor.admin.incremental_alter_configs(changes)
 
     async def configure_broker(self, request: Configure) -> None:
-        """Set or remove configs."""
+        """Set or remove configs of a broker, or of all brokers."""
         changes = {_resource("broker", request.name): request.changes()}
         await self._monitor.admin.incremental_alter_configs(changes)

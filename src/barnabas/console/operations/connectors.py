@@ -1,4 +1,4 @@
-"""Connectors, through the REST API of a Connect worker."""
+"""The console's operations on connectors. They call the REST API of a Connect worker."""
 
 from __future__ import annotations
 
@@ -14,12 +14,15 @@ from barnabas.console.requests import Index, Named, Operation, Search
 
 
 class ConnectorConfig(Named):
-    """A connector's whole config. Numbers and booleans stand for their text."""
+    """A request with a connector's complete config. Numbers and booleans are converted to text."""
 
     config: dict[str, msgspec.Raw]
 
     def texts(self) -> dict[str, str]:
-        """The config as Connect stores it. A number keeps its digits, and null is left out."""
+        """Return the config as the strings that Connect stores.
+
+        A number keeps its exact digits, and a null value is left out.
+        """
         given = {name: bytes(raw) for name, raw in self.config.items()}
         return {
             name: msgspec.json.decode(raw) if raw.startswith(b'"') else raw.decode()
@@ -29,20 +32,24 @@ class ConnectorConfig(Named):
 
 
 class ValidateConnector(ConnectorConfig):
-    """With `exists`, hidden values stand for those of the connector of this name."""
+    """A request to validate a config.
+
+    If `exists` is true, each `[hidden]` value is filled in from the existing connector of this
+    name.
+    """
 
     exists: bool = False
 
 
 class ControlConnector(Named):
-    """With `task`, that task is restarted."""
+    """A request to act on a connector. With `task`, "restart" restarts only that task."""
 
     action: Literal["pause", "resume", "stop", "restart", "delete"]
     task: Index | None = None
 
 
 class Connectors:
-    """Operations on connectors. No response contains a secret of a config."""
+    """Operations on connectors. The secrets in a config are never sent to the page."""
 
     def __init__(self, url: str | None, trust: ssl.SSLContext | None) -> None:
         self._url, self._trust = url, trust
@@ -50,7 +57,7 @@ class Connectors:
             Operation(self.connectors, Search),
             Operation(self.connector_plugins, Search),
             Operation(self.connector_config, Named),
-            # A validation can connect to any address that the config names.
+            # Validation counts as a write, because it can connect to any address in the config.
             Operation(self.validate_connector, ValidateConnector, writes=True),
             Operation(self.create_connector, ConnectorConfig, writes=True),
             Operation(self.configure_connector, ConnectorConfig, writes=True),
@@ -63,7 +70,7 @@ class Connectors:
         return await services.call(self._url, method, target, body, trust=self._trust)
 
     async def connectors(self, _: Search) -> object:
-        """The status of each connector and task."""
+        """List the status of each connector and its tasks."""
         found = await self._call("GET", "/connectors?expand=status&expand=info")
         found = {name: each for name, each in found.items() if "status" in each and "info" in each}
         for each in found.values():
@@ -76,25 +83,27 @@ class Connectors:
         ]
 
     async def connector_plugins(self, request: Search) -> object:
-        """The installed connectors, or the settings of the one named by `search`."""
+        """List the installed connector plugins, or the settings of the plugin that `search` names."""
         settings = f"/{_segment(request.search)}/config" if request.search else ""
         return await self._call("GET", f"/connector-plugins{settings}")
 
     async def _stored(self, name: str) -> tuple[dict[str, str], set[str]]:
-        """A connector's config, and its settings of the type password."""
+        """Fetch a connector's config, and the names of its settings of type PASSWORD."""
         config = await self._call("GET", f"/connectors/{_segment(name)}/config")
         try:
             settings = await self._call("GET", f"{_plugin(config)}/config")
-        except ConsoleError:  # without its plugin, any setting may be a password
+        except ConsoleError:
+            # The plugin's settings are unknown, so assume that almost any setting may be a
+            # password.
             return config, set(config) - {"name", "connector.class", "topics", "tasks.max"}
         return config, {each["name"] for each in settings if each["type"] == "PASSWORD"}
 
     async def connector_config(self, request: Named) -> object:
-        """The config, with `[hidden]` for each secret."""
+        """Return a connector's config, with `[hidden]` in place of each secret."""
         return secrets.masked(*await self._stored(request.name))
 
     async def validate_connector(self, request: ValidateConnector) -> object:
-        """The problems of a config, each with the name of its setting."""
+        """Validate a config, and return each error with the name of its setting."""
         stored, passwords = await self._stored(request.name) if request.exists else ({}, set())
         config = secrets.unmasked(request.texts(), stored, passwords)
         found = await self._put(f"{_plugin(config)}/config/validate", config, passwords)
@@ -117,7 +126,7 @@ class Connectors:
         await self._call("POST", "/connectors", {"name": request.name, "config": config})
 
     async def configure_connector(self, request: ConnectorConfig) -> None:
-        """Replace a connector's config. Values that are still hidden stay as they are."""
+        """Replace a connector's config. A setting that is still `[hidden]` keeps its stored value."""
         stored, passwords = await self._stored(request.name)
         config = secrets.unmasked(request.texts(), stored, passwords)
         await self._put(f"/connectors/{_segment(request.name)}/config", config, passwords)

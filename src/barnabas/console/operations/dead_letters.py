@@ -1,4 +1,7 @@
-"""Dead letter topics, and sending their records back."""
+"""The console's operations on dead-letter topics.
+
+To *redrive* a dead-letter record is to send it back to the topic that it came from.
+"""
 
 from __future__ import annotations
 
@@ -18,19 +21,21 @@ from barnabas.console.records import Browser
 from barnabas.console.requests import Named, Operation, Search
 from barnabas.serialization.base import Context
 
+#: The most records that are listed, and the most that one request redrives.
 _LETTERS: Final = 200
 _REDRIVEN_AT_ONCE: Final = 10_000
+#: Keys and values in the list are truncated to this many characters.
 _LETTER_BYTES: Final = 8_192
 
 
 class Redrive(Named):
-    """The (partition, offset) of each dead letter to send back; None for all."""
+    """A request to redrive records. `records` has their (partition, offset), or is None for all."""
 
     records: set[tuple[int, int]] | None
 
 
 class DeadLetters:
-    """Operations on dead letters."""
+    """Operations on dead-letter records."""
 
     def __init__(self, monitor: Monitor, browser: Browser) -> None:
         self._monitor, self._browser = monitor, browser
@@ -43,24 +48,26 @@ class DeadLetters:
         ]
 
     async def dead_letter_topics(self, _: Search) -> object:
-        """The topics that `barnabas dlq list` finds, and which others could not be checked."""
+        """List the same topics as `barnabas dlq list`, with warnings for those it could not check."""
         warnings: list[str] = []
         names = await dead_letter_topics(self._monitor.client, warnings.append)
         rows = {row["name"]: row for row in overview.topics(self._monitor)}
         return {"topics": [rows.get(name, {"name": name}) for name in names], "warnings": warnings}
 
     async def _shelf(self, topic: str) -> tuple[DeadLetterTopic, list[int]]:
+        """Open a dead-letter topic without its offline partitions, and return their numbers too."""
         offline = (await self._monitor.readable(topic)).offline
         return await DeadLetterTopic(self._monitor.client, topic).open(without=offline), offline
 
     async def dead_letters(self, request: Named) -> object:
-        """The oldest dead letters that were not sent back."""
+        """List the oldest dead-letter records of a topic that have not been redriven."""
         plan = redrive.RedrivePlan((), None, None, None, _LETTERS + 1, again=False, execute=False)
         dlq, offline = await self._shelf(request.name)
         with closing(dlq):
             moves = (await redrive.redrive(self._monitor.client, dlq, plan)).moves
         rows = (self._row(request.name, letter) for letter, _ in moves[:_LETTERS])
-        letters = await asyncio.to_thread(list, rows)  # a registry may be asked
+        # Decoding may block on a request to the schema registry.
+        letters = await asyncio.to_thread(list, rows)
         return {"letters": letters, "more": len(moves) > _LETTERS, "offline": offline}
 
     def _row(self, topic: str, letter: DeadLetter) -> dict[str, object]:
@@ -76,12 +83,13 @@ class DeadLetters:
         }
 
     async def redrive(self, request: Redrive) -> object:
-        """Send dead letters back to the topics they came from."""
-        async with self._redriving:  # two at once would send the same records twice
+        """Send dead-letter records back to the topics that they came from."""
+        # Two concurrent redrives would send the same records twice.
+        async with self._redriving:
             return {"sent": (await self._redrive(request, execute=True)).sent}
 
     async def preview_redrive(self, request: Redrive) -> object:
-        """The letters that a re-drive would send, and the other groups that would see them."""
+        """List the records that a redrive would send, and the other groups that would read them."""
         outcome = await self._redrive(request, execute=False)
         return {
             "records": [(letter.partition, letter.record.offset) for letter, _ in outcome.moves],

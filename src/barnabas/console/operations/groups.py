@@ -1,4 +1,4 @@
-"""Groups: members, lag, resets and deletion."""
+"""The console's operations on groups: members, lag, offset resets and deletion."""
 
 from __future__ import annotations
 
@@ -17,11 +17,16 @@ from barnabas.console.monitor import Monitor, Offsets
 from barnabas.console.records import Browser
 from barnabas.console.requests import Index, Named, Offset, Operation, Search
 
+#: The most entries in the list of records that a share group gave up on.
 _GIVEN_UP = 500
 
 
 class PreviewReset(Named):
-    """`to` is a position, in `zone` if it is a time without one. Without `topic`, all the group's."""
+    """A request to preview an offset reset.
+
+    `to` is the new position, such as an offset or a time. `zone` is the time zone for a time that
+    has none. Without `topic`, the reset covers every topic that the group has offsets for.
+    """
 
     to: str
     topic: str = ""
@@ -30,7 +35,7 @@ class PreviewReset(Named):
 
 
 class Reset(Named):
-    """The (topic, partition, offset) rows of a preview."""
+    """A request to reset offsets. `offsets` has the (topic, partition, offset) rows of a preview."""
 
     offsets: list[tuple[str, Index, Offset]]
 
@@ -49,14 +54,14 @@ class Groups:
         ]
 
     async def groups(self, _: Search) -> object:
-        """See `overview.groups`."""
+        """List all groups, with their state and lag."""
         return overview.groups(self._monitor)
 
     async def _is_share(self, group: str) -> bool:
         return group in await partial_results(self._monitor.admin.describe_share_groups([group]))
 
     async def _committed(self, group: str, *, share: bool) -> Offsets:
-        """For a share group, its start offsets."""
+        """Fetch a group's committed offsets, or the start offsets of a share group."""
         if share:
             starts = (await self._monitor.admin.list_share_group_offsets([group]))[group]
             return {n: at.start_offset for n, at in starts.items() if at.start_offset is not None}
@@ -64,7 +69,7 @@ class Groups:
         return {name: at.offset for name, at in sorted(found.items()) if at is not None}
 
     async def group(self, request: Named) -> object:
-        """Members, lag over time, and each partition that is assigned or has an offset."""
+        """Describe a group: its members, its lag history, and each partition's offset and lag."""
         monitor, name = self._monitor, request.name
         group = (await monitor.admin.describe_groups([name]))[name]
         is_share = group.kind == SHARE
@@ -111,7 +116,7 @@ class Groups:
         }
 
     async def preview_reset(self, request: PreviewReset) -> object:
-        """The offsets that a reset would commit. `new` is None for a partition that is offline."""
+        """Return the offsets that a reset would commit. `new` is None for an offline partition."""
         position = parse_start(request.to, request.zone)
         committed = await self._committed(request.name, share=await self._is_share(request.name))
         topics = [request.topic] if request.topic else sorted({topic for topic, _ in committed})
@@ -140,9 +145,10 @@ class Groups:
         ]
 
     async def reset_offsets(self, request: Reset) -> None:
-        """Commit the offsets of a preview."""
+        """Commit the offsets that `preview_reset` returned. The group must have no members."""
         admin, name = self._monitor.admin, request.name
-        found = await partial_results(admin.describe_groups([name]))  # it may be new
+        # The group may not exist yet.
+        found = await partial_results(admin.describe_groups([name]))
         if name in found and found[name].members:
             raise ConsoleError("The group has members. Stop them, then reset its offsets.", 409)
         offsets = {(topic, partition): at for topic, partition, at in request.offsets}
@@ -152,5 +158,5 @@ class Groups:
             await admin.alter_consumer_group_offsets(name, offsets)
 
     async def delete_group(self, request: Named) -> None:
-        """Delete a group without members, and its offsets."""
+        """Delete a group and its offsets. The group must have no members."""
         await self._monitor.admin.delete_consumer_groups([request.name])

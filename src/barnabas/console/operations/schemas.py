@@ -1,4 +1,4 @@
-"""The subjects of the schema registry."""
+"""The console's operations on the subjects of the schema registry."""
 
 from __future__ import annotations
 
@@ -28,40 +28,50 @@ _CONTEXT_LINES: Final = 12
 
 
 class ShowSubject(Named):
-    """By default the latest version, compared with the one before it."""
+    """A request for one version of a subject, compared with the version `against`.
+
+    By default it is the latest version, compared with the one before it.
+    """
 
     version: Index | None = None
     against: Index | None = None
 
 
 class SetLevel(Struct):
-    """Without a name, the registry's default. Without a level, the subject follows that."""
+    """A request to set the compatibility level of the subject `name`.
+
+    Without a name, it sets the registry's default level. With a `level` of None, the subject goes
+    back to using that default.
+    """
 
     level: str | None
     name: Name | None = None
 
 
 class NewSchema(Named):
-    """A schema for a subject."""
+    """A request to check or register a schema under the subject `name`."""
 
     content: Content
 
 
 class DeleteSchema(Named):
-    """Without a version, all of them."""
+    """A request to delete one version of a subject, or all versions if `version` is None."""
 
     version: Index | None = None
 
 
 class SchemaChoice(Struct):
-    """What `--value-schema` and `--value-message` of `barnabas produce` take."""
+    """Selects the schema for encoding a key or a value.
+
+    The fields take the same values as `--value-schema` and `--value-message` of `barnabas produce`.
+    """
 
     schema: Name
     message: Name | None = None
 
 
 class Schemas:
-    """Operations on the registry of `--schema-registry` or `schema.registry.url`."""
+    """Operations on the registry that `--schema-registry` or `schema.registry.url` names."""
 
     def __init__(self, config: ConsoleConfig) -> None:
         self._config = config
@@ -77,7 +87,10 @@ class Schemas:
         ]
 
     def _registry(self) -> RegistryAdmin | None:
-        """A new client each time: a deleted version's number can be given out again."""
+        """Create a registry client, or return None if no registry is configured.
+
+        A client is never reused, because the registry can reuse the number of a deleted version.
+        """
         return registry_of(self._config.consumer, self._config.schema_registry, retries=0)
 
     async def _call(self, work: Callable[[RegistryAdmin], T]) -> T:
@@ -92,7 +105,7 @@ class Schemas:
             raise ConsoleError(text[:1].upper() + text[1:], status) from None
 
     async def subjects(self, _: Search) -> object:
-        """Each subject's latest version, and the default level."""
+        """List each subject's latest version, and the default compatibility level."""
 
         def work(registry: RegistryAdmin) -> object:
             rows = [
@@ -104,7 +117,7 @@ class Schemas:
         return await self._call(work)
 
     async def subject(self, request: ShowSubject) -> object:
-        """One version, and the lines of a unified diff from another."""
+        """Return one version of a subject, with a unified diff against another version."""
 
         def work(registry: RegistryAdmin) -> object:
             name = request.name
@@ -128,7 +141,7 @@ class Schemas:
         return await self._call(work)
 
     async def topic_schemas(self, request: Named) -> object:
-        """The latest schemas of a topic's keys and values; None without a registry."""
+        """Return the latest SUBJECT:VERSION of a topic's keys and values; None without a registry."""
 
         def work(registry: RegistryAdmin) -> object:
             found = {}
@@ -145,13 +158,14 @@ class Schemas:
         await self._call(lambda registry: registry.set_level(request.name or "", request.level))
 
     async def check_schema(self, request: NewSchema) -> object:
-        """Why the subject's level refuses the schema; empty if it does not."""
+        """Return the reasons, if any, why the schema is incompatible with the subject."""
 
         def work(registry: RegistryAdmin) -> list[str]:
             name, content = request.name, request.content
             try:
                 return [] if registry.find(name, content) else registry.problems(name, content)
-            except SchemaNotFound:  # some registries check nothing for a new subject
+            except SchemaNotFound:
+                # Some registries do not check a schema for a subject that does not exist yet.
                 if registry.numbers(name):
                     raise
                 return []
@@ -159,17 +173,21 @@ class Schemas:
         return await self._call(work)
 
     async def register_schema(self, request: NewSchema) -> int:
-        """Returns the schema's id."""
+        """Register a schema, and return its id."""
         return await self._call(lambda registry: registry.add(request.name, request.content))
 
     async def delete_schema(self, request: DeleteSchema) -> None:
-        """A soft deletion: records that name the schema's id stay readable."""
+        """Soft-delete a version or a subject. Records that refer to the schema's id stay readable."""
         await self._call(lambda registry: registry.delete(request.name, request.version))
 
     async def encode(
         self, text: str | None, context: Context, choice: SchemaChoice | None
     ) -> bytes | None:
-        """A key or value to send: the text as it is, or JSON written with a schema."""
+        """Encode a key or value for producing.
+
+        With a schema `choice`, `text` is JSON and is serialised with that schema. Otherwise it is
+        encoded as UTF-8.
+        """
         if text is None or choice is None:
             return None if text is None else text.encode()
 

@@ -1,4 +1,4 @@
-"""Topics and their records."""
+"""The console's operations on topics and their records."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from barnabas.serialization.base import Context
 
 
 class CreateTopic(Named):
-    """Without a count, the cluster's default applies."""
+    """A request to create a topic. If `partitions` or `replicas` is None, the default applies."""
 
     partitions: Index | None = None
     replicas: Annotated[int, Meta(ge=1, le=2**15 - 1)] | None = None
@@ -29,25 +29,32 @@ class CreateTopic(Named):
 
 
 class AddPartitions(Named):
-    """`partitions` is the new total."""
+    """A request to add partitions. `partitions` is the new total."""
 
     partitions: Index
 
 
 class Previewed(Named):
-    """With the `topic_id` of its preview, a change is refused for a newer topic of the same name."""
+    """A request to delete data that the user has seen a preview of.
+
+    `topic_id` comes from the preview. The request is refused if the topic has been deleted and
+    created again since then.
+    """
 
     topic_id: str | None = None
 
 
 class Purge(Previewed, kw_only=True):
-    """The (partition, end) rows of a preview. Records written since then stay."""
+    """A request to empty a topic, up to the (partition, end offset) rows of a preview.
+
+    Records written after the preview are kept.
+    """
 
     ends: list[tuple[Index, Offset]]
 
 
 class Produce(Named):
-    """One record. A value of None is a tombstone."""
+    """A request to produce one record. A value of None is a tombstone."""
 
     value: str | None
     key: str | None = None
@@ -56,7 +63,10 @@ class Produce(Named):
     key_schema: SchemaChoice | None = None
     value_schema: SchemaChoice | None = None
     key_bytes: bytes | None = None
-    """In place of `key`: the stored bytes of a record that is sent again. So are the next two."""
+    """The stored key of a record that is produced again. It replaces `key`.
+
+    Likewise `value_bytes` replaces `value`, and `header_bytes` has headers as raw bytes.
+    """
     value_bytes: bytes | None = None
     header_bytes: list[tuple[str, bytes | None]] = field(default_factory=list)
 
@@ -96,11 +106,11 @@ class TopicOperations:
             )
 
     async def topics(self, _: Search) -> object:
-        """See `overview.topics`."""
+        """List all topics, with their sizes and write rates."""
         return overview.topics(self._monitor)
 
     async def topic(self, request: Named) -> object:
-        """Partitions with their offsets, the rate over time, and the groups that read it."""
+        """Describe a topic: its partitions, its rate history, and the groups that read it."""
         monitor, name = self._monitor, request.name
         found = monitor.topics.get(name) or await self._described(name)
         return {
@@ -115,7 +125,7 @@ class TopicOperations:
         }
 
     async def topic_summary(self, request: Named) -> object:
-        """The topic's row of the list, and the configs that say how long its records stay."""
+        """Return the topic's row of the topic list, with its cleanup policy and retention configs."""
         topic = ConfigResource(ResourceType.TOPIC, request.name)
         names = ["cleanup.policy", "retention.ms", "retention.bytes"]
         found = await partial_results(self._monitor.admin.describe_configs([topic], names))
@@ -123,7 +133,7 @@ class TopicOperations:
         return next(rows, {}) | {name: each.value for name, each in found.get(topic, {}).items()}
 
     async def records(self, request: Browse) -> object:
-        """See `Browser.page`. Partitions that cannot be read are left out and listed as `offline`."""
+        """Return a page of records (`Browser.page`). `offline` lists the unreadable partitions."""
         found = await self._monitor.readable(request.topic, request.partition)
         if request.topic_id not in (None, found.topic_id):
             request = structs.replace(request, cursor=None, after=None)
@@ -131,19 +141,19 @@ class TopicOperations:
         return page | {"offline": found.offline, "topic_id": found.topic_id}
 
     async def record(self, request: Locate) -> object:
-        """See `Browser.record`."""
+        """Return one complete record (`Browser.record`)."""
         found = await self._monitor.readable(request.topic, request.partition)
         return await asyncio.to_thread(self._browser.record, request, found.firsts, found.ends)
 
     async def count_records(self, request: Named) -> object:
-        """What the deletion of the topic would lose."""
+        """Count the records that would be lost if the topic were deleted."""
         topic_id = (await self._described(request.name)).id.hex()
         count = await count_records(self._monitor.admin, request.name)
         text = deletion_loss(request.name, count)
         return {**count._asdict(), "text": text, "topic_id": topic_id}
 
     async def preview_purge(self, request: Named) -> object:
-        """What `purge_topic` would delete."""
+        """Count the records that `purge_topic` would delete, and return their end offsets."""
         topic = ConfigResource(ResourceType.TOPIC, request.name)
         configs = await self._monitor.admin.describe_configs([topic], ["cleanup.policy"])
         if "delete" not in (configs[topic]["cleanup.policy"].value or ""):
@@ -160,7 +170,7 @@ class TopicOperations:
         }
 
     async def purge_topic(self, request: Purge) -> None:
-        """Delete the records of a preview."""
+        """Delete the records that `preview_purge` counted."""
         await self._check_same(request)
         ends = {(request.name, partition): end for partition, end in request.ends}
         self._monitor.firsts |= await self._monitor.admin.delete_records(ends)
@@ -181,7 +191,7 @@ class TopicOperations:
         await self._monitor.admin.delete_topics([request.name])
 
     async def produce(self, request: Produce) -> object:
-        """Send one record to a topic that exists."""
+        """Produce one record to an existing topic."""
         partitions = (await self._described(request.name)).partitions
         if any(each.partition == request.partition and each.leader < 0 for each in partitions):
             raise ConsoleError("The partition is offline. Nothing was sent.", 503)

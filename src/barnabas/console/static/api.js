@@ -2,13 +2,16 @@
 
 import { h, render } from "./dom.js";
 
-/** The cluster that the page shows is in its address, so that a bookmark keeps it. */
+/** The name of the cluster that the page shows. It is part of the URL, so that bookmarks include it. */
 export const cluster = new URLSearchParams(location.search).get("cluster");
 
-/** Integers that a double would round stay text. */
+/** A reviver for JSON.parse. It keeps an integer as text if a double would round it. */
 const exactly = (_, value, context) => (Number.isInteger(value) && !Number.isSafeInteger(value) && /^-?\d+$/.test(context?.source) ? context.source : value);
 
-/** `request` is an object, or its JSON. */
+/**
+ * Calls an operation of the API, and returns its result or throws its error. `request` is an object
+ * or JSON text.
+ */
 export async function api(operation, request = {}) {
   let response;
   try {
@@ -26,8 +29,9 @@ export async function api(operation, request = {}) {
 }
 
 /**
- * An element that shows `load(element)`, again every `everyMs` (0: once) for as long as it is on
- * the page. After an error it keeps the last content, dimmed. `reload()` updates it at once.
+ * Returns an element that shows the result of `load(element)`. It loads again every `everyMs` while
+ * it is on the page, or only once if `everyMs` is 0. After an error it keeps the last content,
+ * dimmed. The element's `reload()` updates it immediately.
  */
 export function live(load, everyMs = 1000) {
   const [problem, content] = [h("div"), h(".stack", h(".empty", "Loading…"))];

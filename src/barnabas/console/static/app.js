@@ -1,4 +1,4 @@
-// Navigation, and the banner for an unreachable cluster. The address after # is a page's whole state.
+// Navigation, and the banner for an unreachable cluster. A page keeps its state in the URL, after the #.
 
 import { api, cluster } from "./api.js";
 import { h, render, svg } from "./dom.js";
@@ -53,7 +53,7 @@ async function watchStatus() {
     document.body.classList.toggle("read-only", status.read_only);
     const onchange = ({ target }) => {
       location.assign(`?${new URLSearchParams({ cluster: target.value })}#/`);
-      target.value = status.name; // this page may come back from the browser's cache
+      target.value = status.name; // reset it, as Back may restore this page from the browser's cache
     };
     const names = status.clusters.map((name) => [name, name]);
     render(document.getElementById("clusters"), names.length > 1 && select({ "aria-label": "Cluster", onchange }, names, status.name));

@@ -9,7 +9,7 @@ const MAX_SERIES = 12;
 const MAX_BARS = 50;
 const DAY_MS = 86_400_000;
 
-/** Round values that enclose `low` and `high`. */
+/** Returns evenly spaced round values for an axis. They span at least `low` to `high`. */
 function ticks(low, high) {
   const rough = (high - low || 4) / 4;
   const unit = 10 ** Math.floor(Math.log10(rough));
@@ -23,7 +23,10 @@ function legend(names, always = false) {
   return (always || names.length > 1) && h(".row.legend", names.map((name, index) => h("span", h(`i.${colour(index)}`), name)));
 }
 
-/** `series` are [name, [[x, y], ...]]. x is a time in ms unless `label` formats it. `named`: a single series has a legend too. */
+/**
+ * A line chart. `series` is a list of [name, [[x, y], ...]]. x is a time in ms, unless `label` is
+ * given to format it. With `named`, the legend is shown even for a single series.
+ */
 export function lineChart(series, { label, named, width = Math.min(520, fullWidth()) } = {}) {
   const shown = series.slice(0, MAX_SERIES).map(([name, points]) => [name, points.filter((point) => point.every(Number.isFinite)).sort((a, b) => a[0] - b[0])]);
   const all = shown.flatMap(([, points]) => points);
@@ -58,7 +61,7 @@ export function lineChart(series, { label, named, width = Math.min(520, fullWidt
   return h("div", chart, legend(names, named), series.length > MAX_SERIES && empty(`The first ${MAX_SERIES} of ${series.length} series.`));
 }
 
-/** `rows` are [label, value, value, ...], with a value for each of `names`. */
+/** A bar chart. `rows` are [label, value, value, ...], with one value for each of `names`. */
 export function barChart(names, rows) {
   const shown = rows.slice(0, MAX_BARS);
   const values = shown.flatMap((row) => row.slice(1).map((value) => Number(value ?? 0))).filter(Number.isFinite);

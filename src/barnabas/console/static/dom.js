@@ -4,7 +4,7 @@ const HANDLERS = ["onclick", "onchange", "oninput", "onsubmit", "onkeydown"];
 
 function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
-    // A handler's result is dropped: false would cancel the event, and with it the key that was typed.
+    // Discard the handler's result. A result of false would cancel the event, and the typed key would be lost.
     if (HANDLERS.includes(name)) element[name] = value && ((event) => void value(event));
     else if (value != null && value !== false) element.setAttribute(name, value === true ? "" : value);
   }
@@ -12,7 +12,7 @@ function fill(element, attributes, children) {
   return element;
 }
 
-/** An HTML element: `h("a.active", {href}, "text")`. The attributes are optional. */
+/** Creates an HTML element, as in `h("a.active", {href}, "text")`. The attributes are optional. */
 export function h(selector, ...children) {
   const [tag, ...classes] = selector.split(".");
   const attributes = children[0]?.constructor === Object ? children.shift() : {};
@@ -25,7 +25,10 @@ export function svg(tag, attributes = {}, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 }
 
-/** Gives `parent` these children in place, so that a refresh keeps scrolling, focus and selection. */
+/**
+ * Updates the children of `parent` in place, so that a refresh keeps the scroll position, the focus
+ * and the selection.
+ */
 export function render(parent, ...children) {
   patch(parent, h("div", children));
 }

@@ -1,4 +1,4 @@
-// Numbers, times and record contents as text.
+// Formats numbers, times and record contents for display.
 
 import { h } from "./dom.js";
 
@@ -7,9 +7,12 @@ const LAST_DAY_MS = Date.UTC(9998, 11, 31);
 const JSON_FORMATS = ["json", "payload", "msgpack", "registry"];
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"\s*:?|\{\s*\}|\[\s*\]|[{}[\],]|[^\s{}[\],"]+/g;
 
-/** Every digit, with thousands grouped. Numbers that a double cannot hold come as text. */
+/**
+ * Formats a number with every digit and with thousands separators. A number that a double cannot
+ * hold is passed as text.
+ */
 export const number = (value) => (value == null ? "–" : String(value).replace(/^-?\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ",")));
-/** For labels: without the noise in the last digits of a sum of doubles. */
+/** Formats a number for a label, without the rounding noise in the last digits of a sum of doubles. */
 export const rounded = (value) => number(typeof value === "number" && !Number.isInteger(value) ? +value.toPrecision(13) : value);
 export const compact = (value) => COMPACT.format(value);
 export const rate = (value) => (value == null ? "–" : value > 0 && value < 0.1 ? "< 0.1/s" : `${compact(Math.round(10 * value) / 10)}/s`);
@@ -18,7 +21,10 @@ export const records = (topic) => `${topic.uncounted && topic.records != null ? 
 export const stored = (row) => `${row.unsized && row.size != null ? "≥ " : ""}${bytes(row.size)}`;
 export const zone = () => Intl.DateTimeFormat().resolvedOptions().timeZone;
 
-/** The browser's time with its offset, such as 2026-01-31 12:00:00.000-08:00. Every position field takes it. */
+/**
+ * Formats a timestamp in the browser's time zone, as in 2026-01-31 12:00:00.000-08:00. Every input
+ * for a position accepts this format.
+ */
 export function time(ms) {
   if (ms < 0) return "–";
   if (ms >= LAST_DAY_MS) return `@${ms}`;
@@ -28,7 +34,7 @@ export function time(ms) {
   return new Date(Math.round(ms) + 60_000 * minutes).toISOString().slice(0, -1).replace("T", " ") + offset;
 }
 
-/** For the axes of charts. */
+/** `clock` and `minute` are shorter time formats for the axes of charts. */
 export const clock = (ms) => time(ms).replace(/^\S+ /, "").replace(/\.\d+Z?/, " UTC");
 export const minute = (ms) => time(ms).replace(/:\d\d\.\d+Z?/, " UTC");
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
@@ -39,7 +45,7 @@ export function bytes(size) {
   return `${+(size / 1024 ** power).toFixed(1)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
 }
 
-/** The same JSON, with the letters that its escapes stand for. Invisible characters stay escaped. */
+/** Replaces the Unicode escapes in JSON with their characters. Invisible characters stay escaped. */
 function letters(json) {
   return json.replace(/\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}|\\./gi, (escape) => {
     const letter = escape.length > 2 ? JSON.parse(`"${escape}"`) : "\\";
@@ -47,16 +53,16 @@ function letters(json) {
   });
 }
 
-/** A key or value on one line. */
+/** Shows a key or value on one line. */
 export function preview(data) {
   if (!data) return h("span.muted", "null");
   const label = !["json", "text"].includes(data.format) && h(data.problem ? "span.format.problem" : "span.format", { title: data.problem, "data-format": data.format });
   const text = JSON_FORMATS.includes(data.format) ? letters(data.text.slice(0, 900)) : data.text.slice(0, 300);
-  // Compact JSON has no spaces, and would otherwise break inside a number.
+  // Add line break points. Compact JSON has no spaces, and would otherwise wrap inside a number.
   return [label, h("span.mono", text.split(/(?<=,|":)/).flatMap((piece) => [piece, h("wbr")]))];
 }
 
-/** A key or value in full. JSON is indented token by token, which keeps large numbers exact. */
+/** Shows a key or value in full. JSON is indented token by token, which keeps large numbers exact. */
 export function content(data) {
   if (!data) return h("pre.muted", "null");
   if (!JSON_FORMATS.includes(data.format) || data.text.length > 100_000 || !isJson(data.text)) {

@@ -1,4 +1,4 @@
-// Tables. A click on a title sorts by that column, and the order outlives refreshes.
+// Tables. A click on a column's title sorts by that column, and the order is kept across refreshes.
 
 import { h, render } from "./dom.js";
 import { number } from "./format.js";
@@ -8,7 +8,7 @@ const NAMES = new Intl.Collator("en", { numeric: true });
 const views = new Map();
 addEventListener("hashchange", () => views.clear());
 
-/** What a cell is sorted by, unless its column says so. */
+/** The default sort key of a cell, for columns that define none. */
 function sortKey(cell) {
   if (cell == null || typeof cell === "number") return cell;
   const text = typeof cell === "string" ? cell : h("div", [cell]).textContent;
@@ -21,14 +21,17 @@ function compare(a, b) {
   return (a > b) - (a < b);
 }
 
-/** Unknown values come last in both directions. */
+/** Sorts the rows by a column. Unknown values come last in both directions. */
 function sorted(rows, [, cell, , key = (row) => sortKey(cell(row))], direction) {
   const keyed = rows.map((row) => [key(row), row]);
   keyed.sort(([a], [b]) => (a == null || b == null ? (a == null) - (b == null) : direction * compare(a, b)));
   return keyed.map(([, row]) => row);
 }
 
-/** `columns` are [title, cell of a row, class, sort key of a row]. `id` tells equal tables apart. */
+/**
+ * A sortable table. Each column is [title, cell function, CSS class, sort key function], and both
+ * functions take a row. `id` distinguishes tables that have the same columns.
+ */
 export function table(columns, rows, options = {}) {
   const { none = "Nothing here yet.", onclick, id = "" } = options;
   if (!rows.length) return h(".empty", none);

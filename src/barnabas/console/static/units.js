@@ -1,18 +1,22 @@
-// The units of configs: 604800000 is shown with "7 days", and "7 days" can be typed for it.
+// Converts config values to and from units. For example, 604800000 ms is shown as "7 days", and can
+// be typed that way.
 
 const SPANS = [["day", 86_400_000n], ["hour", 3_600_000n], ["minute", 60_000n], ["second", 1000n], ["ms", 1n]];
 const SIZES = [["TiB", 2n ** 40n], ["GiB", 2n ** 30n], ["MiB", 2n ** 20n], ["KiB", 2n ** 10n], ["byte", 1n]];
 const ABBREVIATIONS = { d: "day", h: "hour", m: "minute", min: "minute", s: "second", b: "byte" };
 const NO_LIMIT = 2n ** 63n - 1n;
 
-/** A config's units, largest first, and the size of its own unit. */
+/**
+ * Returns the units that suit a config, largest first, and the size of the unit that the config is
+ * stored in.
+ */
 function scale(name) {
   const span = /\.(ms|seconds|minutes|hours)$/.exec(name)?.[1];
   if (span) return [SPANS, SPANS.find(([unit]) => span.startsWith(unit))[1]];
   return /\.bytes$/.test(name) ? [SIZES, 1n] : [];
 }
 
-/** The value in the largest unit that holds it exactly; nothing for a config without a unit. */
+/** Formats a value in the largest unit that divides it exactly. Returns "" for a config without a unit. */
 export function inUnits(name, value) {
   const [units, own] = scale(name);
   if (!units || !/^-?\d+$/.test(value ?? "")) return "";
@@ -24,7 +28,10 @@ export function inUnits(name, value) {
   return `${count.toLocaleString("en")} ${unit}${count === 1n || /^ms|iB$/.test(unit) ? "" : "s"}`;
 }
 
-/** What was typed as the config's own value. Text without a known unit is left for the cluster to judge. */
+/**
+ * Converts typed text such as "7 days" to the config's unit. Text without a known unit is returned
+ * unchanged, for the cluster to validate.
+ */
 export function fromUnits(name, text) {
   const [units, own] = scale(name);
   if (units && text.trim() === "no limit") return /retention\./.test(name) && !/delete\./.test(name) ? "-1" : `${NO_LIMIT}`;

@@ -1,11 +1,11 @@
-// The parts that pages are made of.
+// The widgets that all pages share: cards, buttons, dialogs and so on.
 
 import { h, render } from "./dom.js";
 
 const FORMATS = ["auto", "text", "latin-1", "json", "short", "integer", "long", "float", "double", "boolean", "windowed", "msgpack", "hex", "base64", "registry"];
 const TONES = { running: "good", stable: "good", empty: "", paused: "warn", failed: "bad", error: "bad", dead: "bad" };
 
-/** Long names often differ only at their end. */
+/** Shortens a long name in the middle, because long names often differ only at their end. */
 const shortened = (name, letters = [...name]) => (letters.length > 56 ? [...letters.slice(0, 26), "…", ...letters.slice(-24)].join("") : name);
 
 export const href = (...parts) => "#/" + parts.map(encodeURIComponent).join("/");
@@ -20,18 +20,18 @@ export const colour = (index) => `c${index % 8}`;
 export const searchBox = (label, oninput) => h("input", { type: "search", placeholder: label, "aria-label": label, oninput });
 export const contains = (text, box) => text.toLowerCase().includes(box.value.toLowerCase());
 
-/** `options` are [value, label] pairs. */
+/** A select element. `options` are [value, label] pairs, and `chosen` is the selected value. */
 export function select(attributes, options, chosen) {
   return h("select", attributes, options.map(([value, label]) => h("option", { value, selected: value === chosen }, label)));
 }
 
-/** The choice of how to decode a `part` of the records: Key or Value. */
+/** A select element for the format in which records are decoded. `part` is "Key" or "Value". */
 export function formatSelect(part, query, onchange) {
   const name = `${part.toLowerCase()}_format`;
   return select({ name, "aria-label": `${part} format`, onchange }, FORMATS.map((each) => [each, `${part}: ${each}`]), query.get(name));
 }
 
-/** `pages` are [address after #/, title]. */
+/** A row of tabs. `pages` are [path after #/, title] pairs, and `active` is the current path. */
 export const tabs = (pages, active) => h(".tabs", pages.map(([path, title]) => h(path === active ? "a.active" : "a", { href: `#/${path}` }, title)));
 
 export function offlineNote(partitions, effect) {
@@ -56,12 +56,12 @@ export function toast(text, failed = false) {
   const element = h(failed ? ".failed" : "div", text);
   const toasts = document.getElementById("toasts");
   toasts.append(element);
-  // Only the popover that was shown last is above an open dialog.
+  // Show the popover again, because it appears above an open dialog only if it was shown last.
   if (toasts.togglePopover) toasts.togglePopover(false), toasts.togglePopover(true);
   setTimeout(() => element.remove(), failed ? 10_000 : 4000);
 }
 
-/** A button that is disabled while `action` runs, and shows its error. */
+/** A button that is disabled while `action` runs. If `action` throws, a toast shows the error. */
 export function button(label, classes, action) {
   const onclick = async (event) => {
     const element = event.currentTarget;
@@ -77,7 +77,10 @@ export function button(label, classes, action) {
   return h(`button.${classes}`, { type: "button", onclick }, label);
 }
 
-/** A modal form. `submit` gets its fields by name; the dialog stays open if that throws. */
+/**
+ * Opens a modal form. `submit` receives the fields by name. If it throws, the dialog stays open and
+ * shows the error.
+ */
 export function dialog(title, body, label, submit, tone = "") {
   const problem = h("div");
   const confirm = label && h(`button.primary.${tone}`, label);
@@ -93,7 +96,7 @@ export function dialog(title, body, label, submit, tone = "") {
     }
     confirm.disabled = false;
   };
-  // Enter in a field would submit a form that is half filled in.
+  // Ignore Enter in a field, because it would submit a form that is only half filled in.
   const onkeydown = (event) => event.key === "Enter" && event.target.matches("input, select") && event.preventDefault();
   const cancel = button(label ? "Cancel" : "Close", "end", () => element.close());
   const element = h("dialog", h("form.stack", { onsubmit, onkeydown }, h(".row", h("h2", title), Boolean(document.body.dataset.cluster) && badge(document.body.dataset.cluster, "")), body, problem, h(".row", cancel, confirm)));
@@ -102,7 +105,7 @@ export function dialog(title, body, label, submit, tone = "") {
   element.showModal();
 }
 
-/** Lines of `name=value` as pairs. */
+/** Parses lines of `name=value` into [name, value] pairs. Blank lines and comments are skipped. */
 export function pairs(text) {
   return text
     .split("\n")
@@ -114,7 +117,7 @@ export function pairs(text) {
     });
 }
 
-/** A partition's replicas: the leader filled, those out of sync dashed. */
+/** Draws a partition's replicas. The leader is filled, and out-of-sync replicas are dashed. */
 export function replicas({ partition, leader, replicas: nodes, isr }) {
   const tone = leader < 0 ? "bad" : isr.length < nodes.length ? "warn" : "";
   const title = `Partition ${partition}: leader ${leader < 0 ? "none" : leader}, in sync ${isr.join(", ") || "none"}`;

@@ -1,4 +1,7 @@
-"""Which configs a resource has, and what brokers take at run time (IncrementalAlterConfigs)."""
+"""Validates changes of broker configs at run time, for IncrementalAlterConfigs.
+
+It also looks up the definition of a config for each type of resource.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 
 
 class ResourceType(IntEnum):
-    """What a config belongs to, as on the wire and in metadata records."""
+    """The type of resource that has configs, numbered as on the wire and in metadata records."""
 
     UNKNOWN = 0
     TOPIC = 2
@@ -26,9 +29,10 @@ class ResourceType(IntEnum):
 
 
 def key_of(resource_type: int, name: str) -> ConfigKey | None:
-    """The definition of a config of one type of resource; None for an unknown name.
+    """Return the definition of a config for one type of resource, or None if the name is unknown.
 
-    Kafka's controller knows no definitions of client metrics: their lists cannot be appended to.
+    The result is always None for client metrics. Kafka's controller has no definitions for these
+    either, so the APPEND operation cannot be used on their lists.
     """
     match resource_type:
         case ResourceType.TOPIC:
@@ -52,9 +56,10 @@ def validate_single_values(configs: Mapping[str, str], *, per_broker: bool) -> N
 def validate_broker_configs(
     config: BrokerConfig, configs: Mapping[str, str], *, per_broker: bool
 ) -> BrokerConfig:
-    """Validate all dynamic configs that a broker (or all brokers) would have.
+    """Validate the complete set of dynamic configs that a change would leave.
 
-    Returns the resulting configuration. Raises KafkaError INVALID_REQUEST, the code that Kafka uses
+    `configs` applies to this broker if `per_broker` is true, and otherwise to all brokers. Returns
+    the resulting configuration. Raises KafkaError INVALID_REQUEST, the code that Kafka uses
     (KAFKA-13609).
     """
     validate_single_values(configs, per_broker=per_broker)
@@ -78,7 +83,8 @@ def validate_broker_configs(
     return changed
 
 
-# A change of these takes new threads or buffers, so Kafka allows halving and doubling at most.
+# Sizes of thread pools. A change of one allocates new threads or buffers in Kafka, so Kafka lets a
+# single change at most halve or double the value.
 _STEPPED = (
     "background.threads",
     "log.cleaner.threads",
@@ -117,7 +123,7 @@ _LISTENERS = ("listeners", "listener.security.protocol.map")
 
 
 def _check_listeners(before: BrokerConfig, after_change: BrokerConfig) -> None:
-    """Advertised listeners must stay open, and open listeners keep their protocol and configs."""
+    """Refuse to close an advertised listener, or to change an open one's protocol or configs."""
     if all(before.originals.get(n) == after_change.originals.get(n) for n in _LISTENERS):
         return
     old = {endpoint.name: endpoint.protocol for endpoint in before.listeners}

@@ -1,4 +1,4 @@
-"""`BrokerConfig`: the configuration of one node, parsed, checked, with typed access."""
+"""`BrokerConfig`: the parsed and validated configuration of one node, with typed getters."""
 
 from __future__ import annotations
 
@@ -31,11 +31,16 @@ _HOUR_MS = 60 * _MINUTE_MS
 
 
 class BrokerConfig:
-    """All configs of a node at one moment. Immutable; `with_dynamic` makes the next one.
+    """An immutable snapshot of all configs of a node. `with_dynamic` returns an updated copy.
 
-    The three levels stay apart for DescribeConfigs: `static` (the file), `cluster` (dynamic, for
-    all brokers) and `broker` (dynamic, for this one). `originals` merges the three levels; the
-    `get_*` methods give the effective, typed value.
+    Configs are set at three levels, which are kept separately for DescribeConfigs:
+
+    - `static`: the properties file.
+    - `cluster`: dynamic configs for all brokers.
+    - `broker`: dynamic configs for this broker.
+
+    `originals` has the merged text of the three levels. The `get_*` methods return the effective,
+    typed value.
     """
 
     __slots__ = (
@@ -56,7 +61,7 @@ class BrokerConfig:
     def __init__(
         self, static: Mapping[str, str], cluster: Mapping[str, str], broker: Mapping[str, str]
     ) -> None:
-        """Use `from_properties` or `with_dynamic`.
+        """Merge and validate the levels. Callers should use `from_properties` or `with_dynamic`.
 
         Raises:
             ConfigError: with one message for each problem.
@@ -65,7 +70,7 @@ class BrokerConfig:
         self.cluster = cluster
         self.broker = broker
         originals = dict(static)
-        #: None on Raft.
+        #: The ZooKeeper settings, or None if the metadata is kept by Raft.
         self.zookeeper: ZooKeeperSettings | None = None
         if uses_zookeeper(static):
             originals = with_broker_defaults(static)
@@ -90,9 +95,9 @@ class BrokerConfig:
     def from_properties(
         cls, properties: Mapping[str, str], *, known_only: bool = False
     ) -> BrokerConfig:
-        """The configuration that a `server.properties` file gives.
+        """Build the configuration from the properties of a `server.properties` file.
 
-        Unknown names are kept, as Kafka keeps them, unless `known_only`.
+        Unknown names are kept, as in Kafka. With `known_only` they are errors.
 
         Raises:
             ConfigError: with one message for each problem.
@@ -102,7 +107,8 @@ class BrokerConfig:
             if unknown:
                 raise ConfigError(*(f"{name} is not a known config." for name in unknown))
         static = dict(properties)
-        # Before the id is copied to its synonym, so that an error names what the file has.
+        # Validate the id before it is copied to its synonym, so that an error names the config that
+        # is really in the file.
         _read_all({name: static[name] for name in ("node.id", "broker.id") if name in static}, ())
         if "node.id" in static:
             static.setdefault("broker.id", static["node.id"])
@@ -115,12 +121,14 @@ class BrokerConfig:
         return config
 
     def with_dynamic(self, cluster: Mapping[str, str], broker: Mapping[str, str]) -> BrokerConfig:
-        """A copy with the dynamic configs of the metadata image applied over the static ones.
+        """Return a copy with the metadata image's dynamic configs applied over the static ones.
 
-        What may not be set at its level is left out, as Kafka does (`dynamic.applicable`).
+        A config that may not be set at its level is ignored, as in Kafka (see
+        `dynamic.applicable`).
 
         Raises:
-            ConfigError: the configs contradict each other; Kafka then keeps the previous ones.
+            ConfigError: the configs contradict each other. Kafka keeps the previous ones in that
+                case.
         """
         return BrokerConfig(
             self.static,
@@ -158,7 +166,7 @@ class BrokerConfig:
         return default(key)
 
     def value(self, name: str) -> Value:
-        """The effective value of a known config: set, or default (None = unset).
+        """Return the value of a config, or its default if it is not set. None means it has neither.
 
         Raises:
             KeyError: no such config.
@@ -170,31 +178,31 @@ class BrokerConfig:
         return name in self.originals
 
     def get_int(self, name: str) -> int:
-        """An int, short or long that has a value."""
+        """Return the value of an int, short or long config. Raises `TypeError` if it has none."""
         return cast(int, self._typed(name, int))
 
     def get_int_or_none(self, name: str) -> int | None:
-        """An int, short or long that may be unset."""
+        """Return the value of an int, short or long config, or None if it has none."""
         return None if self._value(name) is None else self.get_int(name)
 
     def get_float(self, name: str) -> float:
-        """A double that has a value."""
+        """Return the value of a double config. Raises `TypeError` if it has none."""
         return cast(float, self._typed(name, float))
 
     def get_bool(self, name: str) -> bool:
-        """A boolean that has a value."""
+        """Return the value of a boolean config. Raises `TypeError` if it has none."""
         return cast(bool, self._typed(name, bool))
 
     def get_str(self, name: str) -> str:
-        """A string or class name that has a value."""
+        """Return the value of a string or class config. Raises `TypeError` if it has none."""
         return cast(str, self._typed(name, str))
 
     def get_str_or_none(self, name: str) -> str | None:
-        """A string or class name that may be unset."""
+        """Return the value of a string or class config, or None if it has none."""
         return None if self._value(name) is None else self.get_str(name)
 
     def get_list(self, name: str) -> tuple[str, ...]:
-        """A list; without entries when it is unset."""
+        """Return the entries of a list config, or an empty tuple if it has no value."""
         if self._value(name) is None:
             return ()
         return cast("tuple[str, ...]", self._typed(name, tuple))
@@ -205,7 +213,8 @@ class BrokerConfig:
             raise TypeError(f"{name} is {type(value).__name__}, not {kind.__name__}")
         return value
 
-    # Derived values, with the rules between configs applied.
+    # The properties below are derived values. They apply the rules between configs, such as
+    # fallbacks.
 
     @property
     def log_dirs(self) -> tuple[str, ...]:
@@ -214,13 +223,13 @@ class BrokerConfig:
 
     @property
     def cordoned_log_dirs(self) -> frozenset[str]:
-        """Data directories that get no new partitions: `cordoned.log.dirs`, where * is all."""
+        """The data directories that get no new partitions (`cordoned.log.dirs`; `*` means all)."""
         named = self.get_list("cordoned.log.dirs")
         return frozenset(self.log_dirs if "*" in named else named)
 
     @property
     def metadata_log_dir(self) -> str:
-        """Where `__cluster_metadata-0` is: `metadata.log.dir`, else the first data directory."""
+        """The parent of `__cluster_metadata-0`: `metadata.log.dir`, else the first data directory."""
         return self.get_str_or_none("metadata.log.dir") or self.log_dirs[0]
 
     @property
@@ -239,7 +248,8 @@ class BrokerConfig:
     def advertised_broker_listeners(self) -> tuple[Endpoint, ...]:
         """The endpoints advertised to clients: `advertised.listeners` if set, else the listeners.
 
-        An endpoint without host stands for the local address of the socket that a client reached.
+        If an endpoint has no host, each client is given the local address of the socket that it
+        connected to.
         """
         names = self.controller_listener_names
         advertised = (
@@ -255,13 +265,13 @@ class BrokerConfig:
 
     @property
     def quorum_voters(self) -> dict[int, tuple[str, int]]:
-        """Static voters: id to (host, port); empty with a dynamic quorum."""
+        """The (host, port) of each static voter, by node id. Empty with a dynamic quorum."""
         found = map(voter, self.get_list("controller.quorum.voters"))
         return {number: (host, port) for number, host, port in found}
 
     @property
     def is_own_bootstrap_server(self) -> bool:
-        """Whether `controller.quorum.bootstrap.servers` names this node's listener and no other."""
+        """Whether the only `controller.quorum.bootstrap.servers` entry is this node's listener."""
         servers = self.get_list("controller.quorum.bootstrap.servers")
         found = host_port(servers[0]) if len(servers) == 1 else None
         if found is None:
@@ -290,18 +300,21 @@ class BrokerConfig:
         return self.get_str(own.VALIDATION)
 
     def checks_every_record(self, compiled_kernels: bool) -> bool:
-        """Whether `validation` comes to "full" with this form of the kernels."""
+        """Whether every produced record is validated. "auto" does so only with compiled kernels."""
         return self.validation == "full" or (self.validation == "auto" and compiled_kernels)
 
     @property
     def metrics_listener(self) -> tuple[str, int] | None:
-        """`barnabas.metrics.listener` as host (empty: every address) and port; None when unset."""
+        """The host and port of `barnabas.metrics.listener`, or None if it is not set.
+
+        An empty host means every address of the machine.
+        """
         text = self.get_str(own.METRICS_LISTENER)
         return listen_address(text) if text else None
 
     @property
     def slow_request_ms(self) -> int:
-        """`barnabas.slow.request.ms`; -1: log no request."""
+        """`barnabas.slow.request.ms`. The value -1 turns off the logging of slow requests."""
         return self.get_int(own.SLOW_REQUEST_MS)
 
     @property
@@ -316,7 +329,7 @@ class BrokerConfig:
 
     @property
     def log_retention_ms(self) -> int:
-        """`log.retention.ms`, else `.minutes`, else `.hours`; every negative value is -1."""
+        """`log.retention.ms`, else `.minutes`, else `.hours`. Any negative value becomes -1."""
         minutes = self.get_int_or_none("log.retention.minutes")
         if minutes is None:
             coarse = self.get_int("log.retention.hours") * _HOUR_MS
@@ -336,10 +349,10 @@ class BrokerConfig:
 
 
 def _read_all(originals: Mapping[str, str], required: tuple[str, ...]) -> dict[str, Value]:
-    """The typed values of all known configs that are set.
+    """Parse every known config in `originals`, and return the typed values by name.
 
     Raises:
-        ConfigError: with a message for each value that is not valid or missing.
+        ConfigError: with a message for each invalid value, and for each missing `required` name.
     """
     values: dict[str, Value] = {}
     errors: list[str] = []
@@ -360,9 +373,10 @@ def _read_all(originals: Mapping[str, str], required: tuple[str, ...]) -> dict[s
 def default_properties(
     data_dir: str, *, host: str = "localhost", port: int = 9092, controller_port: int = 9093
 ) -> dict[str, str]:
-    """The properties of a node that starts without a file: broker and controller in one.
+    """Return the properties of a node that starts without a file. It is broker and controller.
 
-    `host` is an address or name to listen on, loopback by default; ports may be 0 (any free one).
+    `host` is the address or name to listen on, loopback by default. A port of 0 means any free
+    port.
     """
     literal = f"[{host}]" if ":" in host else host
     return {
@@ -372,6 +386,7 @@ def default_properties(
         "controller.listener.names": "CONTROLLER",
         "controller.quorum.bootstrap.servers": f"{literal}:{controller_port}",
         "log.dirs": data_dir,
-        # On a laptop or in a test most topics are new, and a client that must retry backs off.
+        # On a laptop or in a test most topics are new. Waiting for their creation spares the client
+        # a retry and its backoff.
         own.AUTO_CREATE_WAIT_MS: "5000",
     }

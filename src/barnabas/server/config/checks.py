@@ -1,7 +1,7 @@
-"""Rules between configs that must hold at a start, and after a change at run time.
+"""Rules that involve several configs. They must hold at startup and after each dynamic change.
 
-Each rule yields error messages. The rules are `KafkaConfig.validateValues` and those of the
-coordinators' configs in Kafka 4.4.0.
+Each rule is a function that yields error messages. The rules are those of Kafka 4.4.0, from
+`KafkaConfig.validateValues` and from the coordinators' config classes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 _MIB = 1 << 20
 
-# Smallest, chosen and largest value; the middle one lies between the two others.
+# Triples of config names: (minimum, value, maximum). The value must lie between the other two.
 _BETWEEN: Final = (
     *(
         (f"group.{kind}.min.{what}", f"group.{kind}.{what}", f"group.{kind}.max.{what}")
@@ -34,12 +34,14 @@ _BETWEEN: Final = (
         )
     ),
 )
+#: Pairs of config names. The first value must be at most the second.
 _AT_MOST: Final = (
     ("replica.fetch.wait.max.ms", "replica.socket.timeout.ms"),
     ("replica.fetch.wait.max.ms", "replica.lag.time.max.ms"),
     ("group.share.max.size", "group.share.max.share.sessions"),
     ("group.streams.num.standby.replicas", "group.streams.max.standby.replicas"),
 )
+#: Pairs of config names. The first value must be less than the second.
 _BELOW: Final = tuple(
     (f"group.{kind}.heartbeat.interval.ms", f"group.{kind}.session.timeout.ms")
     for kind in ("consumer", "share", "streams")
@@ -177,7 +179,7 @@ def _limits(config: BrokerConfig) -> Iterator[str]:
 
 
 def connection_overrides(text: str) -> dict[str, int]:
-    """Host to its limit of connections, from `max.connections.per.ip.overrides`.
+    """Parse `max.connections.per.ip.overrides` into the connection limit of each host.
 
     Raises:
         ConfigError: an entry is not host:count.

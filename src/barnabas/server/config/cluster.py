@@ -1,4 +1,4 @@
-"""Properties of the nodes of a cluster on one machine: `barnabas cluster up` and test clusters."""
+"""Builds node properties for clusters on one machine: `barnabas cluster up` and test clusters."""
 
 from __future__ import annotations
 
@@ -18,11 +18,13 @@ def cluster_properties(
     brokers: int,
     zookeeper: str | None = None,
 ) -> dict[str, str]:
-    """The properties of one node under static `voters`, except for its directories.
+    """Return the properties of one node of a static quorum, except for its directories.
 
-    It is a broker if it has a `port`, and a controller if it is a voter. Topics get three replicas
-    of which two must be in sync, as far as the cluster has `brokers`. With `zookeeper`, a value of
-    `zookeeper.connect`, there are no voters.
+    The node is a broker if it has a `port`, and a controller if it is in `voters`. Topics get three
+    replicas, or one per broker if `brokers` is smaller. All but one of the replicas, and at least
+    one, must be in sync.
+
+    `zookeeper` is a value for `zookeeper.connect`. A cluster that uses it has no voters.
     """
     roles, listeners = [], []
     if port is not None:

@@ -1,7 +1,10 @@
-"""DescribeConfigs: the entries of a topic, a broker, the cluster, a group, a metrics subscription.
+"""Builds the entries of DescribeConfigs responses, for each type of resource.
 
-Same names, values, types, sources and synonyms as Apache Kafka 4.4.0 answers, sorted by name (Kafka
-keeps no order).
+Names, values, types, sources and synonyms are the same as in Apache Kafka 4.4.0. Entries are sorted
+by name, whereas Kafka returns them in no particular order.
+
+Most functions take `names`, which selects the configs to describe. None or an empty sequence
+selects all. `overrides` are the configs that are set on the resource itself.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from barnabas.server.config.values import ConfigError, read, to_text, trim
 
 
 class ConfigSource(IntEnum):
-    """Where a value comes from, as on the wire."""
+    """Where a config's value comes from, numbered as on the wire."""
 
     UNKNOWN = 0
     TOPIC = 1
@@ -41,11 +44,11 @@ TYPE_IDS: Final[Mapping[str, int]] = {
     "class": 8,
     "password": 9,
 }
-"""Numbers of the types on the wire; 0 is an unknown type."""
+"""The number of each config type on the wire. An unknown type is sent as 0."""
 
 
 class Synonym(NamedTuple):
-    """One source of an entry's value; the first synonym of an entry wins."""
+    """One source of an entry's value. An entry lists its synonyms in order of precedence."""
 
     name: str
     value: str | None
@@ -67,7 +70,7 @@ class Entry(NamedTuple):
 def describe_topic(
     config: BrokerConfig, overrides: Mapping[str, str], names: Sequence[str] | None = None
 ) -> list[Entry]:
-    """The configs of a topic with `overrides` of its own; `names` None or empty = all."""
+    """Describe the configs of a topic. `overrides` are those that the topic sets itself."""
     shown = [key.name for key in definitions.TOPIC.values() if not key.hidden]
     return [_topic_entry(config, overrides, name) for name in _select(shown, overrides, names)]
 
@@ -83,7 +86,7 @@ def _topic_entry(config: BrokerConfig, overrides: Mapping[str, str], name: str) 
 def _topic_value(config: BrokerConfig, overrides: Mapping[str, str], key: ConfigKey) -> str | None:
     try:
         return to_text(topics.effective(config, overrides, key.name))
-    except ConfigError:  # an override of another release
+    except ConfigError:  # another release stored an override that is invalid here
         return to_text(topics.node_value(config, key.name))
 
 
@@ -95,7 +98,7 @@ def _entry(
     source: ConfigSource,
     inherited: Iterable[Synonym],
 ) -> Entry:
-    """An entry for a resource whose overrides take precedence over the synonyms in `inherited`."""
+    """Build one entry. An override in `overrides` takes precedence over the `inherited` synonyms."""
     sensitive = key is None or key.sensitive
     shown = None if sensitive else value
     first = (Synonym(name, shown, source),) if name in overrides else ()
@@ -112,20 +115,20 @@ def _entry(
 
 
 def _select(known: Iterable[str], also: Iterable[str], names: Sequence[str] | None) -> list[str]:
-    """The `known` and the explicitly set (`also`) names, filtered by `names` if given."""
+    """Return the `known` and the explicitly set (`also`) names, sorted and filtered by `names`."""
     everything = {*known, *also}
     return sorted(everything.intersection(names) if names else everything)
 
 
 def describe_broker(config: BrokerConfig, names: Sequence[str] | None = None) -> Iterator[Entry]:
-    """The configs of this broker, one by one (all take milliseconds); `names` None or empty = all."""
+    """Describe this broker's configs. It yields them one by one, as all together take milliseconds."""
     shown = [k.name for k in definitions.BROKER.values() if not k.hidden and k.dynamic != "D"]
     for name in _select(shown, config.originals, names):
         yield _broker_entry(config, name, _broker_synonyms(config, name))
 
 
 def describe_cluster(config: BrokerConfig, names: Sequence[str] | None = None) -> list[Entry]:
-    """The dynamic configs that hold for all brokers; `names` None or empty = all."""
+    """Describe the dynamic configs that are set for all brokers."""
     entries = []
     for name in _select((), config.cluster, names):
         synonyms = tuple(
@@ -154,7 +157,11 @@ def _broker_entry(config: BrokerConfig, name: str, synonyms: tuple[Synonym, ...]
 
 
 def _broker_value(config: BrokerConfig, name: str) -> str | None:
-    """The effective value; the text as given where Kafka does not parse it for this answer."""
+    """Return the effective value of a broker config, as text.
+
+    Kafka's DescribeConfigs does not parse some configs, such as hidden ones. Their text is returned
+    exactly as it was set.
+    """
     key = definitions.BROKER.get(name)
     if key is None or key.hidden or key.dynamic == "D":
         return config.originals.get(name)
@@ -162,9 +169,10 @@ def _broker_value(config: BrokerConfig, name: str) -> str | None:
 
 
 def _broker_synonyms(config: BrokerConfig, name: str) -> tuple[Synonym, ...]:
-    """All places that give the broker config `name` a value, the one in force first.
+    """Return every source of a value for the broker config `name`, highest precedence first.
 
-    Those before the first of this very name are left out, as Kafka leaves them out.
+    As in Kafka, the list starts at the first source that has exactly this name. Synonyms with a
+    higher precedence than that source are left out.
     """
     key = dynamic.key_of(name)
     sensitive = key is None or key.sensitive
@@ -179,7 +187,7 @@ def _broker_synonyms(config: BrokerConfig, name: str) -> tuple[Synonym, ...]:
 
 
 class _Defaults(Mapping[str, str]):
-    """Texts of the defaults of broker configs."""
+    """The default of each broker config, as text."""
 
     def __getitem__(self, name: str) -> str:
         key = definitions.BROKER.get(name) or own.BROKER.get(name)
@@ -200,7 +208,7 @@ _DEFAULTS: Final = _Defaults()
 def describe_group(
     config: BrokerConfig, overrides: Mapping[str, str], names: Sequence[str] | None = None
 ) -> list[Entry]:
-    """The configs of a group with `overrides` of its own; `names` None or empty = all."""
+    """Describe the configs of a group. `overrides` are those that the group sets itself."""
     entries = []
     shown = [key.name for key in definitions.GROUP.values() if not key.hidden]
     for name in _select(shown, overrides, names):
@@ -225,7 +233,10 @@ def _group_value(
 
 
 def _read_or(key: ConfigKey, text: str | None, otherwise: str | None) -> str | None:
-    """The value of `text`; `otherwise` when it is not set, or not valid (of another release)."""
+    """Return `text` in its normal form, or `otherwise` if it is None or invalid.
+
+    A stored value can be invalid if another release wrote it.
+    """
     if text is None:
         return otherwise
     try:
@@ -237,7 +248,7 @@ def _read_or(key: ConfigKey, text: str | None, otherwise: str | None) -> str | N
 def describe_client_metrics(
     overrides: Mapping[str, str], names: Sequence[str] | None = None
 ) -> list[Entry]:
-    """The configs of a subscription to clients' metrics; `names` None or empty = all."""
+    """Describe the configs of a client metrics subscription."""
     entries = []
     for name in _select(definitions.CLIENT_METRICS, overrides, names):
         key = definitions.CLIENT_METRICS.get(name)
@@ -248,7 +259,7 @@ def describe_client_metrics(
 
 
 def describe_loggers(levels: Mapping[str, str], names: Sequence[str] | None = None) -> list[Entry]:
-    """The level of each logger; `names` None or empty = all."""
+    """Describe each logger as a config whose value is the logger's level."""
     return [
         Entry(
             name=name,
@@ -264,10 +275,11 @@ def describe_loggers(levels: Mapping[str, str], names: Sequence[str] | None = No
 
 
 def describe_created_topic(config: BrokerConfig, overrides: Mapping[str, str]) -> list[Entry]:
-    """The configs that CreateTopics answers with, as the controller resolves them (KIP-525).
+    """Describe a topic's configs for a CreateTopics response, as the controller does (KIP-525).
 
-    Unlike `describe_topic` it gives texts as they were set, and names the level that a value comes
-    from whichever of several broker configs gives it.
+    It differs from `describe_topic` in two ways. Values are returned as they were set, without
+    being normalised. And the source is the highest level that sets any of the broker configs from
+    which the topic config inherits.
     """
     names = {key.name for key in definitions.TOPIC.values() if not key.hidden} | set(overrides)
     return [_created_entry(config, overrides, name) for name in sorted(names)]

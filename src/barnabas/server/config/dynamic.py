@@ -1,6 +1,7 @@
-"""Broker configs that change at run time: which may, where, and what they override.
+"""Dynamic broker configs: which configs may change at run time, and at which level.
 
-Order of precedence: set for one broker, set for all brokers, static file, default.
+A value set for one broker takes precedence over a value set for all brokers. Both take precedence
+over the static file, and the default comes last.
 """
 
 from __future__ import annotations
@@ -20,9 +21,10 @@ _LISTENER: Final = "listener.name."
 
 
 def key_of(name: str) -> ConfigKey | None:
-    """The definition of a broker config, Kafka's or ours; None for an unknown name.
+    """Return the definition of a Kafka or Barnabas broker config, or None if the name is unknown.
 
-    `listener.name.L.C` and `listener.name.L.MECHANISM.C` have the definition of C.
+    `listener.name.LISTENER.CONFIG` and `listener.name.LISTENER.MECHANISM.CONFIG` have the
+    definition of CONFIG.
     """
     found = definitions.BROKER.get(name) or own.BROKER.get(name)
     if found is not None:
@@ -32,7 +34,7 @@ def key_of(name: str) -> ConfigKey | None:
 
 
 def listener_base(name: str) -> str | None:
-    """The config C of `listener.name.L.C` or `listener.name.L.MECHANISM.C`, else None."""
+    """Return CONFIG for `listener.name.LISTENER.[MECHANISM.]CONFIG`, and None for other names."""
     if not name.startswith(_LISTENER):
         return None
     _, dot, base = name[len(_LISTENER) :].partition(".")
@@ -42,9 +44,10 @@ def listener_base(name: str) -> str | None:
 
 
 def synonyms(name: str, *, listeners: bool = True) -> tuple[str, ...]:
-    """The broker configs that give a value to `name`, in the order in which they win.
+    """Return the broker configs that can supply the value of `name`, highest precedence first.
 
-    `listeners`: whether a listener's config has the config without prefix as a synonym.
+    If `listeners` is true, a config with a listener's prefix has the unprefixed config as a
+    synonym.
     """
     if name in _HOURS:
         return _HOURS
@@ -59,10 +62,11 @@ def synonyms(name: str, *, listeners: bool = True) -> tuple[str, ...]:
 
 
 def override(properties: MutableMapping[str, str], changes: Mapping[str, str]) -> None:
-    """Lay `changes` over `properties`.
+    """Apply `changes` to `properties`, in place.
 
-    Synonyms of a changed config are removed, so that a config of a higher level wins over one of a
-    lower level even when its name comes later in the order of synonyms.
+    The synonyms of each changed config are removed first. A higher level therefore always wins. For
+    example, `log.roll.hours` in `changes` replaces `log.roll.ms` in `properties`, although
+    `log.roll.ms` would win within one level.
     """
     for name, value in changes.items():
         for synonym in synonyms(name, listeners=False):
@@ -71,10 +75,10 @@ def override(properties: MutableMapping[str, str], changes: Mapping[str, str]) -
 
 
 def applicable(stored: Mapping[str, str], *, per_broker: bool) -> dict[str, str]:
-    """The dynamic configs in the metadata log that take effect.
+    """Return the dynamic configs from the metadata log that can take effect.
 
-    A log from another release can hold unparsable values, static names, or names at the wrong
-    level. These are ignored, as in Kafka.
+    A log written by another release can hold unparsable values, configs that are not dynamic, or
+    configs at the wrong level. These are ignored, as in Kafka.
     """
     return {
         name: value
@@ -84,9 +88,9 @@ def applicable(stored: Mapping[str, str], *, per_broker: bool) -> dict[str, str]
 
 
 def problem(name: str, value: str, *, per_broker: bool) -> str | None:
-    """Why `name`=`value` may not be set at run time; None when it may.
+    """Return the reason why `name`=`value` may not be set at run time, or None if it may.
 
-    Unknown names may be set, as with Kafka: plug-ins read them.
+    Unknown names are allowed, as in Kafka, where plug-ins read them.
     """
     base = listener_base(name)
     own_key = own.BROKER.get(name)
@@ -99,7 +103,8 @@ def problem(name: str, value: str, *, per_broker: bool) -> str | None:
         return f"{name} can be set for one broker only, not for the whole cluster."
     key = exact if base is None else definitions.BROKER.get(base)
     if key is None or (key.dynamic == "R" and base is not None):
-        return None  # Kafka leaves listener configs outside the dynamic set unparsed here
+        # Kafka does not validate a listener's config here unless the config is dynamic.
+        return None
     try:
         read(key, value)
     except ConfigError as error:
@@ -114,7 +119,7 @@ def _is_per_broker(exact: ConfigKey | None, base: str | None) -> bool:
 
 
 def is_dynamic(name: str) -> bool:
-    """Whether DescribeConfigs calls the broker config changeable (not read-only)."""
+    """Whether DescribeConfigs reports the broker config as changeable, rather than read-only."""
     key = definitions.BROKER.get(name)
     return key is not None and key.dynamic != "R"
 
@@ -130,7 +135,7 @@ _CLAMPED: Final = tuple(
 
 
 def clamp(originals: MutableMapping[str, str]) -> None:
-    """Bring assignment intervals that were set at run time back between their static limits."""
+    """Clamp the groups' dynamic assignment intervals to their static minimum and maximum."""
     for name, lowest, highest in _CLAMPED:
         if name in originals:
             low, value, high = (_int(originals, each) for each in (lowest, name, highest))

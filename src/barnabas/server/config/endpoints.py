@@ -1,4 +1,4 @@
-"""Listeners: what `listeners`, `advertised.listeners` and the maps around them mean together."""
+"""Parses `listeners`, `advertised.listeners` and `listener.security.protocol.map`."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ _IPV4 = re.compile(r"[0-9]{1,3}(?:\.[0-9]{1,3}){3}")
 
 
 class Endpoint(NamedTuple):
-    """One listener: its name in upper case, its security protocol, and where it listens.
+    """One listener: its name in upper case, its security protocol, and its address.
 
-    `host` is None for every address of the machine.
+    `host` is None if it listens on every address of the machine.
     """
 
     name: str
@@ -34,7 +34,7 @@ class Endpoint(NamedTuple):
 
     @property
     def everywhere(self) -> bool:
-        """Whether it is a wildcard address, which cannot be advertised to clients."""
+        """Whether the host is a wildcard address, which cannot be advertised to clients."""
         return self.host is None or self.host == ANY_IPV6
 
     def __str__(self) -> str:
@@ -43,7 +43,7 @@ class Endpoint(NamedTuple):
 
 
 def parse_map(text: str) -> dict[str, str]:
-    """Listener name to security protocol, from the text of `listener.security.protocol.map`.
+    """Parse `listener.security.protocol.map` into the security protocol of each listener name.
 
     Raises:
         ConfigError: an entry is not `name:protocol`, or the protocol is unknown.
@@ -63,11 +63,11 @@ def parse_map(text: str) -> dict[str, str]:
 def protocol_map(
     explicit: str | None, listeners: Sequence[str], controller_names: Sequence[str]
 ) -> dict[str, str]:
-    """The security protocol of each listener name.
+    """Return the security protocol of each listener name.
 
-    Without `listener.security.protocol.map`, each protocol names its own listener, and controller
-    listeners with names of their own are PLAINTEXT as long as no listener is encrypted or
-    authenticated (KIP-1063).
+    `explicit` is the text of `listener.security.protocol.map`. If it is None, a listener that is
+    named after a protocol uses that protocol. Controller listeners with other names then use
+    PLAINTEXT, provided that no listener is encrypted or authenticated (KIP-1063).
 
     Raises:
         ConfigError: the map is malformed.
@@ -84,11 +84,12 @@ def protocol_map(
 def parse_endpoints(
     config: str, entries: Sequence[str], protocols: Mapping[str, str], *, distinct_ports: bool
 ) -> tuple[Endpoint, ...]:
-    """The endpoints of the entries `NAME://host:port` of the config named `config`.
+    """Parse entries of the form `NAME://host:port`. `config` is the config's name, for errors.
+
+    With `distinct_ports`, two entries may share a port only if one is IPv4 and the other IPv6.
 
     Raises:
-        ConfigError: an entry has another form, its name has no protocol, a name is there twice,
-            or (`distinct_ports`) a port is, other than once for IPv4 and once for IPv6.
+        ConfigError: an entry is malformed, its name has no protocol, or a name or port is repeated.
     """
     endpoints: list[Endpoint] = []
     for entry in entries:
@@ -121,7 +122,7 @@ def _check_ports(config: str, endpoints: Sequence[Endpoint]) -> None:
 
 
 def _family(host: str | None) -> str:
-    """'4' or '6' for a literal address, '' for a name or every address."""
+    """Return '4' or '6' for a literal IP address, and '' for a host name or None."""
     if host is None:
         return ""
     if ":" in host:

@@ -1,4 +1,4 @@
-"""Checks of the configs of groups and of subscriptions to clients' metrics."""
+"""Validates the configs of groups and of client metrics subscriptions."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ _MATCH_KEYS: Final = frozenset(
 _MIN_INTERVAL_MS: Final = 100
 _MAX_INTERVAL_MS: Final = 3_600_000
 
-# Group configs with a limit in a broker config on one or both sides.
+# Each row has a group config, and the broker configs that hold its minimum and its maximum. None
+# means that there is no such limit.
 _BOUNDED: Final = (
     *(
         (f"{kind}.{what}", f"group.{kind}.min.{what}", f"group.{kind}.max.{what}")
@@ -43,7 +44,8 @@ _BOUNDED: Final = (
     ("streams.num.standby.replicas", None, "group.streams.max.standby.replicas"),
     ("streams.task.offset.interval.ms", "group.streams.min.task.offset.interval.ms", None),
 )
-# Checked only where the group sets them: the broker's own value changes at run time.
+# Rows like those of `_BOUNDED`, but checked only if the group sets the config. Otherwise the group
+# uses the broker's value, which can change at run time.
 _BOUNDED_IF_SET: Final = tuple(
     (f"{kind}.{what}", f"group.{kind}.min.{what}", f"group.{kind}.max.{what}")
     for kind in ("consumer", "share", "streams")
@@ -54,12 +56,12 @@ _BOUNDED_IF_SET: Final = tuple(
 def validate_group_configs(
     config: BrokerConfig, group: str, configs: Mapping[str, str | None]
 ) -> None:
-    """Check the whole set of configs that a group would have.
+    """Validate the complete set of configs that a group would have after a change.
 
-    Unset configs take the built-in default, as with Kafka.
+    A config that is not set is checked with its built-in default, as in Kafka.
 
     Raises:
-        KafkaError: INVALID_REQUEST without a group name; INVALID_CONFIG with a message.
+        KafkaError: INVALID_REQUEST if the group has no name, and otherwise INVALID_CONFIG.
     """
     if not group:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "A group needs a name.")
@@ -97,11 +99,11 @@ def validate_group_configs(
 
 
 def validate_client_metrics_configs(name: str, configs: Mapping[str, str | None]) -> None:
-    """Check the whole set of configs that a subscription to clients' metrics would have (KIP-714).
+    """Validate the complete set of configs of a client metrics subscription (KIP-714).
 
     Raises:
-        KafkaError: INVALID_REQUEST: no name, an unknown config, an interval out of its limits;
-            INVALID_CONFIG: anything else.
+        KafkaError: INVALID_REQUEST for a missing name, an unknown config or an interval out of
+            range. INVALID_CONFIG for any other problem.
     """
     if not name:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "A metrics subscription needs a name.")

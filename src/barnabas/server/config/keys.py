@@ -1,4 +1,4 @@
-"""The shape of one config's definition."""
+"""`ConfigKey`, the definition of one config, and the types of its fields."""
 
 from __future__ import annotations
 
@@ -10,19 +10,24 @@ ConfigType: TypeAlias = Literal[
 """How a value is parsed; Kafka's `ConfigDef.Type` in lower case."""
 
 Dynamic: TypeAlias = Literal["R", "C", "B", "L", "D"]
-"""When a broker config may change: R only at a start; C at run time for the whole cluster or one
-broker; B at run time for one broker only; L like B and only with a listener's prefix; D only at
-run time (it has no meaning in a file)."""
+"""When and how a broker config may change.
+
+* R: read-only. It changes only with a restart.
+* C: at run time, for the whole cluster or for one broker.
+* B: at run time, for one broker only.
+* L: like B, but only with a listener's prefix.
+* D: only at run time. It has no meaning in a file.
+"""
 
 Valid: TypeAlias = tuple[object, ...] | None
-"""What a parsed value must satisfy (`values.check`):
+"""The rule that a parsed value must satisfy, which `values.check` applies. None means no rule.
 
-* `("range", lowest or None, highest or None)`, both ends included
-* `("list", may be empty, may be null, allowed entries or ())`; entries that are there twice count
-  once
-* `("in", entries)`, `("in-any-case", entries)`
-* `("non-null",)`, `("non-empty",)`, `("gzip-level",)`, `("throttled-replicas",)`, `("voters",)`,
-  `("bootstrap-servers",)`, `("offset-reset",)`, `("listen-address",)`
+* `("range", lowest or None, highest or None)`. Both ends are included.
+* `("list", may be empty, may be null, allowed entries or ())`. Duplicate entries are dropped.
+* `("in", entries)` or `("in-any-case", entries)`.
+* A rule without parameters: `("non-null",)`, `("non-empty",)`, `("gzip-level",)`,
+  `("throttled-replicas",)`, `("voters",)`, `("bootstrap-servers",)`, `("offset-reset",)` or
+  `("listen-address",)`.
 """
 
 
@@ -32,13 +37,13 @@ class ConfigKey(NamedTuple):
     name: str
     type: ConfigType
     default: str | None
-    """Text of the default; None = unset (or there is no default, when `required`)."""
+    """The default as text. None if the config is unset by default, or is `required`."""
     valid: Valid
     required: bool = False
     hidden: bool = False
-    """Left out of DescribeConfigs unless it is set."""
+    """Whether DescribeConfigs omits the config unless it is set."""
     dynamic: Dynamic = "R"
-    """Only of meaning for broker configs; every topic config may change at run time."""
+    """When a broker config may change. It is ignored for topic configs, which are all dynamic."""
 
     @property
     def sensitive(self) -> bool:

@@ -1,4 +1,11 @@
-"""The TLS and SASL settings of a listener: `listener.name.L.M.C`, else `listener.name.L.C`, else `C`."""
+"""Resolves and validates the TLS and SASL settings of each listener.
+
+A setting is looked up under these names, and the first that is set wins:
+
+1. `listener.name.LISTENER.MECHANISM.CONFIG`
+2. `listener.name.LISTENER.CONFIG`
+3. `CONFIG`
+"""
 
 from __future__ import annotations
 
@@ -20,7 +27,7 @@ if TYPE_CHECKING:
     from barnabas.server.config.broker import BrokerConfig
 
 STANDARD_AUTHORIZER: Final = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-#: Names of `authorizer.class.name` that mean ACLs; the second is that of Kafka under ZooKeeper.
+#: The values of `authorizer.class.name` that turn ACLs on. Kafka uses the second with ZooKeeper.
 AUTHORIZERS: Final = (STANDARD_AUTHORIZER, "kafka.security.authorizer.AclAuthorizer")
 SERVER_MECHANISMS: Final = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
 JWKS_URL: Final = "sasl.oauthbearer.jwks.endpoint.url"
@@ -35,7 +42,8 @@ def listener_settings(config: BrokerConfig, listener: str, mechanism: str = "") 
     found: dict[str, str] = {}
     for prefix in ("", own, f"{own}{mechanism.lower()}."):
         if prefix == own and config.protocols.get(listener) == "SASL_SSL":
-            found.pop("ssl.client.auth", None)  # as in Kafka (KIP-684), it needs the prefix there
+            # As in Kafka (KIP-684), a SASL_SSL listener honours this config only with its prefix.
+            found.pop("ssl.client.auth", None)
         found = merged(found, _with_prefix(config, prefix))
     return found
 
@@ -49,7 +57,7 @@ def _with_prefix(config: BrokerConfig, prefix: str) -> dict[str, str]:
 
 
 def mechanisms(config: BrokerConfig, listener: str) -> list[str]:
-    """The SASL mechanisms of a listener; none if it has no SASL."""
+    """The SASL mechanisms that a listener offers. Empty if it does not use SASL."""
     if not config.protocols[listener].startswith("SASL"):
         return []
     names = listener_settings(config, listener).get("sasl.enabled.mechanisms", "GSSAPI")
@@ -62,7 +70,7 @@ def client_auth(config: BrokerConfig, listener: str) -> str:
 
 
 def authenticates(config: BrokerConfig, listener: str) -> bool:
-    """Whether a listener admits no anonymous client."""
+    """Whether every client of a listener must authenticate, by SASL or by certificate."""
     protocol = config.protocols[listener]
     return protocol.startswith("SASL") or (
         protocol == "SSL" and client_auth(config, listener) == "required"
@@ -77,14 +85,18 @@ def plain_users(config: BrokerConfig, listener: str) -> dict[str, str]:
 
 
 def super_users(config: BrokerConfig) -> list[str]:
-    """The principals of `super.users` in the static config: AlterConfigs can store any name."""
+    """Return the principals of `super.users`.
+
+    Only the static config is read. AlterConfigs can store any name, including this one, and must
+    not be able to add super users.
+    """
     return [
         name.strip() for name in config.static.get("super.users", "").split(";") if name.strip()
     ]
 
 
 def node_security(config: BrokerConfig, listener: str) -> ClientSecurity:
-    """How this node connects to a listener of another. Raises `SecurityConfigError`."""
+    """The settings for connecting to `listener` on another node. Raises `SecurityConfigError`."""
     protocol = config.protocols.get(listener.upper(), "PLAINTEXT")
     setting = "sasl.mechanism.inter.broker.protocol"
     if listener.upper() in config.controller_listener_names:
@@ -97,7 +109,7 @@ def node_security(config: BrokerConfig, listener: str) -> ClientSecurity:
 
 
 def problems(config: BrokerConfig) -> Iterator[str]:
-    """An error for each security setting that the node cannot run with. Files are not read."""
+    """Yield an error for each security setting that the node cannot run with. It reads no files."""
     for endpoint in config.listeners:
         try:
             _check(config, endpoint.name)
@@ -129,13 +141,14 @@ def unused(config: BrokerConfig) -> Iterator[str]:
     if not config.get_str("authorizer.class.name"):
         names = {"super.users", "allow.everyone.if.no.acl.found"} & config.originals.keys()
         yield from no_effect(names, "without authorizer.class.name everybody may do everything")
-    with suppress(SecurityConfigError):  # `problems` names it
+    # `problems` reports this error.
+    with suppress(SecurityConfigError):
         yield from dict.fromkeys(_unused(config))
     yield from _open_metrics(config)
 
 
 def _unused(config: BrokerConfig) -> Iterator[str]:
-    """Settings for a protocol or a mechanism that no listener has."""
+    """Yield a message for each setting of a protocol or mechanism that no listener uses."""
     own = [endpoint.name for endpoint in config.listeners]
     used = [name for name in (*own, *config.controller_listener_names) if name in config.protocols]
     protocols = {config.protocols[name] for name in used}
@@ -225,7 +238,12 @@ def _check(config: BrokerConfig, listener: str) -> None:
 
 
 def _check_oauth(settings: dict[str, str]) -> None:
-    """Kafka also refuses unchecked claims where these switches are unset; older files lack them."""
+    """Validate the OAUTHBEARER settings of a listener.
+
+    An expected audience or issuer is required only if its `allow.unverified` switch is set to
+    false. Kafka also requires it when the switch is unset, but older properties files lack these
+    switches.
+    """
     provider_tls(settings)
     for switch, expected in (
         ("sasl.oauthbearer.allow.unverified.audience", "sasl.oauthbearer.expected.audience"),

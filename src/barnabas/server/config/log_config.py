@@ -1,4 +1,4 @@
-"""What a partition's log needs to know of its topic's effective configuration."""
+"""`LogConfig`: the effective topic configs that a partition's log needs."""
 
 from __future__ import annotations
 
@@ -11,11 +11,13 @@ MAX_LONG = 2**63 - 1
 
 @dataclass(slots=True)
 class LogConfig:
-    """Effective topic configuration of one log, with Apache Kafka 4.4.0's defaults.
+    """The effective topic configuration of one log, with Apache Kafka 4.4.0's defaults.
 
-    Field names are the topic config names with dots as underscores. Sizes are bytes, times are
-    milliseconds, -1 means without limit for both retentions. `ack_mode` is ours: "synced" feeds
-    the high watermark with what is durable, "page-cache" with what is written (Kafka's way).
+    Field names follow the topic config names, with underscores for dots. Sizes are bytes and times
+    are milliseconds. For `retention_ms` and `retention_bytes`, -1 means no limit.
+
+    `ack_mode` exists only in Barnabas. With "synced", the high watermark counts only records that
+    are durable. With "page-cache" it counts all written records, as in Kafka.
     """
 
     segment_bytes: int = 1073741824
@@ -51,6 +53,7 @@ class LogConfig:
     remote_storage: bool = False
     remote_copy_disable: bool = False
     remote_delete_on_disable: bool = False
-    #: Negative if segments stay on disk for as long as the topic keeps them.
+    #: The retention on local disk, for a tiered topic. If it is negative, segments stay on disk for
+    #: as long as the topic keeps them.
     local_retention_ms: int = -2
     local_retention_bytes: int = -2

@@ -1,8 +1,11 @@
-"""Configs that only Barnabas has. They start with `barnabas.`, so that none can collide with
-Kafka's, or have the name that Confluent's brokers use.
+"""Defines the configs that Barnabas has and Apache Kafka does not.
 
-Apache Kafka keeps unknown broker names and skips unknown topic names when it opens a directory of
-ours, so a file or a directory with these still starts there.
+Their names start with `barnabas.`, so that they cannot collide with Kafka's. The exception is
+schema validation, which also uses the names of Confluent's brokers.
+
+Apache Kafka keeps unknown broker configs, and skips unknown topic configs when it opens a data
+directory. It can therefore still start with a properties file or a directory that has these
+configs.
 """
 
 from __future__ import annotations
@@ -82,7 +85,7 @@ BROKER: Final[Mapping[str, ConfigKey]] = MappingProxyType(
         SCRUB_INTERVAL_MS: ConfigKey(SCRUB_INTERVAL_MS, "long", "86400000", ("range", 1, None)),
     }
 )
-"""Node-wide configs; see `descriptions.py` for their meaning."""
+"""The broker configs. `descriptions.py` says what each one does."""
 
 TOPIC: Final[Mapping[str, ConfigKey]] = MappingProxyType(
     {
@@ -90,7 +93,7 @@ TOPIC: Final[Mapping[str, ConfigKey]] = MappingProxyType(
         **schema_validation.KEYS,
     }
 )
-"""Topic configs. A topic without an ack mode uses the node's."""
+"""The topic configs. A topic that sets no ack mode uses the node's."""
 
 GROUP: Final[Mapping[str, ConfigKey]] = MappingProxyType(
     {
@@ -104,5 +107,10 @@ GROUP: Final[Mapping[str, ConfigKey]] = MappingProxyType(
         )
     }
 )
-"""Configs of share groups: the delay before a failed record comes again, dead letters that keep the
-record's key, value and headers, and TOPIC:DEAD_LETTER_TOPIC for topics that have one of their own."""
+"""The configs of share groups.
+
+The three `REDELIVERY_` configs set the delay before a failed record is delivered again. With
+`DEAD_LETTER_WHOLE_RECORD`, a dead-letter record keeps the original key, value and headers.
+`DEAD_LETTER_TOPICS` lists `TOPIC:DEAD_LETTER_TOPIC` pairs, for topics that have a separate
+dead-letter topic.
+"""

@@ -1,4 +1,4 @@
-"""The rules between the configs of tiered storage, for a node and for a topic."""
+"""Validates the tiered storage configs of a node and of a topic."""
 
 from __future__ import annotations
 
@@ -14,18 +14,19 @@ if TYPE_CHECKING:
 ENABLE: Final = "remote.log.storage.system.enable"
 URL: Final = own.REMOTE_URL
 PLUGIN: Final = "remote.log.storage.manager.class.name"
+#: The value of a `local.retention.*` config that means "the same as the total retention".
 SAME_AS_TOTAL: Final = -2
 
 
 def options(config: BrokerConfig) -> dict[str, str]:
-    """The store's options by name. An entry without `=` has an empty value."""
+    """Parse `barnabas.remote.options` into a dict. An entry without `=` gets an empty value."""
     entries = str(config.value(own.REMOTE_OPTIONS) or "").split(",")
     pairs = (entry.partition("=") for entry in entries if entry.strip())
     return {name.strip(): value.strip() for name, _, value in pairs}
 
 
 def node_problems(config: BrokerConfig) -> Iterator[str]:
-    """Why a node cannot start with these configs."""
+    """Yield an error for each tiered storage config that prevents the node from starting."""
     url = config.get_str(URL)
     if not config.get_bool(ENABLE):
         if url:
@@ -40,7 +41,10 @@ def node_problems(config: BrokerConfig) -> Iterator[str]:
 
 
 def topic_problems(config: BrokerConfig, value: Callable[[str], Value]) -> Iterator[str]:
-    """Why a topic with the effective configs `value` cannot have `remote.storage.enable=true`."""
+    """Yield each reason why a topic cannot have `remote.storage.enable=true`.
+
+    `value` returns the topic's effective value for a config name.
+    """
     if not config.get_bool(ENABLE):
         yield f"remote.storage.enable=true: tiered storage is off. Set {ENABLE} and {URL} on all nodes."
     if "compact" in (each.lower() for each in cast("tuple[str, ...]", value("cleanup.policy"))):

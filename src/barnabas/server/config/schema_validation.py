@@ -32,18 +32,20 @@ KEYS: Final[Mapping[str, ConfigKey]] = {
 
 
 class SchemaRule(NamedTuple):
-    """What a topic requires of its keys, or of its values."""
+    """The schema check that a topic requires for its keys or for its values."""
 
     part: Literal["key", "value"]
     subject: str
-    """A template with `{topic}`, `{part}` and the record's `{name}`."""
+    """A template for the subject's name, with `{topic}`, `{part}` and the record type's `{name}`.
+    """
     context: str
     payload: bool
-    """The data must also decode."""
+    """Whether the data must also decode with the schema, in addition to having a valid schema id.
+    """
 
 
 def schema_rules(value_of: Callable[[str], object]) -> tuple[SchemaRule, ...]:
-    """A topic's rules, given its effective configs. Empty if it checks nothing."""
+    """Return a topic's rules, or none if it checks nothing. `value_of` returns a config's value."""
     name = str(value_of(CONTEXT)).strip(":")
     context = "." if name == "default" else "." + name.removeprefix(".")
     rules = []

@@ -1,8 +1,8 @@
-"""How the node treats each Kafka config, and whether it can start with a given file.
+"""Decides how the node treats each Kafka config, and whether it can start with a given file.
 
-Unsupported settings fail startup, so the node never gives weaker guarantees than the file asks for.
-Settings that have no effect by design, or that only tune a feature that is not built, are accepted
-silently: a stock `server.properties` starts without warnings.
+Unsupported settings fail startup, so the node never gives weaker guarantees than the file
+specifies. Settings that have no effect by design, or that only tune a feature that is not built,
+are accepted silently. A stock `server.properties` therefore starts without warnings.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Status: TypeAlias = Literal["works", "no effect", "warns", "refused"]
 
 
 class Support(NamedTuple):
-    """What the node does with one config; `note` says why, where it does not simply work."""
+    """How the node treats one config. `note` gives the reason for any status other than "works"."""
 
     status: Status
     note: str = ""
@@ -42,7 +42,7 @@ class Report(NamedTuple):
 
 
 def support_of(name: str) -> Support:
-    """What the node does with a known broker config.
+    """Return how the node treats a known broker config.
 
     Raises:
         KeyError: no such config.
@@ -59,7 +59,7 @@ def support_of(name: str) -> Support:
 
 
 def topic_support_of(name: str) -> Support:
-    """What the node does with a known topic config.
+    """Return how the node treats a known topic config.
 
     Raises:
         KeyError: no such config.
@@ -85,7 +85,7 @@ def _names_hosts(overrides: Value) -> bool:
     try:
         hosts = connection_overrides(cast(str, overrides))
     except ConfigError:
-        return False  # reported when the file is parsed
+        return False  # parsing the file reports this error
     return any(canonical_address(host) is None for host in hosts)
 
 
@@ -165,7 +165,7 @@ _WARNED: Final[Mapping[str, _Rule]] = {
 
 
 def refusal(name: str, text: str) -> str | None:
-    """Why a node cannot run with `name`=`text`; None if it can."""
+    """Return the reason why a node cannot run with `name`=`text`, or None if it can."""
     return _message(_REFUSED, name, text)
 
 
@@ -178,7 +178,7 @@ def _message(rules: Mapping[str, _Rule], name: str, text: str) -> str | None:
     try:
         value = read(key, text)
     except ConfigError:
-        return None  # reported when the file is parsed
+        return None  # parsing the file reports this error
     shown = "" if key.sensitive else f"={text}"
     return f"{name}{shown}: {reason}" if applies(value) else None
 
@@ -210,7 +210,7 @@ def check(properties: Mapping[str, str]) -> Report:
 
 
 def dynamic_refusals(config: BrokerConfig) -> list[str]:
-    """Why the node cannot run with the dynamic configs that its metadata log holds.
+    """Return an error for each dynamic config in the metadata log that the node cannot run with.
 
     A directory that Apache Kafka wrote may hold unsupported dynamic configs. They fail startup, as
     they would in a file.
@@ -230,7 +230,7 @@ def _timing(config: BrokerConfig) -> Iterator[str]:
 
 
 def _unknown(name: str) -> Iterator[str]:
-    """A message about an unknown name; none for names that Kafka's plug-ins read."""
+    """Yield a message about an unknown config name, unless a Kafka plug-in reads that name."""
     removed = support_table.removed_in(name)
     if removed is not None:
         yield f"{name} is ignored: it was removed in Apache Kafka {removed}."
@@ -244,8 +244,8 @@ def _unknown(name: str) -> Iterator[str]:
 
 
 def nearest_name(name: str) -> str | None:
-    """The known broker config whose name is most like `name`; None when none is."""
-    # Costs milliseconds to import, and is needed only for a name that is wrong.
+    """Return the known broker config that is most similar to `name`, or None if none is close."""
+    # Imported late: the import takes milliseconds, and is needed only for an unknown name.
     from difflib import get_close_matches
 
     known = [*own.BROKER, *definitions.BROKER]

@@ -1,4 +1,4 @@
-"""Which configs this node honours, and why the others have no effect on it."""
+"""Lists the configs that a node implements, and the reason why each other one has no effect."""
 
 from __future__ import annotations
 
@@ -10,29 +10,30 @@ from barnabas.server.config import descriptions
 WORKS: Final = frozenset(descriptions.BROKER)
 """The broker configs that are fully supported."""
 
-_ONE_LOOP = "a node is one event loop; there is no pool or queue of this kind to size."
-_BETWEEN_NODES = "between nodes, connecting may take 10 s and a request 30 s."
+_ONE_LOOP = "a node runs on one event loop, and has no such thread pool or queue."
+_BETWEEN_NODES = "the timeouts between nodes are fixed: 10 s to connect, and 30 s for a request."
 _NO_WARMUP = "no warm-up tasks are assigned, as in Apache Kafka."
 _TIERED = (
     "tiered storage is built in: it has no plugins, and its threads and its cache have fixed sizes."
 )
 _COPY_LAG = "a segment is uploaded as soon as it is closed."
-_RATE_WINDOW = "the rate is an average over 11 s."
+_RATE_WINDOW = "the rate is always averaged over 11 s."
 _SECURITY = "it tunes a part of Java's security classes that has no counterpart here."
-_BY_CONTENT = "a store is recognised by its content."
+_BY_CONTENT = "the type of a key store or trust store is detected from its content."
 _METRICS = "metrics are counted from the start of the node; the scraper computes rates."
 _KERNEL = "the kernel sizes socket buffers better than a fixed number."
 _INTERNAL = "internal to Apache Kafka."
 
-# First match wins: an exact name, or a prefix that ends in a dot.
+# Rows of (pattern, reason). A pattern is an exact name, or a prefix that ends in a dot. The first
+# match wins.
 _NO_EFFECT: Final = (
     (
         "log.dir.failure.timeout.ms",
-        "a failed directory is reported until a controller acknowledges it.",
+        "a broker keeps reporting a failed directory until a controller acknowledges it.",
     ),
     (
         "remote.log.manager.task.retry.",
-        "what fails is tried again after remote.log.manager.task.interval.ms.",
+        "a failed task is retried after remote.log.manager.task.interval.ms.",
     ),
     ("remote.log.manager.copy.quota.", _RATE_WINDOW),
     ("remote.log.manager.fetch.quota.", _RATE_WINDOW),
@@ -40,32 +41,38 @@ _NO_EFFECT: Final = (
     ("remote.", _TIERED),
     (
         "follower.fetch.last.tiered.offset.enable",
-        "a new replica copies all that its leader has on disk.",
+        "a new replica copies everything that its leader has on local disk.",
     ),
     (
         "group.coordinator.append.linger.ms",
-        "records from one turn of the event loop already share a write.",
+        "records from one iteration of the event loop are already written together.",
     ),
     ("group.coordinator.cached.buffer.max.bytes", "no buffer is kept from one batch to the next."),
     ("group.coordinator.background.threads", _ONE_LOOP),
     ("group.coordinator.threads", _ONE_LOOP),
     ("group.share.assignors", "share groups always use the simple assignor."),
-    ("group.share.initialize.retry.interval.ms", "the next heartbeat repeats a failed attempt."),
+    (
+        "group.share.initialize.retry.interval.ms",
+        "a failed initialisation is retried at the next heartbeat.",
+    ),
     ("group.share.persister.class.name", "share state is always kept by the share coordinator."),
     ("group.streams.assignors", "streams groups always use the sticky assignor."),
     ("group.streams.max.warmup.replicas", _NO_WARMUP),
     ("group.streams.num.warmup.replicas", _NO_WARMUP),
     ("group.streams.topology.description.plugin.class", "topology descriptions are not stored."),
     ("group.", _ONE_LOOP),
-    ("offsets.load.buffer.size", "offsets are read in pieces of 256 KiB."),
+    ("offsets.load.buffer.size", "offsets are always read in chunks of 256 KiB."),
     (
         "share.coordinator.append.linger.ms",
-        "records from one turn of the event loop already share a write.",
+        "records from one iteration of the event loop are already written together.",
     ),
     ("share.coordinator.cached.buffer.max.bytes", "no buffer is kept from one batch to the next."),
-    ("share.coordinator.load.buffer.size", "share state is read in pieces of 256 KiB."),
+    ("share.coordinator.load.buffer.size", "share state is always read in chunks of 256 KiB."),
     ("share.", _ONE_LOOP),
-    ("transaction.state.log.load.buffer.size", "transactions are read in pieces of 256 KiB."),
+    (
+        "transaction.state.log.load.buffer.size",
+        "transactions are always read in chunks of 256 KiB.",
+    ),
     (
         "transaction.two.phase.commit.enable",
         "the API version for two-phase commit (KIP-939) is unstable.",
@@ -83,7 +90,7 @@ _NO_EFFECT: Final = (
     ("security.providers", _SECURITY),
     ("metrics.", _METRICS),
     ("kafka.metrics.", _METRICS),
-    ("telemetry.max.bytes", "metrics of clients are not collected yet."),
+    ("telemetry.max.bytes", "client metrics are not collected yet."),
     ("socket.send.buffer.bytes", _KERNEL),
     ("socket.receive.buffer.bytes", _KERNEL),
     ("socket.connection.setup.", _BETWEEN_NODES),
@@ -102,7 +109,7 @@ _NO_EFFECT: Final = (
     ("controller.performance.", _INTERNAL),
     (
         "initial.broker.registration.timeout.ms",
-        "a node keeps waiting for its controllers, and logs that.",
+        "a node waits for its controllers without a time limit, and logs that it is waiting.",
     ),
     ("request.timeout.ms", _BETWEEN_NODES),
     (
@@ -113,7 +120,7 @@ _NO_EFFECT: Final = (
     ("internal.", _INTERNAL),
 )
 
-# Names of older releases that still appear in files, and the release that removed them.
+# Configs of older Kafka releases that still appear in files, with the release that removed each.
 _REMOVED: Final = (
     ("zookeeper.", "4.0"),
     ("password.encoder.", "4.0"),
@@ -134,7 +141,8 @@ _REMOVED: Final = (
     ("group.share.enable", "4.3"),
 )
 
-# Names read by other parts of Kafka, or by plug-ins whose class config is refused.
+# Names that are not in Kafka's broker config definitions, but are not reported as unknown. Other
+# parts of Kafka read them, or plug-ins do. The config that names such a plug-in's class is refused.
 _PLUGIN: Final = (
     "super.users",
     "allow.everyone.if.no.acl.found",
@@ -150,7 +158,7 @@ TOPIC: Final[Mapping[str, tuple[str, str]]] = {
     "remote.copy.lag.bytes": ("no effect", _COPY_LAG),
     "remote.copy.lag.ms": ("no effect", _COPY_LAG),
 }
-"""Topic configs that do not work, or not in full; every other one works."""
+"""The (status, reason) of each topic config that is not fully supported. All others work."""
 
 
 def _matches(name: str, pattern: str) -> bool:
@@ -175,5 +183,5 @@ def removed_in(name: str) -> str | None:
 
 
 def belongs_to_plugin(name: str) -> bool:
-    """Whether `name` is read by a plug-in and not by the broker config itself."""
+    """Whether `name` is a setting of a plug-in, rather than one of Kafka's broker configs."""
     return any(_matches(name, pattern) for pattern in _PLUGIN)

@@ -1,7 +1,9 @@
-"""Topic configs: validation, and effective values.
+"""Validates topic configs, and computes their effective values.
 
-An effective value is the topic's, else the node's (dynamic for the broker, dynamic for the cluster,
-static, default) through the broker config of the same meaning.
+A config that the topic sets itself is an *override*. Without an override, the topic inherits the
+value of the corresponding broker config, such as `log.retention.ms` for `retention.ms`. The
+broker's value is looked up in this order: dynamic for this broker, dynamic for the cluster, static,
+default.
 """
 
 from __future__ import annotations
@@ -18,9 +20,10 @@ from barnabas.server.config.values import ConfigError, Value, default, read
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 MAX_VALUE_LENGTH: Final = 32767
-"""Longest text of a value in the metadata log, in characters (KIP-866's record limits)."""
+"""The longest config value in the metadata log, in characters (KIP-866's record limits)."""
 
-# Topic configs whose node-wide value follows a rule between several broker configs.
+# Topic configs that inherit from several broker configs, each with the `BrokerConfig` property that
+# combines those.
 _MERGED: Final = {
     "segment.ms": "log_roll_ms",
     "segment.jitter.ms": "log_roll_jitter_ms",
@@ -30,7 +33,7 @@ _MERGED: Final = {
 
 
 def key_of(name: str) -> ConfigKey | None:
-    """The definition of a topic config, Kafka's or ours; None for an unknown name."""
+    """Return the definition of a Kafka or Barnabas topic config, or None if the name is unknown."""
     return definitions.TOPIC.get(name) or own.TOPIC.get(name)
 
 
@@ -53,11 +56,11 @@ def node_value(config: BrokerConfig, name: str) -> Value:
 
 
 def effective(config: BrokerConfig, overrides: Mapping[str, str], name: str) -> Value:
-    """The value of one topic config in force.
+    """Return the effective value of one topic config: its override, or else the node's value.
 
     Raises:
         KeyError: no such topic config.
-        ConfigError: the override is not valid (never so for what passed validation).
+        ConfigError: the override is invalid. This cannot happen after `validate_topic_configs`.
     """
     key = key_of(name)
     if key is None:
@@ -70,9 +73,10 @@ def validate_topic_configs(
     configs: Mapping[str, str | None],
     existing: Mapping[str, str] | None = None,
 ) -> None:
-    """Check the whole set of configs that a topic would have.
+    """Validate the complete set of configs that a topic would have after a change.
 
-    `configs` is the set after the change (a null value is an error), `existing` the one before.
+    `configs` is the set after the change, in which a null value is an error. `existing` is the set
+    before the change.
 
     Raises:
         KafkaError: INVALID_CONFIG, with a message.
@@ -129,10 +133,10 @@ def utf16_length(text: str) -> int:
 
 
 def log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
-    """The effective configuration of a topic's logs.
+    """Build the effective configuration of a topic's logs.
 
-    Overrides that are unknown or not valid (a metadata log of another release may hold such) count
-    as not set.
+    Unknown and invalid overrides are ignored. A metadata log that another release wrote may hold
+    some.
     """
     valid = {name: text for name, text in overrides.items() if _is_valid(name, text)}
 
@@ -200,11 +204,11 @@ def _is_valid(name: str, text: str) -> bool:
 
 
 def ack_mode(config: BrokerConfig, overrides: Mapping[str, str]) -> str:
-    """What an acknowledgement of this topic promises: "synced" or "page-cache".
+    """Return a topic's acknowledgement mode: "synced" or "page-cache".
 
-    A flush after every message (`flush.messages=1`, or `log.flush.interval.messages=1` on the
-    node) is the way to ask any Kafka for synced acknowledgements, so it is never weakened. Then
-    the topic's `barnabas.ack.mode` counts, then the node's.
+    A flush after every message (`flush.messages=1`, or `log.flush.interval.messages=1` on the node)
+    is how Kafka users request synced acknowledgements, so it always means "synced". Otherwise the
+    topic's `barnabas.ack.mode` applies, or the node's if the topic sets none.
     """
     if effective(config, overrides, "flush.messages") == 1:
         return own.SYNCED

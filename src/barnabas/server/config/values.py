@@ -1,7 +1,7 @@
-"""One config value: from text to a typed value, its check, and back to text.
+"""Parses the text of a config into a typed value, validates it, and formats it as text again.
 
-The rules are those of Kafka's `ConfigDef`: texts are trimmed, lists are split at commas, and
-limits include both ends.
+The rules are those of Kafka's `ConfigDef`: texts are trimmed, lists are split at commas, and limits
+include both ends.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from barnabas.wire.addresses import host_port
 
 Value: TypeAlias = bool | int | float | str | tuple[str, ...] | None
 
-# Java's String.trim takes off every character up to the space.
+# The characters that Java's `String.trim` removes: code points 0 to 32, the space.
 _BLANKS = "".join(map(chr, range(33)))
 _COMMA = re.compile(r"\s*,\s*", re.ASCII)
 _INTEGER = re.compile(r"[+-]?\d{1,20}")
@@ -32,21 +32,21 @@ _MAX_SHOWN = 200
 
 
 def trim(text: str) -> str:
-    """`text` without blanks and control characters at both ends, as Java trims."""
+    """Remove spaces and control characters from both ends of `text`, as Java's `trim` does."""
     return text.strip(_BLANKS)
 
 
 def split_list(text: str) -> tuple[str, ...]:
-    """The entries of a comma separated text; no entries when it is blank."""
+    """Split a comma-separated text into its entries. A blank text has none."""
     trimmed = trim(text)
     return tuple(_COMMA.split(trimmed)) if trimmed else ()
 
 
 def read(key: ConfigKey, text: str) -> Value:
-    """The checked value of `text` for `key`.
+    """Parse and validate `text` as a value of `key`.
 
     Raises:
-        ConfigError: the text is not of the key's type, or out of its limits.
+        ConfigError: the text is not of the key's type, or is out of its limits.
     """
     value = parse(key, text)
     check(key, value)
@@ -54,12 +54,12 @@ def read(key: ConfigKey, text: str) -> Value:
 
 
 def default(key: ConfigKey) -> Value:
-    """The value that holds when `key` is not set."""
+    """Return the typed default of `key`, or None if it has no default."""
     return None if key.default is None else parse(key, key.default)
 
 
 def parse(key: ConfigKey, text: str) -> Value:
-    """The typed value of `text`, without the check of limits.
+    """Parse `text` into a typed value, without checking the key's limits.
 
     Raises:
         ConfigError: the text is not of the key's type.
@@ -111,7 +111,8 @@ def _double(key: ConfigKey, text: str) -> float:
 def _hex_double(text: str) -> float:
     try:
         return float.fromhex(text.rstrip("fFdD"))
-    except OverflowError:  # Java calls it infinite
+    except OverflowError:
+        # Java parses such a number as infinity.
         return float("-inf" if text[0] == "-" else "inf")
 
 
@@ -225,7 +226,10 @@ def _check_listen_address(text: str) -> str | None:
 
 
 def listen_address(text: str) -> tuple[str, int] | None:
-    """Host and port to listen on, of `host:port`; an empty host is every address of the machine."""
+    """Parse `host:port` as an address to listen on. Returns None if it is invalid.
+
+    An empty host means every address of the machine.
+    """
     found = host_port(text)
     return found if found is not None and "://" not in text and found[1] < 1 << 16 else None
 
@@ -239,10 +243,10 @@ def _check_offset_reset(strategy: str) -> str | None:
 
 
 def voter(entry: str) -> tuple[int, str, int]:
-    """Id, host and port of one entry `id@host:port` of `controller.quorum.voters`.
+    """Parse one `id@host:port` entry of `controller.quorum.voters` into (id, host, port).
 
     Raises:
-        ConfigError: the entry has another form.
+        ConfigError: the entry is malformed.
     """
     number, at, address = entry.partition("@")
     endpoint = host_port(address)
@@ -252,7 +256,7 @@ def voter(entry: str) -> tuple[int, str, int]:
 
 
 def to_text(value: Value) -> str | None:
-    """The text of a typed value as Kafka shows it; None stays None."""
+    """Format a typed value as Kafka shows it. None stays None."""
     match value:
         case None:
             return None

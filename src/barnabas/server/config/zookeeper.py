@@ -1,4 +1,8 @@
-"""The configs of a broker that runs on ZooKeeper: Kafka 3.9's names, and ours for the login."""
+"""Parses the configs of a broker that keeps its metadata in ZooKeeper.
+
+The names are those of Kafka 3.9. The login has `barnabas.zookeeper.` configs, because no JAAS file
+is read.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,7 @@ _KEYS: Final = {
         ConfigKey(LOGIN, "string", "sasl", ("in", ("sasl", "digest"))),
     )
 }
-#: Read as `zookeeper.<name>`, else as `<name>`.
+#: The TLS settings for ZooKeeper. Each is read as `zookeeper.<name>`, or else as plain `<name>`.
 _TLS_NAMES: Final = (
     "ssl.keystore.location",
     "ssl.keystore.password",
@@ -62,7 +66,7 @@ _CHROOT: Final = re.compile(r"(/(?!\.\.?(/|$))[^/\x00-\x20\x7f-\x9f]+)*")
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperSettings:
-    """How to reach an ensemble. `chroot` is empty or begins with a slash."""
+    """The settings for connecting to a ZooKeeper ensemble. `chroot` is empty or starts with `/`."""
 
     servers: str
     chroot: str
@@ -76,17 +80,17 @@ class ZooKeeperSettings:
 
     @property
     def address(self) -> str:
-        """As `zookeeper.connect` spells it."""
+        """The servers and the chroot, in the format of `zookeeper.connect`."""
         return self.servers + self.chroot
 
     @property
     def identified(self) -> bool:
-        """Whether ZooKeeper knows who the brokers are, so that ACLs can name them."""
+        """Whether brokers authenticate to ZooKeeper, so that its ACLs can name them."""
         return self.username is not None or self.set_acl
 
 
 def uses_zookeeper(properties: Mapping[str, str]) -> bool:
-    """Whether these are the properties of a broker on ZooKeeper. `process.roles` means Raft."""
+    """Whether the properties select ZooKeeper. If `process.roles` is set, the node uses Raft."""
     return CONNECT in properties and not properties.get("process.roles", "").strip()
 
 
@@ -123,7 +127,10 @@ def zookeeper_settings(properties: Mapping[str, str]) -> ZooKeeperSettings:
 
 
 def with_broker_defaults(properties: Mapping[str, str]) -> dict[str, str]:
-    """`properties` with what ZooKeeper mode implies. Raises ConfigError."""
+    """Return `properties` with the role and the default timeouts of ZooKeeper mode added.
+
+    Raises ConfigError if the broker has no id, or if it also has configs for Raft.
+    """
     if properties.get("node.id", "-1").strip() == "-1":
         raise ConfigError(
             "Set broker.id: ids are not generated. A broker that has run before finds its id in "

@@ -1,4 +1,7 @@
-"""A node's state dump. It is bounded, never waits, and works during start and stop."""
+"""Describes the current state of a node, for a state dump.
+
+The dump has a bounded size and never waits. It also works while the node starts or stops.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ if TYPE_CHECKING:
     from barnabas.server.log.manager import LogManager
     from barnabas.server.node import Node
 
-#: Connections of a listener and logs of the node that get a line of their own.
+#: The most connections per listener, and the most logs, that the dump lists individually.
 CONNECTIONS_MAX: Final = 50
 LOGS_MAX: Final = 50
 
@@ -21,7 +24,11 @@ Line = tuple[str, dict[str, object]]
 
 
 def describe(node: Node, executor: Executor) -> Iterator[Line]:
-    """Stage, executor, listeners with the busiest connections, logs with the most unsynced data."""
+    """Yield the lines of the dump, each as a title and its fields.
+
+    They cover the node's stage, the executor, the metadata log, each listener with its busiest
+    connections, and the logs with the most unsynced records.
+    """
     yield (
         "node",
         {

@@ -1,4 +1,4 @@
-"""Whether a node is ready to serve, in words."""
+"""The readiness checks of a node, and the text in which `/readyz` reports them."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from barnabas.server.node import Node
 
-#: Committed records that a ready node may still have to apply: it follows in slices.
+#: How many committed metadata records a ready node may have left to apply. Some lag is normal,
+#: because a node applies the records a limited number at a time.
 MAX_METADATA_LAG = 10_000
 
 
 class Stage(IntEnum):
-    """Where a node is in its life, in Kafka's numbers."""
+    """The stage of a node's life cycle, with the numbers of Kafka's `BrokerState`."""
 
     STARTING = 1
     RUNNING = 3
@@ -21,7 +22,7 @@ class Stage(IntEnum):
 
 
 class Check(NamedTuple):
-    """One condition."""
+    """The result of one health check. If `warns` is set, a check that passes is shown as WARN."""
 
     name: str
     ok: bool
@@ -30,10 +31,10 @@ class Check(NamedTuple):
 
 
 def readiness(node: Node) -> list[Check]:
-    """The conditions of readiness.
+    """Run the readiness checks. The node is ready if all of them pass.
 
-    A failed log directory is reported, but the node stays ready while another one works: taking it
-    out of service would also stop the partitions that it can still serve.
+    A failed log directory is reported, but the node stays ready while another one works. Taking the
+    node out of service would also stop the partitions that it can still serve.
     """
     checks = [
         Check("stage", node.stage is Stage.RUNNING, node.stage.name.lower()),
@@ -48,7 +49,7 @@ def readiness(node: Node) -> list[Check]:
 
 
 def page(checks: list[Check]) -> bytes:
-    """The conditions as text, a line each."""
+    """Format the checks as text, one per line."""
     return "".join(f"{_mark(check)} {check.name}: {check.text}\n" for check in checks).encode()
 
 
@@ -63,7 +64,7 @@ def _registered(node: Node) -> list[Check]:
     broker = None if metadata is None else metadata.image.cluster.brokers.get(node.config.node_id)
     if broker is None or broker.epoch != node.broker_epoch:
         return [Check("registered", False, "the broker is not registered yet")]
-    fenced = "fenced: it may lead nothing" if broker.fenced else "unfenced"
+    fenced = "fenced: it may not lead any partition" if broker.fenced else "unfenced"
     return [
         Check("registered", True, f"broker {broker.id}, epoch {broker.epoch}"),
         Check("fencing", not broker.fenced, fenced),
@@ -83,8 +84,11 @@ def _metadata(node: Node) -> list[Check]:
 
 
 def _cluster(node: Node) -> list[Check]:
-    """The state of the whole cluster. It is shown, and makes no node unready: an orchestrator would
-    take the healthy nodes out of service when another one fails."""
+    """Report the state of the whole cluster, as checks that always pass.
+
+    If they could fail, an orchestrator would take the healthy nodes out of service whenever another
+    node failed.
+    """
     metadata = node.metadata
     if metadata is None or len(metadata.image.cluster.brokers) < 2:
         return []

@@ -1,8 +1,8 @@
-"""A small HTTP/1.1 server for what programs ask a node: metrics and health.
+"""A small HTTP/1.1 server for a node's metrics and health checks.
 
-It serves GET and HEAD of a few fixed paths, one request per connection, with all sizes bounded. It
-is not a library because the simulator must run it, and because uvicorn with h11 would add 6 MB and
-0.1 s to a node's start.
+It serves GET and HEAD for a few fixed paths, with one request per connection, and bounds all sizes.
+No library is used for two reasons: the simulator must be able to run the server, and uvicorn with
+h11 would add 6 MB and 0.1 s to a node's start.
 """
 
 from __future__ import annotations
@@ -18,9 +18,12 @@ from barnabas.security.basic_auth import basic_user
 
 log = logging.getLogger("barnabas.http")
 
+#: The largest request head (request line and headers) that is accepted.
 HEAD_BYTES: Final = 8 * 1024
-#: What may come behind a request that needs no body, before the connection is cut.
+#: How many bytes a client may send after the request's head before its connection is aborted. No
+#: request here needs a body.
 EXCESS_BYTES: Final = 64 * 1024
+#: The most connections that may be open (see `HttpServer.admit`).
 CONNECTIONS: Final = 32
 #: The time limits for receiving a request's head, and for the rest of the connection.
 HEAD_MS: Final = 5_000
@@ -42,7 +45,11 @@ TEXT: Final = "text/plain; charset=utf-8"
 
 
 class Page(NamedTuple):
-    """A response. A body in pieces yields the loop after each; an empty piece only yields."""
+    """An HTTP response.
+
+    If `body` is an iterable, the server yields to the event loop after each chunk. An empty chunk
+    sends nothing, and only yields.
+    """
 
     status: int
     body: bytes | Iterable[bytes]
@@ -53,10 +60,11 @@ Route = Callable[[], Awaitable[Page]]
 
 
 class HttpServer:
-    """Serves `routes`, by path.
+    """An HTTP server. `routes` maps each path to the function that builds its response.
 
-    Once `logins` has passwords, a request needs one. Only the paths of `probes` answer without, with
-    their status alone, since an orchestrator's health checks have no secrets.
+    Once `logins` is set, requests need HTTP Basic authentication. The paths in `probes` are exempt,
+    because an orchestrator's health checks have no credentials. Without a login they return only
+    their status, with no details.
     """
 
     def __init__(
@@ -65,20 +73,23 @@ class HttpServer:
         self.routes = routes
         self.probes = probes
         self.logins: Mapping[str, str] | None = None
-        #: Puts a new connection behind TLS.
+        #: Wraps the protocol of a new connection, for example in TLS. The default adds nothing.
         self.secure: Callable[[StreamProtocol], StreamProtocol] = lambda protocol: protocol
         self.clock = clock
         self.connections: dict[HttpConnection, None] = {}
         self._listener: Listener | None = None
 
     async def listen(self, network: Network, host: str, port: int) -> tuple[str, int]:
-        """Open the port; returns the address. Raises `OSError`."""
+        """Start listening, and return the bound address. Raises `OSError`."""
         self._listener = await network.listen(host, port, lambda: self.secure(HttpConnection(self)))
         return self._listener.address
 
     def admit(self) -> bool:
-        """Whether another connection is accepted. At the limit the oldest stalled one is closed, so
-        that idle connections cannot block health checks."""
+        """Return whether a new connection can be accepted.
+
+        At the limit, the oldest stalled connection is aborted to free a slot, so that idle
+        connections cannot block health checks.
+        """
         if len(self.connections) < CONNECTIONS:
             return True
         idle = next((each for each in self.connections if each.asks_nothing), None)
@@ -90,7 +101,7 @@ class HttpServer:
         return True
 
     def close(self) -> None:
-        """Stop accepting and cut every connection."""
+        """Stop listening, and abort every connection."""
         if self._listener is not None:
             self._listener.close()
         for connection in list(self.connections):
@@ -98,7 +109,7 @@ class HttpServer:
 
 
 class HttpConnection:
-    """One client (`ports.StreamProtocol`): a request, an answer, the end."""
+    """One client connection (a `ports.StreamProtocol`). It serves one request and then closes."""
 
     __slots__ = (
         "_buffer",
@@ -122,7 +133,7 @@ class HttpConnection:
         self._drained: asyncio.Future[None] | None = None
 
     def connection_made(self, transport: Transport) -> None:
-        """A client connected."""
+        """Admit or abort the new connection, and start the timeout for the request's head."""
         self._transport = transport
         if not self._server.admit():
             transport.abort()
@@ -132,16 +143,16 @@ class HttpConnection:
 
     @property
     def asks_nothing(self) -> bool:
-        """Whether its request is not there yet."""
+        """Whether the client has yet to send a complete request head."""
         return self._task is None
 
     @property
     def reads_nothing(self) -> bool:
-        """Whether the answer waits for its client."""
+        """Whether the response is waiting for the client to read it."""
         return self._drained is not None or (self._task is not None and self._task.done())
 
     def connection_lost(self, error: BaseException | None) -> None:
-        """The client is gone."""
+        """Unregister the connection, and cancel its timer and its response."""
         del error
         self._transport = None
         self._server.connections.pop(self, None)
@@ -151,30 +162,30 @@ class HttpConnection:
             self._task.cancel()
 
     def abort(self) -> None:
-        """Cut the connection."""
+        """Close the connection immediately, discarding unsent data."""
         if self._transport is not None:
             self._transport.abort()
 
     def eof_received(self) -> None:
-        """The client sends no more; the transport closes itself once it has sent what it holds."""
+        """Do nothing. The transport closes itself once it has sent its buffered data."""
 
     def pause_writing(self) -> None:
-        """The client does not read as fast as we write."""
+        """Suspend the response, because the client reads more slowly than the server writes."""
         self._drained = asyncio.get_running_loop().create_future()
 
     def resume_writing(self) -> None:
-        """The client has caught up."""
+        """Resume the response, because the client has caught up."""
         if self._drained is not None and not self._drained.done():
             self._drained.set_result(None)
         self._drained = None
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """The buffer for the request's head. Later bytes are discarded into it."""
+        """Return the buffer for the request's head. It also takes later bytes, which are ignored."""
         del sizehint
         return memoryview(self._buffer)[self._filled if self._task is None else 0 :]
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Bytes came."""
+        """Handle received bytes. The response starts when the head is complete or clearly invalid."""
         if self._task is not None:
             self._excess += nbytes
             if self._excess > EXCESS_BYTES:
@@ -203,7 +214,7 @@ class HttpConnection:
         self._task = asyncio.get_running_loop().create_task(run())
 
     async def _answer(self, head: bytes) -> None:
-        """Parse the head and answer."""
+        """Parse the request's head, and send the response."""
         request_line, *headers = head.split(b"\r\n")
         found = _REQUEST_LINE.fullmatch(request_line)
         if found is None or not all(map(_HEADER.fullmatch, headers)):
@@ -236,7 +247,7 @@ class HttpConnection:
         )
 
     async def _send(self, page: Page, *, chunked: bool = False, with_body: bool = True) -> None:
-        """Send the answer and close."""
+        """Send the response, and close the connection."""
         lines = [
             f"HTTP/1.1 {page.status} {_REASONS[page.status]}",
             f"Content-Type: {page.content_type}",
@@ -276,5 +287,5 @@ class HttpConnection:
 
 
 def _may_begin(head: bytearray) -> bool:
-    """Whether these bytes can start a request, so that a Kafka or TLS client fails at once."""
+    """Whether these bytes can start an HTTP request. A Kafka or TLS client thus fails promptly."""
     return all(0x20 < byte < 0x7F for byte in head[:3])

@@ -1,4 +1,7 @@
-"""How busy the event loop is, measured by the node's sweep."""
+"""Measures how busy the event loop is.
+
+The measurements are taken in the node's *sweep*, the periodic timer callback `Node._sweep`.
+"""
 
 from __future__ import annotations
 
@@ -7,16 +10,20 @@ from typing import Final
 
 from barnabas.metrics.timers import Times
 
-#: The idle share is an average over about this time.
+#: `LoopWatch.idle` is a moving average over about this period.
 AVERAGE_NS: Final = 60_000_000_000
 _MS: Final = 1_000_000
 
 
 class LoopWatch:
-    """Lag: how late the sweep's timer fired, which is how long any work had to wait for the loop.
+    """Tracks the lag and the idle fraction of the event loop.
 
-    Idle share: processor time of the loop's thread against the clock. What blocks without working
-    (a write that the disk holds up) looks idle here, and shows in the lag.
+    `lag` records how late the sweep's timer fired. Any other work had to wait just as long for the
+    event loop.
+
+    `idle` compares the processor time of the event loop's thread with the elapsed time. A call that
+    blocks without using the processor, such as a write to a slow disk, counts as idle. It shows in
+    `lag` instead.
     """
 
     __slots__ = ("_cpu_ns", "_due_ns", "_loop_cpu_ns", "_now_ns", "_seen_ns", "idle", "lag")
@@ -28,11 +35,11 @@ class LoopWatch:
         self._cpu_ns = loop_cpu_ns()
         self._due_ns: int | None = None
         self.lag = Times()
-        #: Share of the last minute that the loop had nothing to do, 0 to 1.
+        #: The fraction of the last minute in which the event loop was idle, from 0 to 1.
         self.idle = 1.0
 
     def swept(self, next_ms: int) -> int:
-        """The sweep runs; its next turn is in `next_ms`. Returns by how many ms it is late."""
+        """Record a sweep, and return how many ms late it ran. The next one is due in `next_ms`."""
         now, cpu, lag_ns = self._now_ns(), self._loop_cpu_ns(), 0
         if self._due_ns is not None:
             self.lag.add(lag_ns := max(0, now - self._due_ns))

@@ -1,4 +1,4 @@
-"""The node's HTTP port: metrics, liveness, readiness. Imported only where it is configured."""
+"""The node's HTTP port for metrics and health checks. Imported only if the port is configured."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ RELOAD_MS = 60_000
 
 
 class Monitor:
-    """Serves one node's metrics and health checks, from before recovery until it stops."""
+    """Serves one node's metrics and health checks, from before log recovery until the node stops."""
 
     def __init__(self, node: Node, ports: Ports) -> None:
         self._node = node
@@ -53,7 +53,7 @@ class Monitor:
         self._closed = False
 
     async def listen(self, host: str, port: int) -> tuple[str, int]:
-        """Open the port; returns the address. Raises `OSError`, `ConfigError`."""
+        """Start listening, and return the bound address. Raises `OSError` or `ConfigError`."""
         config = self._node.config
         if config.get_str(METRICS_AUTH_FILE) or config.get_bool(METRICS_TLS):
             await self._ports.executor.run(self._read_secrets)
@@ -91,7 +91,10 @@ class Monitor:
         self._server.close()
 
     async def _livez(self) -> Page:
-        """Any response shows that the event loop is running."""
+        """Serve the liveness check. It fails only after a fatal error of the node.
+
+        That a response arrives at all shows that the event loop is running.
+        """
         failed = self._node.failed
         if failed is not None and failed.done():
             return Page(503, f"FAIL the node stops: {failed.result()}\n".encode())

@@ -1,8 +1,11 @@
-"""The two conditions of a rolling restart: a node may stop, and it has caught up again.
+"""The checks of a rolling restart: whether a node may stop, and whether it has caught up.
 
-`in_sync` looks only at this node's replicas. An orchestrator takes it for readiness, and the failure
-of one node must not make the others unready. `can_stop` looks only at the other nodes. The metadata
-learns of a failure seconds late, and of a controller's never, so it also takes a `roll_call`.
+`in_sync` considers only this node's replicas. An orchestrator uses it as the readiness probe, and
+the failure of one node must not make the others unready.
+
+`can_stop` considers only the other nodes. The metadata shows a broker's failure seconds late, and
+never shows a controller's. So `can_stop` also checks which nodes are alive right now
+(`roll_call.py`).
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ if TYPE_CHECKING:
     from barnabas.server.metadata.image import MetadataImage
     from barnabas.server.node import Node
 
-#: How many replicas a response names.
+#: The most out-of-sync replicas that a response lists by name.
 NAMED = 5
 
 
@@ -29,7 +32,7 @@ class _Replica(NamedTuple):
 
 
 def in_sync(node: Node) -> list[Check]:
-    """Readiness, and that no replica of this node is catching up with a leader."""
+    """Run the readiness checks, and check that no replica on this node is behind its leader."""
     checks = readiness(node)
     if node.metadata is not None:
         own = node.config.node_id
@@ -39,7 +42,7 @@ def in_sync(node: Node) -> list[Check]:
 
 
 async def can_stop(node: Node) -> list[Check]:
-    """That the other replicas and voters are up. A node that serves nothing can always stop."""
+    """Check that the other replicas and voters are up. A node that is not serving can always stop."""
     metadata, own = node.metadata, node.config.node_id
     failed = node.failed is not None and node.failed.done()
     if metadata is None or failed or node.stage is not Stage.RUNNING:
@@ -50,7 +53,11 @@ async def can_stop(node: Node) -> list[Check]:
 
 
 def others_are_up(image: MetadataImage, own: int, roll: Roll) -> list[Check]:
-    """A broker without replicas and without a vote is not needed, such as one that was removed."""
+    """Check the brokers, replicas and voters other than node `own`.
+
+    A broker that has no replicas and is not a voter may be down. It could have been removed, for
+    example.
+    """
     partitions = (p for topic in image.topics.by_id.values() for p in topic.partitions.values())
     needed = roll.voters.union(*(each.replicas for each in partitions)) - {own}
     others = [each for each in image.cluster.brokers.values() if each.id != own]
@@ -72,7 +79,7 @@ def _named(ids: set[int]) -> str:
 
 
 def _out_of_sync(image: MetadataImage) -> Iterator[_Replica]:
-    """Replicas outside their ISR. One that a reassignment is adding does not count, as in Kafka."""
+    """Yield the replicas outside their ISR, except those that a reassignment adds, as in Kafka."""
     for topic in image.topics.by_id.values():
         for index, partition in topic.partitions.items():
             for broker in partition.replicas:

@@ -1,4 +1,9 @@
-"""Which of the other nodes are alive at this moment."""
+"""Finds out which of the other nodes are alive right now, for the `/can-stop` check.
+
+With Raft, the quorum's leader is polled with DescribeQuorum. A node counts as alive if it fetches
+the metadata log after the roll call began, and has caught up to the high watermark of that time.
+With ZooKeeper, a broker counts as alive if it responds to an ApiVersions request.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +23,25 @@ from barnabas.wire.messages.describe_quorum_response import DescribeQuorumRespon
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
 
-#: Every node fetches the metadata log at least twice a second.
+#: How long a roll call waits for the other nodes. A live node fetches the metadata log at least
+#: twice a second.
 WAIT_S: Final = 2.0
 POLL_MS: Final = 100
 
 
 class Roll(NamedTuple):
-    """The voters, and the other nodes that gave no sign of life after the call began."""
+    """The result of a roll call: the ids of all voters, and of the nodes that were not seen alive."""
 
     voters: set[int]
     silent: set[int]
 
 
 async def roll_call(broker: Broker) -> Roll | None:
-    """None if the leader of the quorum does not answer. This node's metadata is current afterwards."""
+    """Wait up to `WAIT_S` for a sign of life from every other voter and unfenced broker.
+
+    It first waits until this node's metadata is up to date. Returns None if that fails, for example
+    because the quorum's leader does not respond.
+    """
     brokers = broker.image.cluster.brokers.values()
     silent = {each.id for each in brokers if not each.fenced} - {broker.node_id}
     roll = None
@@ -55,6 +65,7 @@ async def roll_call(broker: Broker) -> Roll | None:
 
 
 def _fetched_since(first: PartitionData, now: PartitionData) -> set[int]:
+    """Return the nodes that have fetched since `first`, and have reached its high watermark."""
     before = (*first.current_voters, *first.observers)
     times = {(each.replica_id, each.last_fetch_timestamp) for each in before}
     voters = {each.replica_id for each in now.current_voters}
@@ -86,6 +97,7 @@ async def _describe(broker: Broker, store: MetadataLog) -> PartitionData:
 
 
 async def _greet(broker: Broker, other: int, silent: set[int]) -> None:
+    """Send a request to the broker `other`, and remove it from `silent` if it responds."""
     with suppress(ClientError, KafkaError):
         peer = broker.replication.peers.shared_peer(other, "clock")
         await peer.request(clock_request(), ApiVersionsResponse)

@@ -10,7 +10,8 @@ const RESOURCES = ["topic", "group", "cluster", "transactional_id", "delegation_
 const OPERATIONS = ["read", "write", "describe", "create", "delete", "alter", "describe_configs", "alter_configs", "cluster_action", "idempotent_write", "all"];
 const words = (name) => name.replaceAll("_", " ");
 const choice = (name, values, attributes) => select({ name, ...attributes }, values.map((each) => [each, words(each)]));
-// A page drops spaces at the ends of a text, but an ACL's name includes them.
+// Quotes a name with leading or trailing spaces. The browser would hide them, but they are
+// significant in an ACL.
 const exact = (name) => (name === name.trim() ? name : JSON.stringify(name));
 const resource = (acl) => (acl.pattern_type === "prefixed" ? `starting with ${exact(acl.name)}` : acl.name === "*" ? "* (all)" : exact(acl.name));
 

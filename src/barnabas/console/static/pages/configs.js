@@ -1,4 +1,4 @@
-// The configs of a topic or a broker. A change that can delete records asks first.
+// The configs of a topic or a broker. A change that can delete records needs a confirmation.
 
 import { api, live } from "../api.js";
 import { h, render } from "../dom.js";
@@ -6,7 +6,7 @@ import { table } from "../table.js";
 import { fromUnits, inUnits, unitHint } from "../units.js";
 import { badge, button, card, contains, dialog, field, searchBox, select, toast } from "../widgets.js";
 
-/** `kind` is topic or broker. */
+/** The tab that lists and edits configs. `kind` is "topic" or "broker". */
 export function configsTab(kind, name) {
   const apply = async (target, configs) => {
     await api(`configure_${kind}`, { name: target, configs });
@@ -42,7 +42,7 @@ export function configsTab(kind, name) {
   return Object.assign(h(".stack", h(".row", search), body), { reload: body.reload });
 }
 
-/** Apache Kafka's descriptions contain HTML tags. */
+/** Strips the HTML tags that Apache Kafka's config descriptions contain. */
 const plain = (help) => help.replace(/<\/?(code|a|p|br|b|i|em|ul|ol|li|pre)\b[^>]*>/g, "");
 
 function value(config) {

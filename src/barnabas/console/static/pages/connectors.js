@@ -38,7 +38,7 @@ function connectorCard({ name, type, connector, tasks, class: plugin }, reload) 
   return card([h("h2", name), failed ? badge(`${failed} of ${tasks.length} tasks failed`, "bad") : badge(connector.state), h("span.muted", `${type} · ${plugin}`), h(".row.end", button("Config", "small", () => edit(name, plugin)), actions)], connector.trace && h("pre", connector.trace), table(columns, tasks, { none: "No tasks.", id: name }));
 }
 
-/** What the settings of a plugin mean. */
+/** Fills the element `help` with the documentation of a plugin's settings. */
 async function describe(help, plugin) {
   const settings = await api("connector_plugins", { search: plugin }).catch(() => []);
   const setting = (each) => [h("div", each.name, each.required && h("b", " (required)")), h(".help", each.documentation)];
@@ -46,20 +46,20 @@ async function describe(help, plugin) {
   render(help, table(columns, settings, { none: "The connector describes no settings." }));
 }
 
-/** JSON, or lines of name=value. Numbers become text, with every digit. */
+/** Parses a config, given as JSON or as lines of name=value. Numbers become text and keep every digit. */
 function parse(text) {
   if (!text.trim().startsWith("{")) return Object.fromEntries(pairs(text));
   const given = JSON.parse(text, (_, value, context) => (typeof value === "number" ? (context?.source ?? `${value}`) : value));
   return given.config ?? given;
 }
 
-/** Throws the problems that the worker finds in a config. */
+/** Has the worker validate a config, and throws an error that lists any problems. */
 async function validate(request) {
   const problems = await api("validate_connector", request);
   if (problems.length) throw new Error(problems.map(({ name, error }) => `${name}: ${error}`).join("\n"));
 }
 
-/** The editor of a config, with a button that checks it, and the help on its settings. */
+/** An editor for a config, with a Validate button and the documentation of the settings. */
 function editor(label, text, help, request) {
   const verdict = h("div");
   const area = h("textarea", { name: "config", rows: 10, spellcheck: "false", oninput: () => render(verdict) }, text);

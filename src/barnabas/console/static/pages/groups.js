@@ -12,7 +12,7 @@ const PARTITION = [
   ["Partition", (row) => row.partition, "number"],
   ["Committed", (row) => number(row.offset), "number"],
 ];
-/** "orders: 0, 1, 2; refunds: 0" */
+/** Formats partitions by topic, as in "orders: 0, 1, 2; refunds: 0". */
 function byTopic(partitions) {
   const numbers = new Map();
   for (const [topic, index] of partitions) numbers.set(topic, [...(numbers.get(topic) ?? []), index]);

@@ -7,14 +7,20 @@ import { dialog, field, pairs, toast } from "../widgets.js";
 const EDITABLE = ["text", "json", "registry"];
 const base64 = (text) => btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
 
-/** The choice of a schema for a `part` of a record: Key or Value. It starts as the topic's latest. */
+/**
+ * The form fields that select a schema. `part` is "Key" or "Value". The default is the topic's
+ * latest schema.
+ */
 function schemaFields(part, schemas) {
   const name = part.toLowerCase();
   const schema = h("input", { name: `${name}_schema`, value: schemas[name], placeholder: "None: send the text as it is" });
   return h(".pair", field(`${part} schema, as SUBJECT:VERSION`, schema), field("Protobuf message", h("input", { name: `${name}_message`, placeholder: "The first" })));
 }
 
-/** What is not edited of an `original` record is sent with its stored bytes. */
+/**
+ * Opens the form. If it copies an `original` record, the parts that the user leaves unchanged are
+ * sent as their stored bytes.
+ */
 export async function produce(name, done, original = null) {
   const schemas = await api("topic_schemas", { name }).catch((error) => ({ problem: error.message }));
   for (const part of ["key", "value"]) if (schemas && original?.[part] && original[part].format !== "registry") delete schemas[part];
@@ -48,7 +54,7 @@ export async function produce(name, done, original = null) {
       unused[at] = null;
       return [original.stored.headers[at]];
     };
-    // A text area turns every line end into LF.
+    // A text area turns every line end into LF, so restore CRLF if the original value had it.
     const text = original?.value?.text?.includes("\r\n") ? form.value.replace(/\r?\n/g, "\r\n") : form.value;
     const sent = await api("produce", {
       name,

@@ -52,7 +52,10 @@ function recordTable(request, records, none) {
   return [problem && h(".warning", `Some records did not decode: ${problem}`), table(columns, records, { none, onclick: (record) => show(request, record).catch((error) => toast(error.message, true)) })];
 }
 
-/** The fields that both responses miss, each with similar names. A response that searched no record has null. */
+/**
+ * Returns the fields that are missing in both of two responses, each with similar names. An
+ * argument is null if its response searched no records.
+ */
 function stillMissing(before, now) {
   if (!before || !now) return before ?? now;
   return Object.fromEntries(Object.entries(before).filter(([path]) => Object.hasOwn(now, path)).map(([path, near]) => [path, near.length ? near : now[path]]));
@@ -63,7 +66,10 @@ function missingNote(missing) {
   return lines.length > 0 && h(".warning", lines.join("\n"));
 }
 
-/** A search goes on by itself until the page is full, the topic ends, or it is stopped. */
+/**
+ * Shows records page by page. A search keeps sending requests until the page is full, the topic
+ * ends, or the user stops it.
+ */
 function paged(request) {
   const searches = Boolean(request.search || request.where);
   let [cursors, topic_id, partial, stopped, calls, missing] = [[null], null, null, false, 0, null];
@@ -106,7 +112,10 @@ function following(request) {
 
 const bytesOf = (base64) => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
 
-/** As `barnabas consume --format json` prints stored bytes, and `barnabas produce` reads them. */
+/**
+ * Converts stored bytes to the form that `barnabas consume --format json` prints and `barnabas
+ * produce` reads. That is text if they are UTF-8, and otherwise {base64}.
+ */
 function lossless(base64) {
   try {
     return base64 && new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytesOf(base64));
@@ -120,7 +129,7 @@ function jsonLine(topic, { partition, offset, timestamp, stored }) {
   return `{"topic":${JSON.stringify(topic)},"partition":${partition},"offset":${offset},"timestamp":${timestamp},${rest.slice(1)}\n`;
 }
 
-/** Saves all that a search finds, oldest first. Closing the dialog stops it. */
+/** Downloads every record that a search finds, oldest first. Closing the dialog cancels the download. */
 async function download(request) {
   const status = h(".stack", "Reading…");
   dialog("Download", status);

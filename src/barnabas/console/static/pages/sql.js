@@ -1,4 +1,4 @@
-// SQL panels. The queries and their settings are in the address, so a bookmark is a dashboard.
+// SQL panels. The queries and their settings are stored in the URL, so a bookmark serves as a dashboard.
 
 import { api, live } from "../api.js";
 import { barChart, fullWidth, lineChart } from "../charts.js";

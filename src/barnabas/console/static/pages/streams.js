@@ -15,7 +15,7 @@ const TASKS = [
   ...["processed", "lag", "late", "dropped"].map((name) => [name[0].toUpperCase() + name.slice(1), (task) => number(task[name]), "number"]),
 ];
 
-/** Unknown if any part is, or if there is none. */
+/** Sums `value(row)` over the rows. Returns null if any value is unknown, or if there are no rows. */
 const sum = (rows, value) => (rows.length && rows.every((row) => value(row) != null) ? rows.reduce((total, row) => total + value(row), 0) : null);
 
 export function streamsPage() {
@@ -50,7 +50,10 @@ function subtopology(sub, tasks, rates) {
   return card([h("h2", `Sub-topology ${sub.id}`), h("span.muted.end", figures)], h(".table", graph(sub.nodes, rates)));
 }
 
-/** Nodes come parents first. Each is drawn one row below its lowest parent. */
+/**
+ * Draws a sub-topology. `nodes` must list parents before their children. Each node is drawn one row
+ * below its lowest parent.
+ */
 function graph(nodes, rates) {
   const [rows, places] = [[], new Map()];
   for (const node of nodes) {
@@ -81,6 +84,6 @@ function graph(nodes, rates) {
   };
   const edges = nodes.map((node) => node.parents.map((parent) => edge(parent, node.name)));
   const height = rows.length * (BOX_HEIGHT + GAP) - GAP + 2;
-  // Two columns shrink to fit their card. More would become unreadable, so they scroll.
+  // A graph of up to two columns shrinks to fit its card. A wider one would become unreadable, so it scrolls.
   return svg("svg", { class: Math.max(...rows) > 2 ? "graph" : "graph fitted", width, height, viewBox: `0 0 ${width} ${height}` }, edges, nodes.map(box));
 }

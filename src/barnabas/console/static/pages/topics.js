@@ -88,7 +88,7 @@ function create() {
   });
 }
 
-/** A dialog that goes on only when the topic's name is typed. */
+/** Opens a dialog that runs `action` only after the user has typed the topic's name. */
 function confirmLoss(name, title, body, label, action) {
   const submit = (form) => {
     if (form.topic !== name) throw new Error(`Type ${name} to go on.`);

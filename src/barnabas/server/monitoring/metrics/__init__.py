@@ -1,9 +1,13 @@
-"""A node's Prometheus metrics, under the names that Apache Kafka's have there.
+"""A node's Prometheus metrics, under the names that Apache Kafka's metrics have in Prometheus.
 
 The names follow the JMX exporter's rules (kafka-2_0_0.yml, kafka-kraft-3_0_0.yml), which dashboards
-and alerts expect. Each module computes one area at scrape time; the data path only increments
-integers.
+and alerts expect. Each module computes the metrics of one area at scrape time. The data path only
+increments integers.
 
-Not prometheus-client: it takes a lock for each count (1 µs, against 0.05), brings 14 MB, and writes
-a whole scrape at once, which would stop the loop for a node of 10,000 partitions.
+The functions are generators of text in Prometheus' format. In long loops they also yield empty
+strings, which let the scrape pause for the event loop (see `prometheus.pieces`).
+
+The prometheus-client library is not used. It takes a lock for each increment (1 µs, against 0.05 µs
+here) and adds 14 MB. It also renders a whole scrape in one call, which would stall the event loop
+of a node with 10,000 partitions.
 """

@@ -1,4 +1,4 @@
-"""Metrics of the metadata: quorum, controller, and this broker's replicas."""
+"""Metrics from the cluster's metadata: the quorum, the controller, and this broker's replicas."""
 
 from __future__ import annotations
 
@@ -21,41 +21,61 @@ MIN_ISR = "min.insync.replicas"
 
 def _raft(metadata: MetadataLog) -> Iterator[str]:
     name = "kafka_server_raft_metrics"
-    yield head(f"{name}_current_state_info", "gauge", "The state of this member, as a label.")
+    yield head(f"{name}_current_state_info", "gauge", "This node's Raft state, in the label.")
     yield f'{name}_current_state_info{{state="{metadata.state}"}} 1\n'
-    yield gauge(f"{name}_current_leader", "Id of the leader, or -1.", metadata.leader_id)
-    yield gauge(f"{name}_current_epoch", "Epoch of the quorum.", metadata.leader_epoch)
-    yield gauge(f"{name}_high_watermark", "End of what is committed.", metadata.high_watermark)
-    yield gauge(f"{name}_log_end_offset", "End of the metadata log.", metadata.end_offset)
-    yield gauge(f"{name}_number_of_voters", "Voters of the quorum.", len(metadata.voters.voters))
+    yield gauge(
+        f"{name}_current_leader",
+        "The id of the quorum's leader, or -1 if none is known.",
+        metadata.leader_id,
+    )
+    yield gauge(
+        f"{name}_current_epoch", "The quorum's current leader epoch.", metadata.leader_epoch
+    )
+    yield gauge(
+        f"{name}_high_watermark", "The high watermark of the metadata log.", metadata.high_watermark
+    )
+    yield gauge(
+        f"{name}_log_end_offset", "The end offset of the metadata log.", metadata.end_offset
+    )
+    yield gauge(
+        f"{name}_number_of_voters",
+        "The number of voters in the quorum.",
+        len(metadata.voters.voters),
+    )
 
 
 def quorum(metadata: MetadataStore, now_ms: int) -> Iterator[str]:
-    """The metadata store as this node sees it; `now_ms` is of the wall clock."""
+    """Yield the metrics of this node's copy of the metadata. `now_ms` is wall-clock time."""
     if isinstance(metadata, MetadataLog):
         yield from _raft(metadata)
     applied = metadata.image.provenance
     lag = max(0, now_ms - applied.timestamp_ms)
     name = "kafka_server_broker_metadata_metrics"
-    about = "Last record of the metadata that is applied"
-    yield gauge(f"{name}_last_applied_record_offset", f"{about}: offset.", applied.offset)
+    about = "The last applied metadata record"
+    yield gauge(f"{name}_last_applied_record_offset", f"{about}: its offset.", applied.offset)
     yield gauge(
-        f"{name}_last_applied_record_timestamp", f"{about}: when, ms.", applied.timestamp_ms
+        f"{name}_last_applied_record_timestamp",
+        f"{about}: its timestamp in ms.",
+        applied.timestamp_ms,
     )
-    yield gauge(f"{name}_last_applied_record_lag_ms", f"{about}: its age.", lag)
+    yield gauge(f"{name}_last_applied_record_lag_ms", f"{about}: its age in ms.", lag)
     name = "kafka_controller_kafkacontroller"
     active = metadata.active
     yield gauge(f"{name}_activecontrollercount", "1 on the active controller.", int(active))
-    yield gauge(f"{name}_lastappliedrecordoffset", f"{about}: offset.", applied.offset)
+    yield gauge(f"{name}_lastappliedrecordoffset", f"{about}: its offset.", applied.offset)
     yield gauge(
-        f"{name}_lastcommittedrecordoffset", "Last committed offset.", metadata.high_watermark - 1
+        f"{name}_lastcommittedrecordoffset",
+        "The last committed offset of the metadata log.",
+        metadata.high_watermark - 1,
     )
-    yield gauge(f"{name}_lastappliedrecordtimestamp", f"{about}: when, ms.", applied.timestamp_ms)
-    yield gauge(f"{name}_lastappliedrecordlagms", f"{about}: its age.", lag)
+    yield gauge(
+        f"{name}_lastappliedrecordtimestamp", f"{about}: its timestamp in ms.", applied.timestamp_ms
+    )
+    yield gauge(f"{name}_lastappliedrecordlagms", f"{about}: its age in ms.", lag)
 
 
 def controller(image: MetadataImage) -> Iterator[str]:
-    """What the controller counts in the whole cluster."""
+    """Yield the controller's cluster-wide counts of brokers, topics and partitions."""
     brokers = image.cluster.brokers.values()
     fenced = sum(1 for broker in brokers if broker.fenced)
     partitions = offline = imbalanced = 0
@@ -68,8 +88,8 @@ def controller(image: MetadataImage) -> Iterator[str]:
     name = "kafka_controller_kafkacontroller"
     yield gauge(f"{name}_activebrokercount", "Brokers that are not fenced.", len(brokers) - fenced)
     yield gauge(f"{name}_fencedbrokercount", "Brokers that are fenced.", fenced)
-    yield gauge(f"{name}_globaltopiccount", "Topics.", len(image.topics.by_id))
-    yield gauge(f"{name}_globalpartitioncount", "Partitions.", partitions)
+    yield gauge(f"{name}_globaltopiccount", "Topics in the cluster.", len(image.topics.by_id))
+    yield gauge(f"{name}_globalpartitioncount", "Partitions in the cluster.", partitions)
     yield gauge(f"{name}_offlinepartitionscount", "Partitions without a leader.", offline)
     yield gauge(
         f"{name}_preferredreplicaimbalancecount",
@@ -79,11 +99,11 @@ def controller(image: MetadataImage) -> Iterator[str]:
 
 
 def controller_events(role: Controller) -> Iterator[str]:
-    """What this node's controller has done and seen since it started."""
+    """Yield the counts of fencings and elections since this node's controller started."""
     name = "kafka_controller_kafkacontroller"
     yield gauge(
         f"{name}_timedoutbrokerheartbeatcount",
-        "Brokers fenced because their session ran out.",
+        "Brokers fenced because their session timed out.",
         role.timed_out_heartbeats,
     )
     yield gauge(
@@ -93,7 +113,11 @@ def controller_events(role: Controller) -> Iterator[str]:
     )
     for metric, text, count in (
         ("uncleanleaderelections", "Leaders elected from outside the ISR.", role.unclean_elections),
-        ("electionfromeligibleleaderreplicas", "Leaders elected from the ELR.", role.elr_elections),
+        (
+            "electionfromeligibleleaderreplicas",
+            "Leaders elected from the eligible leader replicas (ELR).",
+            role.elr_elections,
+        ),
     ):
         full = f"kafka_controller_controllerstats_{metric}_total"
         yield head(full, "counter", text)
@@ -101,7 +125,7 @@ def controller_events(role: Controller) -> Iterator[str]:
 
 
 def replicas(node: NodeContext, opened: Partitions) -> Iterator[str]:
-    """This broker's share of the partitions."""
+    """Yield the counts of partitions that this broker hosts or leads, by their state."""
     node_id, image = node.node_id, node.image
     default_least = node.config.get_int(MIN_ISR)
     own = leading = under = offline = at_min = below_min = moving = 0
@@ -118,18 +142,38 @@ def replicas(node: NodeContext, opened: Partitions) -> Iterator[str]:
             leading += 1
             in_sync = len(partition.isr)
             under += in_sync < len(partition.replicas)
-            needed = min(least, len(partition.replicas))  # as a write with acks=all counts
+            needed = min(least, len(partition.replicas))  # the same rule as for acks=all
             at_min += in_sync == needed
             below_min += in_sync < needed
             moving += bool(partition.adding_replicas or partition.removing_replicas)
     name = "kafka_server_replicamanager"
-    yield gauge(f"{name}_partitioncount", "Partitions with a replica here.", own)
-    yield gauge(f"{name}_leadercount", "Partitions led here.", leading)
-    yield gauge(f"{name}_offlinereplicacount", "Replicas here whose directory failed.", offline)
-    yield gauge(f"{name}_underreplicatedpartitions", "Led here, a replica not in sync.", under)
-    yield gauge(f"{name}_atminisrpartitioncount", "Led here, just enough in sync.", at_min)
-    yield gauge(f"{name}_underminisrpartitioncount", "Led here, too few in sync.", below_min)
-    yield gauge(f"{name}_reassigningpartitions", "Led here, being reassigned.", moving)
+    yield gauge(f"{name}_partitioncount", "Partitions with a replica on this broker.", own)
+    yield gauge(f"{name}_leadercount", "Partitions that this broker leads.", leading)
+    yield gauge(
+        f"{name}_offlinereplicacount",
+        "Replicas on this broker whose log directory has failed.",
+        offline,
+    )
+    yield gauge(
+        f"{name}_underreplicatedpartitions",
+        "Partitions led by this broker that have a replica out of sync.",
+        under,
+    )
+    yield gauge(
+        f"{name}_atminisrpartitioncount",
+        "Partitions led by this broker whose ISR has exactly the minimum size.",
+        at_min,
+    )
+    yield gauge(
+        f"{name}_underminisrpartitioncount",
+        "Partitions led by this broker whose ISR is below the minimum size.",
+        below_min,
+    )
+    yield gauge(
+        f"{name}_reassigningpartitions",
+        "Partitions led by this broker that are being reassigned.",
+        moving,
+    )
     producers = 0
     for hosted in opened:
         producers += len(hosted.log.producers.producers)
@@ -138,10 +182,11 @@ def replicas(node: NodeContext, opened: Partitions) -> Iterator[str]:
 
 
 def open_transactions(opened: Partitions) -> Iterator[str]:
-    """Where read_committed consumers wait, in the partitions that this broker leads.
+    """Yield the last stable offset of each partition led here that an open transaction holds back.
 
-    An offset that does not move shows a hanging transaction. Kafka's count of late transactions
-    goes by the records' timestamps, which a producer may set to any time.
+    Consumers with read_committed wait at this offset, so an offset that does not move reveals a
+    hanging transaction. Kafka counts late transactions instead. That count relies on the records'
+    timestamps, which a producer may set to any time.
     """
     name = "barnabas_open_transaction_offset"
     yield head(name, "gauge", "The last stable offset, while a transaction holds it back.")
@@ -153,13 +198,13 @@ def open_transactions(opened: Partitions) -> Iterator[str]:
 
 
 def broker_state(config: BrokerConfig, cluster_id: str, version: str, state: int) -> Iterator[str]:
-    """The state of the broker in Kafka's numbers, and what it is."""
+    """Yield the broker's state, in Kafka's numbers, and its version, ids and ack mode."""
     yield gauge(
         "kafka_server_kafkaserver_brokerstate",
-        "1 starting, 2 recovering, 3 running, 6 and 7 stopping.",
+        "The node's state: 1 is starting, 3 is running, 7 is stopping.",
         state,
     )
-    yield head("barnabas_info", "gauge", "What runs here.")
+    yield head("barnabas_info", "gauge", "The node's version, ids and ack mode, in the labels.")
     yield (
         f'barnabas_info{{version="{version}",node_id="{config.node_id}",'
         f'cluster_id="{cluster_id}",ack_mode="{config.ack_mode}"}} 1\n'

@@ -1,4 +1,4 @@
-"""Metrics of the coordinators: groups by kind and state, offsets, loads."""
+"""Metrics of the coordinators: groups by protocol and state, offsets, and partition load times."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ CLASSIC, CONSUMER, SHARE, STREAMS = "classic", "consumer", "share", "streams"
 CLASSIC_STATES: Final = ("PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty")
 CONSUMER_STATES: Final = ("Empty", "Assigning", "Reconciling", "Stable", "Dead")
 STREAMS_STATES: Final = ("Empty", "NotReady", "Assigning", "Reconciling", "Stable", "Dead")
-#: Loads within this window count for the average and the maximum, as with Kafka.
+#: The average and the maximum load time cover the partitions loaded within this window, as in
+#: Kafka.
 LOADS_MS: Final = 30_000
+#: How many groups are counted in one step of a scrape.
 GROUPS_AT_ONCE: Final = 100
-#: Clients choose how many offsets there are and how long the groups' ids are. These bound a scrape.
+#: These limit the size of a scrape. Clients control how many committed offsets there are, and how
+#: long group ids are.
 MAX_LISTED_OFFSETS: Final = 20_000
 MAX_LISTED_GROUP_ID: Final = 255
 
@@ -40,7 +43,7 @@ _COUNTERS: Final = (
 
 
 def coordinators(found: Coordinators, now_ms: int) -> Iterator[str]:
-    """All coordinators that have been used; `now_ms` is monotonic."""
+    """Yield the metrics of every coordinator that has been used. `now_ms` is monotonic time."""
     for name, runtime in found.runtimes():
         yield from _runtime(f"kafka_server_{name}_coordinator_metrics", runtime, now_ms)
     if found.used_groups is not None:
@@ -54,12 +57,16 @@ def _runtime(name: str, runtime: CoordinatorRuntime[Any], now_ms: int) -> Iterat
     yield f'{name}_num_partitions{{state="loading"}} {loading}\n'
     yield f'{name}_num_partitions{{state="active"}} {len(runtime.shards)}\n'
     recent = [took for at, took in runtime.loads if now_ms - at <= LOADS_MS]
-    about = "Time to load a partition, ms, over 30 s"
+    about = "The time in ms to load a partition, over the last 30 s"
     average = sum(recent) / len(recent) if recent else float("nan")
     most = max(recent, default=float("nan"))
     yield gauge(f"{name}_partition_load_time_avg", f"{about}: average.", average)
     yield gauge(f"{name}_partition_load_time_max", f"{about}: maximum.", most)
-    yield gauge(f"{name}_event_queue_size", "Requests that wait for a load.", runtime.waiting())
+    yield gauge(
+        f"{name}_event_queue_size",
+        "Requests that wait for their partition to be loaded.",
+        runtime.waiting(),
+    )
 
 
 def _groups(found: GroupCoordinator) -> Iterator[str]:
@@ -95,9 +102,9 @@ def _groups(found: GroupCoordinator) -> Iterator[str]:
 
 
 def _offsets(found: GroupCoordinator) -> Iterator[str]:
-    """Committed offsets, named as kafka_exporter names them.
+    """Yield the committed offsets, under the metric name that kafka_exporter uses.
 
-    The end of the log may be on another node, so Prometheus computes the lag.
+    The lag is left for Prometheus to compute, because the log end offset may be on another node.
     """
     name = "kafka_consumergroup_current_offset"
     yield head(name, "gauge", "The offset that a group has committed.")
@@ -117,7 +124,7 @@ def _offsets(found: GroupCoordinator) -> Iterator[str]:
                 for index, committed in list(partitions.items()):
                     if committed.offset >= 0:
                         yield f'{name}{{{labels},partition="{index}"}} {committed.offset}\n'
-    about = "Committed offsets that are left out, because of their number or their group's id."
+    about = "Committed offsets omitted because there are too many, or the group id is too long."
     yield gauge("barnabas_unlisted_group_offsets", about, unlisted)
 
 

@@ -1,4 +1,7 @@
-"""Metrics of the process, under the names that Prometheus' own clients give them, and of its loop."""
+"""Metrics of the process and of its event loop.
+
+The process metrics have the names that Prometheus' client libraries use.
+"""
 
 from __future__ import annotations
 
@@ -14,22 +17,34 @@ _FAMILIES: Final = (
     ("process_resident_memory_bytes", "gauge", "resident_bytes", 1, "Resident memory."),
     ("process_virtual_memory_bytes", "gauge", "virtual_bytes", 1, "Virtual memory."),
     ("process_open_fds", "gauge", "open_files", 1, "Open file descriptors."),
-    ("process_max_fds", "gauge", "max_files", 1, "File descriptors that may be open."),
-    ("process_threads", "gauge", "threads", 1, "Threads."),
-    ("process_start_time_seconds", "gauge", "started_ms", 1e-3, "Start, seconds since 1970."),
-    ("kafka_server_kafkaserver_linux_disk_read_bytes", "gauge", "read_bytes", 1, "Read from disk."),
+    ("process_max_fds", "gauge", "max_files", 1, "The limit on open file descriptors."),
+    ("process_threads", "gauge", "threads", 1, "Threads of the process."),
+    (
+        "process_start_time_seconds",
+        "gauge",
+        "started_ms",
+        1e-3,
+        "When the process started, in seconds since 1970.",
+    ),
+    (
+        "kafka_server_kafkaserver_linux_disk_read_bytes",
+        "gauge",
+        "read_bytes",
+        1,
+        "Bytes read from disk.",
+    ),
     (
         "kafka_server_kafkaserver_linux_disk_write_bytes",
         "gauge",
         "written_bytes",
         1,
-        "Written to disk.",
+        "Bytes written to disk.",
     ),
 )
 
 
 def process(usage: Usage) -> Iterator[str]:
-    """What is known of the process."""
+    """Yield the process's resource usage. Values that are unknown (negative) are omitted."""
     for name, kind, field, factor, about in _FAMILIES:
         value = getattr(usage, field)
         if value >= 0:
@@ -37,7 +52,7 @@ def process(usage: Usage) -> Iterator[str]:
 
 
 def loop(watch: LoopWatch, now_ms: int) -> Iterator[str]:
-    """How late the loop calls back what is due."""
+    """Yield the event loop's lag, which is how late it runs a timer that is due."""
     name = "barnabas_loop_lag_seconds"
     yield head(name, "summary", "How late a timer of the event loop was called.")
     yield summary(name, "", watch.lag, now_ms, SECONDS)

@@ -10,9 +10,13 @@ from barnabas.server.replicas.replication import Replication
 
 
 def replication(state: Replication, topics: TopicTable) -> Iterator[str]:
-    """What this broker does as a leader and as a follower."""
+    """Yield this broker's replication metrics, both as a leader and as a follower."""
     name = "kafka_server_replicamanager"
-    yield counter(f"{name}_isrshrinks_total", "Times that lag shrank an ISR.", state.isr.shrinks)
+    yield counter(
+        f"{name}_isrshrinks_total",
+        "Times that an ISR shrank because a follower lagged.",
+        state.isr.shrinks,
+    )
     yield counter(f"{name}_isrexpands_total", "Times that an ISR grew.", state.isr.expands)
     yield counter(
         f"{name}_failedisrupdates_total", "ISR changes that were refused.", state.isr.failures
@@ -27,7 +31,7 @@ def replication(state: Replication, topics: TopicTable) -> Iterator[str]:
         ("leader", state.leader_throttle),
         ("follower", state.follower_throttle),
     ):
-        about = f"Bytes of throttled replicas, as their {side}."
+        about = f"Bytes that this broker has replicated as the {side} of throttled replicas."
         yield counter(f"barnabas_{side}_replication_throttled_bytes_total", about, throttle.total)
     yield gauge(
         "barnabas_incomplete_replicas",
@@ -41,12 +45,12 @@ def replication(state: Replication, topics: TopicTable) -> Iterator[str]:
 def _faults(state: Replication) -> Iterator[str]:
     healer, handover = state.healer, state.handover
     yield gauge("barnabas_damaged_replicas", "Replicas with unreadable offsets.", len(healer.cases))
-    about = "Damaged replicas for which no broker has a good copy."
+    about = "Damaged replicas for which no broker has an intact copy."
     lost = sum(case.no_copy for case in healer.cases.values())
     yield gauge("barnabas_unrepairable_replicas", about, lost)
     about = "Segments that a repair has replaced."
     yield counter("barnabas_repaired_segments_total", about, healer.repaired_segments)
-    about = "Bytes whose checksums the scrub has verified."
+    about = "Bytes whose checksums the background scrub has verified."
     yield counter("barnabas_scrubbed_bytes_total", about, healer.scrubber.bytes_total)
     about = "Passes of the scrub over all logs."
     yield counter("barnabas_scrub_passes_total", about, healer.scrubber.passes_total)
@@ -54,7 +58,7 @@ def _faults(state: Replication) -> Iterator[str]:
     refusing = sum(each.refuses > 0 for one in fetchers for each in one.partitions.values())
     about = "Followers that keep committed records which their leader lacks."
     yield gauge("barnabas_diverged_replicas", about, refusing)
-    about = "How long a write or sync of the logs has been hanging; 0 below the limit."
+    about = "How long a write or sync of the logs has been hanging, or 0 below the stall timeout."
     yield gauge("barnabas_disk_stalled_seconds", about, handover.stalled_ms / 1000)
     about = "Times that this broker gave up partitions because no follower reached it."
     yield counter("barnabas_unreachable_handovers_total", about, handover.unreachable_total)
@@ -65,7 +69,7 @@ def _fetchers(state: Replication) -> Iterator[str]:
     most = failed = 0
     name = "kafka_server_fetcherlagmetrics_consumerlag"
     if fetchers:
-        yield head(name, "gauge", "Offsets that a follower is behind; only for those that are.")
+        yield head(name, "gauge", "A follower's lag in offsets. Followers without lag are omitted.")
     for leader_id, fetcher in fetchers:
         client = text(f"ReplicaFetcherThread-0-{leader_id}")
         for followed in list(fetcher.partitions.values()):
@@ -79,8 +83,12 @@ def _fetchers(state: Replication) -> Iterator[str]:
             labels = f'clientId={client},topic={text(hosted.topic)},partition="{hosted.index}"'
             yield f"{name}{{{labels}}} {lag}\n"
     for suffix, about, value in (
-        ("maxlag", "The largest lag of a follower here, in offsets.", most),
-        ("failedpartitionscount", "Partitions that fail to replicate; see the log.", failed),
+        ("maxlag", "The largest lag of a follower on this broker, in offsets.", most),
+        (
+            "failedpartitionscount",
+            "Partitions that fail to replicate. The node's log says why.",
+            failed,
+        ),
     ):
         name = f"kafka_server_replicafetchermanager_{suffix}"
         yield f'{head(name, "gauge", about)}{name}{{clientId="Replica"}} {value}\n'

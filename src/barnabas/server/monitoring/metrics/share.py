@@ -10,12 +10,13 @@ from barnabas.metrics.prometheus import counter, gauge, head, text
 if TYPE_CHECKING:
     from barnabas.server.share.sessions import ShareSessions
 
+#: How long an offset that a share group gave up on is reported.
 RECENT_MS: Final = 3_600_000
 _TYPES: Final = ("Gap", "Accept", "Release", "Reject", "Renew")
 
 
 def share(sessions: ShareSessions) -> Iterator[str]:
-    """Sessions, share partitions, and what became of records."""
+    """Yield the metrics of share sessions, share partitions, and the outcomes of deliveries."""
     counters = sessions.counters
     name = "kafka_server_sharesessioncache"
     yield gauge(f"{name}_sharesessionscount", "Share sessions.", len(sessions.sessions))
@@ -32,15 +33,19 @@ def share(sessions: ShareSessions) -> Iterator[str]:
     yield counter(f"{name}_locks_expired_total", "Records whose lock expired.", counters.expired)
     about = "Offsets that were deleted from their topic before a share group had finished them."
     yield counter(f"{name}_records_deleted_total", about, counters.deleted)
-    yield counter(f"{name}_dead_letters_total", "Dead letters stored.", counters.dead_letters)
-    about = "Attempts to store dead letters that failed and are repeated."
+    yield counter(
+        f"{name}_dead_letters_total", "Dead-letter records written.", counters.dead_letters
+    )
+    about = "Failed attempts to write dead-letter records. They are retried."
     yield counter(f"{name}_dead_letter_failures_total", about, counters.failed_dead_letter_writes)
-    about = "Records that a share group has ended although no member accepted them."
+    about = "Records that a share group gave up on, without any member having accepted them."
     yield counter(f"{name}_records_given_up_total", about, counters.given_up)
-    about = "Records that were given up without a dead letter."
+    about = "Records that were given up on without being written to a dead-letter topic."
     yield counter(f"{name}_records_dropped_total", about, counters.dropped)
     name = "barnabas_share_given_up_offset"
-    yield head(name, "gauge", "The offset that was last given up, for an hour afterwards.")
+    yield head(
+        name, "gauge", "The offset that a share group last gave up on. It is reported for one hour."
+    )
     for source, offset in sessions.given_up_within(RECENT_MS).items():
         labels = (
             f'group={text(source.group_id)},topic="{source.topic}",'

@@ -1,4 +1,4 @@
-"""Metrics of logs, log directories and the writer."""
+"""Metrics of logs, log directories, compaction and the log writer."""
 
 from __future__ import annotations
 
@@ -14,15 +14,18 @@ from barnabas.server.log.manager import LogManager
 from barnabas.server.log.sizes import known_size
 
 _LOG_FAMILIES: Final[tuple[tuple[str, str, Callable[[Log], int | None]], ...]] = (
-    ("size", "Bytes of all segments.", known_size),
-    ("numlogsegments", "Segments.", lambda log: len(log.segments)),
-    ("logstartoffset", "First offset.", lambda log: log.earliest_offset),
-    ("logendoffset", "Next offset.", lambda log: log.end_offset),
+    ("size", "The size of the log in bytes.", known_size),
+    ("numlogsegments", "The number of segments in the log.", lambda log: len(log.segments)),
+    ("logstartoffset", "The first offset of the log.", lambda log: log.earliest_offset),
+    ("logendoffset", "The offset that the next record will get.", lambda log: log.end_offset),
 )
 
 
 def logs(manager: LogManager) -> Iterator[str]:
-    """Per partition whose log is open (retention opens all of them soon after a start)."""
+    """Yield the size, the segment count and the offsets of each open log.
+
+    Logs that are not open are omitted. Retention opens all of them soon after startup.
+    """
     found = list(manager.logs.values())
     for suffix, about, value_of in _LOG_FAMILIES:
         name = f"kafka_log_log_{suffix}"
@@ -40,18 +43,18 @@ Volumes = Mapping[str, tuple[int, int]]
 
 
 def volumes(manager: LogManager) -> Volumes:
-    """The free space of each log directory. Blocks."""
+    """Return the total and usable bytes of each live log directory. It blocks on the disk."""
     found = {}
     for home in manager.live:
         try:
             found[home.path] = manager.disk.usage(home.path)
         except OSError:
-            continue  # a write will meet it
+            continue  # a write will detect the failure
     return found
 
 
 def directories(manager: LogManager, space: Volumes) -> Iterator[str]:
-    """Which log directories have failed, and the free space of the others."""
+    """Yield the state and free space of log directories, the clock skew, and recovery progress."""
     offline = [home for home in manager.directories if home.offline is not None]
     name = "kafka_log_logmanager_logdirectoryoffline"
     yield gauge(
@@ -63,7 +66,10 @@ def directories(manager: LogManager, space: Volumes) -> Iterator[str]:
     for at, (name, about) in enumerate(
         (
             ("barnabas_log_directory_total_bytes", "Size of the volume of a log directory."),
-            ("barnabas_log_directory_usable_bytes", "Bytes that are left there."),
+            (
+                "barnabas_log_directory_usable_bytes",
+                "Usable bytes on the volume of a log directory.",
+            ),
         )
     ):
         yield head(name, "gauge", about)
@@ -76,23 +82,23 @@ def directories(manager: LogManager, space: Volumes) -> Iterator[str]:
     clock = manager.checked_clock
     yield gauge(
         "barnabas_clock_skew_seconds",
-        "How far the clock is ahead of most other brokers'; 0 within 30 s.",
+        "How far the clock is ahead of most other brokers' clocks, or 0 if within 30 s.",
         clock.skew_ms // 1000,
     )
     yield gauge(
         "barnabas_deletion_held_back_seconds",
-        "How far deletion by time is behind the clock, after a jump or while clocks disagree.",
+        "How far time-based deletion is held back, after a clock jump or while clocks disagree.",
         clock.held_back_ms() // 1000 if clock.compared else 0,
     )
     yield gauge(
         "kafka_log_logmanager_remaininglogstorecover",
-        "Logs of an unclean stop that have not been read yet.",
+        "Logs that have yet to be recovered after an unclean stop.",
         len(manager.unrecovered()),
     )
 
 
 def cleaner(manager: LogManager, cleaner: LogCleaner) -> Iterator[str]:
-    """Metrics of compaction: running cleanings, uncleanable logs, and the latest results."""
+    """Yield the compaction metrics: running compactions, uncleanable logs, and recent results."""
     counts: Counter[str] = Counter()
     sizes: Counter[str] = Counter()
     bytes_of = cleaner.uncleanable_bytes()
@@ -101,8 +107,8 @@ def cleaner(manager: LogManager, cleaner: LogCleaner) -> Iterator[str]:
             counts[home.path] += 1
             sizes[home.path] += bytes_of.get(key, 0)
     for what, found, about in (
-        ("partitions_count", counts, "Partitions that could not be compacted and are left alone."),
-        ("bytes", sizes, "What could be compacted of those."),
+        ("partitions_count", counts, "Partitions that could not be compacted and are skipped."),
+        ("bytes", sizes, "Dirty bytes in the partitions that could not be compacted."),
     ):
         name = f"kafka_log_logcleanermanager_uncleanable_{what}"
         yield head(name, "gauge", about)
@@ -111,31 +117,71 @@ def cleaner(manager: LogManager, cleaner: LogCleaner) -> Iterator[str]:
     stats = cleaner.stats
     since_ms = manager.clock.monotonic_ms() - stats.looked_ms
     for suffix, about, value in (
-        ("manager_max_dirty_percent", "Of the dirtiest log, what could go.", stats.dirtiest * 100),
-        ("manager_time_since_last_run_ms", "Since it last looked for work.", since_ms),
-        ("_cleaner_recopy_percent", "What the last cleanings kept.", stats.recopied * 100),
-        ("_max_clean_time_secs", "The longest of the last cleanings.", stats.longest_ms / 1000),
-        ("_max_buffer_utilization_percent", "Memory for keys, in use.", stats.fullest * 100),
-        ("_max_compaction_delay_secs", "Beyond max.compaction.lag.ms.", stats.overdue_ms / 1000),
+        (
+            "manager_max_dirty_percent",
+            "The dirty percentage of the dirtiest log.",
+            stats.dirtiest * 100,
+        ),
+        (
+            "manager_time_since_last_run_ms",
+            "The time since the cleaner last checked the logs.",
+            since_ms,
+        ),
+        (
+            "_cleaner_recopy_percent",
+            "The percentage of bytes that the latest compactions kept.",
+            stats.recopied * 100,
+        ),
+        (
+            "_max_clean_time_secs",
+            "The longest duration among the latest compactions.",
+            stats.longest_ms / 1000,
+        ),
+        (
+            "_max_buffer_utilization_percent",
+            "The highest usage of a key map in the latest compactions.",
+            stats.fullest * 100,
+        ),
+        (
+            "_max_compaction_delay_secs",
+            "The longest delay of a compaction beyond max.compaction.lag.ms.",
+            stats.overdue_ms / 1000,
+        ),
     ):
         yield gauge(f"kafka_log_logcleaner{suffix}", about, int(value))
-    yield gauge("barnabas_cleaning_partitions", "Being compacted now.", len(cleaner.cleaning))
+    yield gauge(
+        "barnabas_cleaning_partitions",
+        "Partitions that are being compacted.",
+        len(cleaner.cleaning),
+    )
 
 
 def writer(manager: LogManager, executor: Executor, now_ms: int) -> Iterator[str]:
-    """Rounds of writes and syncs."""
+    """Yield the log writer's metrics. A *round* writes or syncs the new data of many logs together."""
     rounds = manager.writer
     name = "kafka_log_logflushstats_logflushrateandtimems"
-    yield head(name, "summary", "Rounds of syncs, each over all that was written before it.")
+    yield head(
+        name,
+        "summary",
+        "The duration in ms of each round of syncs, which covers all earlier writes.",
+    )
     yield summary(name, "", rounds.syncer.times, now_ms, MS)
     yield counter("barnabas_synced_files_total", "Files synced.", rounds.syncer.synced_files)
     name = "barnabas_write_rounds_total"
-    yield head(name, "counter", "Rounds of writes, by where they were done.")
+    yield head(
+        name, "counter", "Rounds of log writes: on the event loop, in a thread, or to the journal."
+    )
     yield f'{name}{{where="loop"}} {rounds.inline_rounds}\n'
     yield f'{name}{{where="executor"}} {rounds.executor_rounds}\n'
     yield f'{name}{{where="journal"}} {rounds.journal_rounds}\n'
-    yield gauge("barnabas_log_tail_bytes", "The newest batches, kept in memory.", rounds.cache.size)
-    yield gauge("barnabas_open_log_files", "Files of logs held open.", len(manager.pool))
     yield gauge(
-        "barnabas_executor_jobs", "Jobs off the loop, queued or running.", executor.unfinished
+        "barnabas_log_tail_bytes",
+        "Bytes of the newest batches that are cached in memory.",
+        rounds.cache.size,
+    )
+    yield gauge("barnabas_open_log_files", "Log files that are open.", len(manager.pool))
+    yield gauge(
+        "barnabas_executor_jobs",
+        "Jobs that are queued or running in background threads.",
+        executor.unfinished,
     )

@@ -15,15 +15,15 @@ if TYPE_CHECKING:
 _PREFIX: Final = "kafka_server_brokertopicmetrics_"
 _COUNTERS: Final = {
     "remotecopybytes": "Bytes of batches uploaded.",
-    "remotecopyrequests": "Uploads begun.",
+    "remotecopyrequests": "Uploads started.",
     "remotecopyerrors": "Uploads and listings that failed.",
-    "remotefetchbytes": "Bytes of batches read from the store for consumers.",
-    "remotefetchrequests": "Reads from the store for consumers.",
-    "remotefetcherrors": "Reads from the store that failed.",
-    "remotedeleterequests": "Deletions of remote segments begun.",
+    "remotefetchbytes": "Bytes of batches read from the object store for consumers.",
+    "remotefetchrequests": "Reads from the object store for consumers.",
+    "remotefetcherrors": "Reads from the object store that failed.",
+    "remotedeleterequests": "Deletions of remote segments that were started.",
     "remotedeleteerrors": "Deletions of remote segments that failed.",
-    "buildremotelogauxstaterequests": "Times that a follower took its state from the store.",
-    "buildremotelogauxstateerrors": "Those of them that failed.",
+    "buildremotelogauxstaterequests": "Times that a follower rebuilt its state from the object store.",
+    "buildremotelogauxstateerrors": "Times that a follower failed to rebuild its state from the object store.",
 }
 
 
@@ -33,17 +33,21 @@ def _expired(remote: RemoteLog) -> list[int]:
 
 
 _GAUGES: Final[tuple[tuple[str, str, Callable[[RemoteLog], int]], ...]] = (
-    ("remotelogsizebytes", "Bytes in the store.", lambda remote: remote.size),
-    ("remotelogmetadatacount", "Segments in the store.", lambda r: len(r.listing.segments)),
+    ("remotelogsizebytes", "Bytes in the object store.", lambda remote: remote.size),
+    ("remotelogmetadatacount", "Segments in the object store.", lambda r: len(r.listing.segments)),
     ("remotecopylagbytes", "Bytes of closed segments to upload.", lambda r: sum(r.backlog())),
     ("remotecopylagsegments", "Closed segments to upload.", lambda r: len(r.backlog())),
-    ("remotedeletelagbytes", "Bytes to delete from the store.", lambda r: sum(_expired(r))),
-    ("remotedeletelagsegments", "Segments to delete from the store.", lambda r: len(_expired(r))),
+    ("remotedeletelagbytes", "Bytes to delete from the object store.", lambda r: sum(_expired(r))),
+    (
+        "remotedeletelagsegments",
+        "Segments to delete from the object store.",
+        lambda r: len(_expired(r)),
+    ),
 )
 
 
 def tiered_storage(tiers: TieredStorage) -> Iterator[str]:
-    """The gauges count the partitions that this broker leads."""
+    """Yield the tiered storage metrics. The gauges cover only partitions that this broker leads."""
     for suffix, about in _COUNTERS.items():
         yield head(name := f"{_PREFIX}{suffix}_total", "counter", about)
         for topic, counts in list(tiers.counts.items()):

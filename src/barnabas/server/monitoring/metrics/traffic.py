@@ -18,27 +18,39 @@ from barnabas.wire.apis import API
 PRODUCE, FETCH, JOIN_GROUP = 0, 1, 11
 
 _TOPIC_FAMILIES: Final = (
-    ("messagesin", "events_in", "Events produced."),
+    ("messagesin", "events_in", "Records produced."),
     ("bytesin", "bytes_in", "Bytes of batches produced."),
     ("bytesout", "bytes_out", "Bytes of batches fetched."),
     ("bytesrejected", "bytes_rejected", "Bytes of batches that were too large."),
-    ("totalproducerequests", "produces", "Partitions written to by Produce."),
-    ("failedproducerequests", "failed_produces", "Partitions where Produce failed."),
-    ("totalfetchrequests", "fetches", "Partitions looked at by Fetch."),
-    ("failedfetchrequests", "failed_fetches", "Partitions where Fetch failed."),
+    ("totalproducerequests", "produces", "Partitions in Produce requests."),
+    ("failedproducerequests", "failed_produces", "Partitions in Produce requests that failed."),
+    ("totalfetchrequests", "fetches", "Partitions in Fetch responses."),
+    ("failedfetchrequests", "failed_fetches", "Partitions in Fetch responses that had an error."),
 )
 _PHASES: Final = (
-    ("totaltimems", "total", "Time of a request, from arrival to the answer at the kernel."),
-    ("requestqueuetimems", "queue", "Behind an earlier request of the connection."),
-    ("localtimems", "local", "In the handler, on the loop."),
-    ("remotetimems", "remote", "Waiting for the disk, for data, for other work."),
-    ("responsequeuetimems", "held", "Waiting for the answers before it."),
-    ("responsesendtimems", "sending", "Until the answers of that turn were sent."),
+    (
+        "totaltimems",
+        "total",
+        "Time from a request's arrival until its response is passed to the kernel.",
+    ),
+    ("requestqueuetimems", "queue", "Time that a request waited behind other requests."),
+    ("localtimems", "local", "Time that a request's handler ran on the event loop."),
+    (
+        "remotetimems",
+        "remote",
+        "Time that a request waited for the disk, for data or for other work.",
+    ),
+    ("responsequeuetimems", "held", "Time that a response waited for the responses before it."),
+    (
+        "responsesendtimems",
+        "sending",
+        "Time until a response that was ready to send was passed to the kernel.",
+    ),
 )
 
 
 def topics(table: TopicTable) -> Iterator[str]:
-    """Per topic, and without a label the sum of all that ever were."""
+    """Yield each topic's traffic counters, and an unlabelled total that includes deleted topics."""
     found = table.items()
     total = TopicCounters()
     total.add(table.gone)
@@ -56,7 +68,7 @@ def topics(table: TopicTable) -> Iterator[str]:
 def requests(
     recorder: RequestRecorder, listeners: Sequence[ListenerContext], now_ms: int
 ) -> Iterator[str]:
-    """Per API: how many of each version, and the phases of their time."""
+    """Yield each API's request count by version, and the time spent in each phase of a request."""
     versions: Counter[tuple[int, int]] = Counter()
     for listener in listeners:
         for api_version, entry in listener.table.items():
@@ -75,7 +87,8 @@ def requests(
 
 
 def _phase(name: str, phase: str, times: ApiTimes, now_ms: int) -> Iterator[str]:
-    # Every Fetch is a consumer's as long as there are no followers; Kafka counts it under both names.
+    # Kafka reports a consumer's Fetch under both names. Here every Fetch is reported under both,
+    # which matches Kafka as long as there are no followers.
     labels = ("Fetch", "FetchConsumer") if times.name == "Fetch" else (times.name,)
     for label in labels:
         of = None if phase == "total" else times.total
@@ -83,9 +96,13 @@ def _phase(name: str, phase: str, times: ApiTimes, now_ms: int) -> Iterator[str]
 
 
 def certificates(listeners: Sequence[ListenerContext]) -> Iterator[str]:
-    """When each TLS listener's certificate chain stops being valid."""
+    """Yield the time at which each TLS listener's certificate chain expires."""
     name = "barnabas_certificate_expiry_timestamp_seconds"
-    yield head(name, "gauge", "The first expiry in a listener's chain, seconds since 1970.")
+    yield head(
+        name,
+        "gauge",
+        "The earliest expiry in a listener's certificate chain, in seconds since 1970.",
+    )
     for each in listeners:
         if each.security is not None and (end_ms := each.security.expires_ms) is not None:
             yield f"{name}{{listener={text(each.name)}}} {end_ms // 1000}\n"
@@ -97,7 +114,7 @@ def connections(
     listeners: Sequence[ListenerContext],
     watch: LoopWatch,
 ) -> Iterator[str]:
-    """Sockets, what waits in them, and how busy the loop is that serves them all."""
+    """Yield the metrics of connections, waiting requests, memory, fetch sessions and idle time."""
     sockets = "kafka_server_socket_server_metrics"
     for suffix, kind, about in (
         ("connection_count", "gauge", "Open connections."),
@@ -130,31 +147,33 @@ def connections(
     socket_server = "kafka_network_socketserver"
     yield gauge(
         "kafka_network_requestchannel_requestqueuesize",
-        "Requests that lie behind earlier ones of their connections.",
+        "Requests that are queued behind earlier requests of their connection.",
         queued,
     )
     yield gauge(
-        f"{socket_server}_networkprocessoravgidlepercent", "Idle share of the loop.", watch.idle
+        f"{socket_server}_networkprocessoravgidlepercent", "Event loop's idle fraction.", watch.idle
     )
     yield gauge(
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
-        "Idle share of the loop, again: it reads, handles and answers.",
+        "The fraction of time that the event loop, which also runs the handlers, is idle.",
         watch.idle,
     )
     free = max(0, memory.limit - memory.used)
-    yield gauge(f"{socket_server}_memorypoolavailable", "Bytes left for unfinished frames.", free)
-    yield gauge(f"{socket_server}_memorypoolused", "Bytes of unfinished frames.", memory.used)
+    yield gauge(f"{socket_server}_memorypoolavailable", "Bytes free for incoming requests.", free)
+    yield gauge(f"{socket_server}_memorypoolused", "Bytes held by incoming requests.", memory.used)
     yield gauge(
-        "barnabas_unsent_bytes", "Bytes of answers that clients do not read.", memory.unsent
+        "barnabas_unsent_bytes", "Bytes of responses that clients have not read yet.", memory.unsent
     )
     yield gauge(
         f"{socket_server}_expiredconnectionskilledcount",
-        "Connections closed because they were silent.",
+        "Connections closed because they were idle.",
         sum(each.expired for each in listeners),
     )
     sessions = "kafka_server_fetchsessioncache"
     cached = [len(session.partitions) for session in cache]
     yield gauge(f"{sessions}_numincrementalfetchsessions", "Fetch sessions.", len(cached))
     yield gauge(
-        f"{sessions}_numincrementalfetchpartitionscached", "Partitions in them.", sum(cached)
+        f"{sessions}_numincrementalfetchpartitionscached",
+        "Partitions in all fetch sessions.",
+        sum(cached),
     )
