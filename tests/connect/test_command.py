@@ -160,7 +160,7 @@ def test_quotes_in_a_properties_file_get_a_warning(tmp_path, caplog):
 
 
 @pytest.mark.parametrize("name", ["FOLDERSOURCE", "FolderSource.", "\uff26olderSource"])
-def test_a_class_in_another_spelling_gets_the_nearest_name(name):
+def test_a_class_in_another_spelling_gets_a_suggestion(name):
     with pytest.raises(ConfigError, match="Did you mean 'FolderSource'"):
         SourceHarness(name, {})
 
@@ -204,7 +204,7 @@ def test_the_commands_manage_a_connector(standalone, tmp_path, capsys):
 
 
 @pytest.mark.processes
-def test_a_sink_with_a_mistyped_topic_says_so_and_creates_none(address, tmp_path):
+def test_a_sink_with_a_mistyped_topic_reports_it_and_creates_none(address, tmp_path):
     name = unique("orders")
     create_topic(address, name)
     (tmp_path / "out.properties").write_text(
@@ -229,7 +229,9 @@ def test_a_sinks_status_names_a_missing_topic_until_it_exists(standalone, addres
         eventually(lambda: "trace" not in worker.tasks(name)[0])
 
 
-def test_dlq_finds_connects_dead_letters_and_tells_their_times_apart(standalone, address, capsys):
+def test_dlq_finds_connects_dead_letters_and_shows_write_and_failure_times(
+    standalone, address, capsys
+):
     def dlq(*arguments):
         assert run(["dlq", *arguments, "-b", address]) == 0
         return capsys.readouterr().out
@@ -256,7 +258,7 @@ def test_dlq_finds_connects_dead_letters_and_tells_their_times_apart(standalone,
     assert times(javas) == (written, "-")
 
 
-def test_an_error_that_asks_a_question_gets_no_full_stop(tmp_path, capsys):
+def test_an_error_that_ends_with_a_question_mark_gets_no_full_stop(tmp_path, capsys):
     (tmp_path / "app.py").write_text(
         "from barnabas.streams import StreamsBuilder\n"
         "builder = StreamsBuilder()\nbuilder.stream('a').to('b')\n"

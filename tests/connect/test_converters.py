@@ -31,7 +31,7 @@ def registry():
 
 
 @pytest.mark.parametrize("name", ["Json", *WITH_REGISTRY])
-def test_every_type_comes_back(name, registry):
+def test_every_type_round_trips(name, registry):
     data = converter(name, registry).encode("t", ROW_SCHEMA, ROW)
     schema, value = converter(name, registry).decode("t", data)
     assert value == ROW
@@ -128,7 +128,7 @@ async def unavailable(*_):
 @pytest.mark.parametrize("name", WITH_REGISTRY)
 @pytest.mark.slow
 @pytest.mark.processes
-def test_damage_is_the_records_fault_and_an_outage_is_not(name, monkeypatch):
+def test_corrupt_data_is_a_record_error_and_a_registry_outage_is_not(name, monkeypatch):
     with unchecked_registry() as registry:
         data = converter(name, registry).encode("t", ROW_SCHEMA, ROW)
         for damaged in (b"{}", data[:-3], b"\0\0\0\0\x63" + data[5:]):

@@ -97,7 +97,9 @@ def test_a_source_that_passes_deletes_on_sends_or_refuses_a_truncate(settings, s
         ({"insert.mode": "insert"}, 0),
     ],
 )
-def test_a_table_of_soft_deletes_does_not_skip_a_truncate_unasked(tmp_path, settings, refused):
+def test_a_table_of_soft_deletes_skips_a_truncate_only_if_configured_to(
+    tmp_path, settings, refused
+):
     config = chain("ExtractNewRecordState", delete_tombstone_handling_mode="rewrite")
     config |= {"connection.url": f"sqlite:///{tmp_path}/a.db", "pk.mode": "record_key"}
     with SinkHarness("JdbcSink", config | {"topics": "t", "auto.create": True} | settings) as sink:
@@ -113,7 +115,7 @@ def test_a_singer_target_with_a_key_refuses_a_truncate(key):
     assert ["TRUNCATE" in str(error) for _, error in sink.reported] == [True] * bool(key)
 
 
-def test_a_mask_that_misses_the_row_inside_an_event_says_so_once(caplog):
+def test_a_mask_that_misses_the_row_inside_an_event_warns_once(caplog):
     apply_transforms(chain("MaskField$Value", fields="payload"), [event("c"), event("c")])
     assert caplog.text.count("nothing is masked") == 1
 

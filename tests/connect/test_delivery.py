@@ -70,7 +70,7 @@ def test_bad_records_become_dead_letters_with_their_original_bytes(standalone, a
     assert stages == [b"VALUE_CONVERTER", b"TASK_PUT"]
 
 
-def test_without_tolerance_a_bad_record_fails_the_task_and_names_its_place(standalone, address):
+def test_without_tolerance_a_bad_record_fails_the_task_and_names_its_offset(standalone, address):
     name = unique("strict")
     produce(address, name, [b"\xff"])
     with standalone() as worker:
@@ -93,7 +93,7 @@ def test_no_commit_passes_a_dead_letter_that_was_not_written(standalone, address
         assert worker.offsets(name) == []
 
 
-def test_a_source_has_dead_letters_too_and_is_told_what_is_stored(standalone, address):
+def test_a_source_writes_dead_letters_and_is_notified_of_stored_offsets(standalone, address):
     name, acknowledged = unique("source"), []
     schema = Schema.struct({"n": Schema.INT8})
 
@@ -242,7 +242,7 @@ def test_tasks_share_partitions_and_dropped_records_are_committed(standalone, ad
     assert len({(record.origin, record.offset) for record in COLLECTED[name]}) == 100
 
 
-def test_a_paused_sink_takes_nothing_and_loses_nothing(standalone, address):
+def test_a_paused_sink_gets_no_records_until_it_resumes(standalone, address):
     name = unique("paused")
     produce(address, name, [b"before"])
     with standalone() as worker:

@@ -222,7 +222,9 @@ def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file
 
 
 @pytest.mark.parametrize("minutes", [0, 10, -10])
-def test_a_topic_that_a_rollback_took_was_not_deleted_on_purpose(node, monkeypatch, minutes):
+def test_a_topic_lost_in_a_rollback_is_not_taken_for_deliberately_deleted(
+    node, monkeypatch, minutes
+):
     skew_clients(monkeypatch, minutes * MINUTE_MS)
 
     def count_to(count):
@@ -296,7 +298,7 @@ def test_a_rollback_of_the_offsets_topic_hides_no_loss_in_a_quiet_topic(
         assert "quiet-0 was written up to offset 20" in error
 
 
-def test_a_topic_may_be_made_anew_before_a_sources_offsets_are_stored(address, tmp_path):
+def test_a_topic_may_be_recreated_before_a_sources_offsets_are_stored(address, tmp_path):
     settings = {"offset.storage.file.filename": tmp_path / "o", "offset.flush.interval.ms": 1500}
     source, topic = Stepper(address, settings), unique("t")
     create_topic(address, topic)

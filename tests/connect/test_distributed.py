@@ -53,7 +53,7 @@ def test_two_workers_share_tasks_and_one_takes_over_exactly_once(address):
 
 
 @also_on_kafka("address")
-def test_a_new_worker_goes_on_with_configs_states_and_offsets(address):
+def test_a_new_worker_resumes_from_stored_configs_states_and_offsets(address):
     name = unique("again")
     counting = {"connector.class": "Counter", "topic": name, "offsets.storage.topic": f"{name}.o"}
     with LocalWorker(address, distributed(name)) as worker:
@@ -155,7 +155,7 @@ def test_every_task_has_one_owner_and_loads_are_even(steps):
         assert max(loads) - min(loads) <= 1
 
 
-def test_only_the_surplus_moves_and_lost_work_waits_for_its_worker():
+def test_only_surplus_tasks_move_and_lost_tasks_wait_for_the_rebalance_delay():
     assignor, configured = Assignor(1000), {Work("c", task) for task in range(6)}
     held = {"a": set(), "b": set()}
     rebalance(assignor, configured, held)
@@ -172,7 +172,7 @@ def test_only_the_surplus_moves_and_lost_work_waits_for_its_worker():
     assert [len(each) for each in held.values()] == [3, 3]
 
 
-def test_patches_at_the_same_time_all_count(standalone):
+def test_concurrent_config_patches_are_all_applied(standalone):
     changes = {"errors.log.enable": "true", "errors.retry.timeout": "5", "errors.tolerance": "all"}
     name = unique("patched")
     path = f"/connectors/{name}/config"

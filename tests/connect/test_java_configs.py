@@ -63,7 +63,7 @@ def test_overrides_are_used_or_reported():
         ("transforms.t.type", "io.debezium.transforms.Filter", "RegexRouter"),
     ],
 )
-def test_a_missing_class_is_called_missing(key, name, listed):
+def test_a_missing_class_is_reported_as_missing_and_not_as_a_typo(key, name, listed):
     text = dict(spec_of(SINK | {"transforms": "t", key: name}).problems)[key]
     assert ("is missing" in text, listed in text, "Did you mean" in text) == (True, True, False)
 
@@ -71,7 +71,7 @@ def test_a_missing_class_is_called_missing(key, name, listed):
 @pytest.mark.parametrize(
     ("form", "copy", "reset"), [("java", "t", "latest"), ("barnabas", ".t", None)]
 )
-def test_a_mirror_reads_its_config_by_its_form(form, copy, reset, caplog):
+def test_the_output_form_decides_how_a_mirror_reads_its_config(form, copy, reset, caplog):
     config = MIRROR | {"output.form": form, "consumer.auto.offset.reset": "latest"}
     config |= {"source.cluster.alias": "", "replication.policy.separator": ""}
     spec = spec_of(config | {"source.cluster.max.poll.records": "5"}).checked()
@@ -130,7 +130,7 @@ def stored_rows(folder, name, config):
         (CONFLUENT, MIXED | {"collection.name.format": "other"}, [1, 2]),
     ],
 )
-def test_a_jdbc_sink_goes_by_the_settings_of_its_own_vendor(tmp_path, name, config, values):
+def test_a_jdbc_sink_uses_the_settings_of_its_own_vendor(tmp_path, name, config, values):
     assert stored_rows(tmp_path, name, config) == [(7, v) for v in values]
 
 
@@ -143,7 +143,7 @@ def test_the_other_vendors_list_of_fields_is_refused(tmp_path):
 @pytest.mark.parametrize(
     ("name", "unused"), [(DEBEZIUM, "pk.mode"), ("SqlSink", "primary.key.mode")]
 )
-def test_the_name_that_loses_and_a_drivers_tuning_are_reported(name, unused):
+def test_an_overridden_setting_and_driver_tuning_are_reported_as_unused(name, unused):
     config = {"connector.class": name, "connection.url": "jdbc:sqlite:db?testOnBorrow=true"}
     assert {*spec_of(SINK | MIXED | config).checked().unused} == {
         unused,

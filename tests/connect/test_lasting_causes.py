@@ -59,7 +59,7 @@ def test_a_task_whose_login_is_refused_fails(tmp_path):
                 assert "Traceback" not in task["trace"]
 
 
-def test_a_reset_reaches_the_offsets_that_a_deleted_topic_has_left_in_a_store(tmp_path):
+def test_a_reset_clears_a_deleted_topics_offsets_from_the_object_store(tmp_path):
     config = {"connector.class": "ObjectStoreSink", "store.url": str(tmp_path / "lake")}
     config |= {"topics": "t", "flush.size": "1", "value.converter": "StringConverter"}
 

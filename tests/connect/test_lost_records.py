@@ -85,7 +85,7 @@ def other():
         yield broker.bootstrap_servers
 
 
-def test_a_topic_may_be_made_anew_but_a_file_belongs_to_its_cluster(
+def test_an_offsets_file_accepts_a_recreated_topic_but_not_another_cluster(
     standalone, address, other, tmp_path
 ):
     topic = unique("t")

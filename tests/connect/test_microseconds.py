@@ -21,7 +21,7 @@ ROW = Record("test", {"at": AT}, value_schema=Schema.struct({"at": Schema.TIMEST
 
 
 @pytest.mark.parametrize("mode", [{}, {"time.precision.mode": "connect"}])
-def test_the_sql_source_keeps_its_unit_and_cuts_only_when_asked(tmp_path, mode):
+def test_the_sql_source_keeps_its_unit_and_truncates_only_if_configured_to(tmp_path, mode):
     url = f"sqlite:///{tmp_path}/test.db"
     sql(
         url,
@@ -42,7 +42,7 @@ def test_the_sql_source_keeps_its_unit_and_cuts_only_when_asked(tmp_path, mode):
 
 
 @pytest.mark.parametrize("name", ["Json", "Avro", "JsonSchema", "Protobuf"])
-def test_times_come_back_at_every_depth_of_key_and_value(name, caplog):
+def test_times_round_trip_at_every_depth_of_key_and_value(name, caplog):
     fields = {
         "clocks": Schema.array(Schema.TIME),
         "by_name": Schema.map(Schema.STRING, ROW.value_schema),
@@ -75,7 +75,7 @@ def test_the_header_follows_transforms_and_reveals_no_removed_field():
     assert read(raw, transform("renames", "a:b"))[0].value == {"b": AT}
 
 
-def test_a_header_that_does_not_fit_changes_nothing(caplog):
+def test_a_stale_microseconds_header_is_not_applied_and_a_malformed_one_fails(caplog):
     raw = written([ROW, ROW])
     raw.values = [each.replace(b'"at":-1', b'"at":0') for each in raw.values]
     got = read(raw)[0]

@@ -37,7 +37,7 @@ def form_in(worker, config=None):
         return eventually(lambda: worker.ask("GET", tasks)[1][0]["config"].get("output.form"))
 
 
-def test_a_new_connector_goes_by_its_class_name_and_keeps_the_last_choice(standalone, source):
+def test_the_output_form_defaults_by_class_name_and_keeps_the_last_choice(standalone, source):
     assert (
         form_in(standalone(), source | {"name": "d", "connector.class": "SqlSource"}) == "barnabas"
     )
@@ -45,7 +45,7 @@ def test_a_new_connector_goes_by_its_class_name_and_keeps_the_last_choice(standa
     assert [form_in(standalone(), source | c) for c in changes] == ["java"] * 2 + ["barnabas"] * 2
 
 
-def test_an_offsets_file_says_who_wrote_it(standalone, source, tmp_path):
+def test_the_output_form_is_detected_from_the_offsets_file(standalone, source, tmp_path):
     (tmp_path / "offsets").write_text(json.dumps({OFFSET[0]: json.loads(OFFSET[1])}))
     assert form_in(standalone(), source) == "barnabas"
     head = (
@@ -57,7 +57,9 @@ def test_an_offsets_file_says_who_wrote_it(standalone, source, tmp_path):
     assert form_in(standalone(), source) == "java"
 
 
-def test_a_source_without_offsets_is_known_by_its_topic(standalone, source, address):
+def test_the_output_form_of_a_source_without_offsets_is_detected_from_its_topic(
+    standalone, source, address
+):
     source |= {"mode": "bulk"}
     assert form_in(standalone(), source | {"name": "first"}) == "java"
     produce(address, source["topic.prefix"] + "t", [b"{}"])
@@ -79,7 +81,9 @@ def test_a_source_whose_offsets_file_is_gone_warns_of_the_form(
 @pytest.mark.parametrize(
     ("task", "form"), [("barnabas:SqlSource", "barnabas"), ("io.confluent.JdbcSourceTask", "java")]
 )
-def test_a_config_topic_says_who_ran_the_tasks(address, source, stopped, task, form):
+def test_the_output_form_is_detected_from_task_configs_in_the_config_topic(
+    address, source, stopped, task, form
+):
     group, stored = unique("g"), source | {"task.class": task, "tables": '["t"]'}
     entries = [
         config_store.connector_record("c", source),
@@ -91,7 +95,7 @@ def test_a_config_topic_says_who_ran_the_tasks(address, source, stopped, task, f
     assert form_in(LocalWorker(address, distributed(group))) == form
 
 
-def test_a_sink_is_known_by_its_commits_when_the_workers_folder_is_gone(
+def test_a_sinks_output_form_is_detected_from_commits_without_the_workers_folder(
     standalone, address, tmp_path
 ):
     topic, old = unique("t"), unique("old")

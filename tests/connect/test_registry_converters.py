@@ -20,6 +20,6 @@ def registry(tmp_path_factory):
 
 
 @pytest.mark.parametrize("name", ["Avro", "JsonSchema", "Protobuf"])
-def test_every_type_comes_back(registry, name):
+def test_every_type_round_trips(registry, name):
     data = converter(name, registry).encode(name, ROW_SCHEMA, ROW)
     assert converter(name, registry).decode(name, data)[1] == ROW

@@ -100,7 +100,7 @@ def test_avro_with_other_logical_types_and_a_wrong_default_is_read(registry, kin
 
 
 @pytest.mark.parametrize("name", ["Avro", "JsonSchema", "Protobuf"])
-def test_long_decimals_and_nulls_come_back(registry, name):
+def test_long_decimals_and_nulls_round_trip(registry, name):
     schema = Schema.struct({"d": Schema.decimal(0, 70), "n": Schema("string", True, "default")})
     value = {"d": Decimal("1" * 70), "n": None}
     both = converter(name, registry, ignore_default_for_nullables="true")

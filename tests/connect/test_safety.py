@@ -172,7 +172,7 @@ def test_the_workers_registry_login_does_not_follow_a_connectors_url():
         assert converter.config["basic.auth.user.info"] == expected
 
 
-def test_a_resolved_secret_is_in_no_answer_log_or_topic(address, tmp_path, caplog):
+def test_a_resolved_secret_is_in_no_response_log_or_topic(address, tmp_path, caplog):
     name, secret, seen = unique("secret"), "hunter2-hunter2", []
     (tmp_path / "secrets").mkdir()
     (tmp_path / "secrets" / "db").write_text(f"password={secret}\n")

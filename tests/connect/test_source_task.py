@@ -19,7 +19,7 @@ class Intending(Source):
 
 
 @pytest.mark.parametrize("exactly_once", ["disabled", "enabled"])
-def test_an_intent_outlives_a_start_that_fails(address, exactly_once):
+def test_a_stored_intent_offset_survives_a_failed_start(address, exactly_once):
     settings = distributed(unique("group")) | {"exactly.once.source.support": exactly_once}
     with LocalWorker(address, settings, [Intending]) as worker:
         worker.create("c", {"connector.class": "Intending"})

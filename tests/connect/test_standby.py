@@ -25,7 +25,7 @@ offset.storage.partitions = 1
 """
 
 
-def test_each_connector_has_one_member_and_stays_there(seed):
+def test_each_connector_is_assigned_to_one_member_and_stays_with_it(seed):
     chance, members = random.Random(seed), {}
     for _ in range(300):
         if members.pop(member := chance.choice("vwxyz"), None) is None:

@@ -221,7 +221,7 @@ class Script:
 
 
 @pytest.mark.usefixtures("java")
-def test_one_script_gets_the_same_answers_and_ours_takes_over_from_java(node, tmp_path):
+def test_one_script_gets_the_same_responses_and_ours_takes_over_from_java(node, tmp_path):
     source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
 
     def add_and_wait(word):

@@ -65,7 +65,7 @@ def test_unusual_acls_are_stored_and_deleted_one_at_a_time(api):
         assert api.request("delete_acl", left.pop(0))[0] == 200
 
 
-def test_deleting_the_offsets_topic_says_what_groups_lose(api):
+def test_deleting_the_offsets_topic_warns_of_what_groups_lose(api):
     api("create_topic", name="orders")
     api("reset_offsets", name="billing", offsets=[["orders", 0, 0]])
     assert api("count_records", name="orders")["text"] == "0 records"

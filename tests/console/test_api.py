@@ -100,7 +100,7 @@ def test_pages_give_each_record_once(api):
     assert "not a position" in api.error("records", topic="numbers", **{"from": "soon"})
 
 
-def test_a_time_range_has_every_record_beside_a_wrong_clock(api, broker):
+def test_a_time_range_has_every_record_despite_out_of_order_timestamps(api, broker):
     broker.create_topic("clocks", 1)
     with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
         for hour in (9, 30, 1, 10, 11):
@@ -220,7 +220,7 @@ def test_sql_is_confined(api, tmp_path):
         {"Host": "other.example", "Origin": "http://other.example"},
     ],
 )
-def test_foreign_pages_are_refused(api, headers):
+def test_requests_from_other_web_pages_are_refused(api, headers):
     assert api.request("topics", headers=headers)[0] == 403
 
 
@@ -291,7 +291,7 @@ def test_streams_is_reached_over_tls_with_a_login(broker, tmp_path):
         assert "refuses the login" in api("streams")["instances"][1]["error"]
 
 
-def test_other_addresses_need_a_login(broker):
+def test_a_non_loopback_address_needs_a_login(broker):
     command = [*PROGRAM, "console", "-b", broker.bootstrap_servers, "--host", "0.0.0.0"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120)
     assert done.returncode == 7
@@ -332,7 +332,7 @@ def test_every_file_of_the_page_is_served(api):
 
 
 @pytest.mark.parametrize(("start", "sign"), [("", 1), ("beginning", -1)])
-def test_a_search_is_in_order_beside_a_busy_partition(api, broker, start, sign):
+def test_search_results_stay_in_time_order_with_a_busy_partition(api, broker, start, sign):
     topic = f"busy{sign}"
     broker.create_topic(topic, 2)
     rows = [(n, 0, b"hit") for n in range(9)] + [(10, 1, b"hit")]
@@ -389,6 +389,6 @@ def test_a_reset_config_falls_back_to_the_brokers_value(api):
 @pytest.mark.interop
 @pytest.mark.parametrize("broker", ["kafka"], indirect=True)
 @pytest.mark.depends_on_broker
-def test_a_refused_login_is_said(broker, stores):
+def test_a_refused_login_is_reported_in_the_status(broker, stores):
     with console_with(login(broker, stores, "PLAIN", user="nobody")) as refused:
         assert "Invalid username or password" in eventually(lambda: refused("status")["error"])

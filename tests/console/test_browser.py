@@ -128,7 +128,7 @@ def test_a_topic_from_creation_to_deletion(page, served):
     page.picture("topics")
 
 
-def test_errors_are_words(page):
+def test_errors_are_shown_as_sentences_and_not_as_codes(page):
     page.open("topics")
     page.click("Create topic")
     page.fill(topic="orders")
@@ -149,7 +149,7 @@ def test_tables_sort_and_stay_sorted(page):
     assert page.column(1) == sorted(page.column(1), reverse=True)
 
 
-def test_a_change_that_deletes_asks_first(page, served, cluster):
+def test_a_config_change_that_deletes_records_needs_confirmation(page, served, cluster):
     served("create_topic", name="ledger", partitions=1, configs={"retention.ms": "-1"})
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         for days in (400, 30, 0):
@@ -314,7 +314,7 @@ def test_a_reset_has_a_preview(page, served):
     eventually(lambda: "billing" not in [group["name"] for group in served("groups")])
 
 
-def test_dead_letters_go_back(page, cluster):
+def test_dead_letters_are_sent_back_to_their_topic(page, cluster):
     cluster.create_topic("rejects", 1)
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         reason = {"__dlq.errors.topic": b"out", "__dlq.errors.exception.message": MARKUP.encode()}
@@ -355,7 +355,7 @@ def test_a_bookmarked_dashboard_refreshes(page):
     page.picture("sql")
 
 
-def test_pages_turn_and_a_long_table_shows_more(page, cluster):
+def test_records_are_paginated_and_a_long_table_shows_more_rows(page, cluster):
     cluster.create_topic("long", 1)
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         for n in range(520):
@@ -483,7 +483,7 @@ def test_a_topology_has_rates(page, cluster, ports, tmp_path):
         page.picture("streams")
 
 
-def test_a_failover_is_seen(page, cluster, served):
+def test_a_failover_is_shown(page, cluster, served):
     served("create_topic", name="logs", partitions=3, replicas=1)
     for partition in range(3):
         served("produce", name="logs", value='{"n": 1}', partition=partition)
@@ -515,7 +515,7 @@ def test_a_failover_is_seen(page, cluster, served):
     page.shows("3 of 3")
 
 
-def test_an_unreachable_cluster_is_said(driver):
+def test_an_unreachable_cluster_is_reported(driver):
     with Cluster(1) as gone, console(gone.bootstrap_servers, "--read-only") as served:
         page = Page(driver, served.url)
         page.open("topics")
@@ -527,7 +527,7 @@ def test_an_unreachable_cluster_is_said(driver):
         driver.get("about:blank")
 
 
-def test_schemas(driver, schema_registry):
+def test_schema_pages_are_shown_with_markup_escaped(driver, schema_registry):
     registry, fields = RegistryClient(schema_registry.url), [{"name": "id", "type": "long"}]
     for more in ([], [{"name": "note", "type": "string", "default": "", "doc": MARKUP}]):
         schema = json.dumps({"type": "record", "name": "Order", "fields": fields + more})

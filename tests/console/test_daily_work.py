@@ -89,7 +89,7 @@ def test_payloads_are_listed_filtered_and_downloaded(page, api, tmp_path):
     assert [json.loads(line)["value"] for line in lines] == ORDERS[:900:2]
 
 
-def test_a_search_shows_progress_stops_and_goes_on(page):
+def test_a_search_shows_progress_stops_and_resumes(page):
     page.open("topics/orders?columns=n")
     page.shows("1199", "tbody")
     page.driver.execute_script(SLOW_SEARCH)
@@ -128,7 +128,7 @@ def test_latin_1_can_be_chosen(page):
     page.shows("ÿ", "tbody")
 
 
-def test_a_query_over_the_last_records_says_so(page):
+def test_a_query_over_only_the_last_records_shows_a_notice(page):
     page.open("topics/notes")
     page.click("Query with SQL")
     page.shows("This covers only the last 1,000 records.")

@@ -79,7 +79,7 @@ def terminal(broker, monkeypatch, capsys):
         ("groups delete billing", "Delete billing with all offsets?"),
     ],
 )
-def test_a_terminal_is_asked_and_no_changes_nothing(broker, terminal, line, said):
+def test_declining_the_terminal_prompt_leaves_the_configs_unchanged(broker, terminal, line, said):
     printed = terminal(line)
     assert said in (printed or "")
     assert "ledger will keep records for 1 hour" not in printed
@@ -89,7 +89,7 @@ def test_a_terminal_is_asked_and_no_changes_nothing(broker, terminal, line, said
     assert kept == ["-1", "-1", "delete"]
 
 
-def test_only_a_change_that_can_delete_asks(broker, terminal):
+def test_only_a_change_that_can_delete_records_prompts_for_confirmation(broker, terminal):
     broker.create_topic("free", 1)
     assert terminal("topics alter free --set retention.ms=999999999999") is None
     assert terminal("topics alter free --set max.message.bytes=5000") is None
@@ -103,7 +103,7 @@ def test_only_a_change_that_can_delete_asks(broker, terminal):
 @pytest.mark.parametrize(
     "line", ["purge twice", "delete twice", "alter twice --set retention.ms=5"]
 )
-def test_a_yes_is_not_for_a_newer_topic_of_the_same_name(broker, terminal, monkeypatch, line):
+def test_a_confirmation_does_not_apply_to_a_recreated_topic(broker, terminal, monkeypatch, line):
     def create():
         broker.create_topic("twice", 1)
         with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:

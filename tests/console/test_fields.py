@@ -23,7 +23,7 @@ ORDER = {"n": 200, "items": [{"sku": 'a "NaN"'}], "first name": "Ann", "a[0]": 1
         ("items[1]", None),
     ],
 )
-def test_a_field_is_found_whatever_the_others_hold(path, shown, other):
+def test_a_field_is_found_whatever_the_other_fields_hold(path, shown, other):
     assert field(json.dumps(ORDER | {"other": other}), path) == shown
 
 

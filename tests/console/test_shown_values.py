@@ -33,7 +33,7 @@ SECRETS = {
 OPEN = {"key.converter": "json", "pk.mode": "record_key", "a.password": "${env:PASSWORD}"}
 
 
-def test_secrets_are_hidden_and_come_back():
+def test_secrets_are_masked_and_restored_on_saving():
     stored = SECRETS | OPEN
     shown = masked(stored, {"declared"})
     assert "hunter2" not in str(shown)

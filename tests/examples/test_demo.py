@@ -20,7 +20,7 @@ DEMO_SECONDS = 1_500
 @pytest.mark.parametrize(
     "options", [["--limit", "20000"], *in_soak([])], ids=["some flights", "all flights"]
 )
-def test_the_demo_comes_to_its_end(options: list[str]) -> None:
+def test_the_demo_runs_to_completion(options: list[str]) -> None:
     command = [sys.executable, "-m", "examples.flights", *options]
     told = run(command, timeout=DEMO_SECONDS, directory=REPOSITORY)
     assert "The demo is complete" in told.stdout

@@ -25,7 +25,7 @@ def test_a_line_is_parsed_and_its_secrets_masked():
         ("2023-13-29 09:20:11", "None"),
     ],
 )
-def test_the_time_of_a_line(line, expected):
+def test_the_timestamp_of_a_log_line_is_parsed(line, expected):
     assert str(time_in(line)) == expected
 
 

@@ -65,7 +65,7 @@ def fuzz(name: str, directory: Path, *options: str) -> int:
 
 
 @pytest.mark.parametrize("name", MODULES)
-def test_a_few_thousand_inputs(name: str, seed: int, tmp_path: Path) -> None:
+def test_each_target_survives_a_few_thousand_inputs(name: str, seed: int, tmp_path: Path) -> None:
     runs = SHORT[name]
     every = str(SEEDS_APART[name])
     assert (
@@ -75,7 +75,7 @@ def test_a_few_thousand_inputs(name: str, seed: int, tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_a_million_inputs(seed: int, tmp_path: Path) -> None:
+def test_each_target_survives_a_million_inputs(seed: int, tmp_path: Path) -> None:
     total = 0
     for name in MODULES:
         directory = tmp_path / name

@@ -57,7 +57,7 @@ def dumped(tmp_path: Path, program: str, *expected: str) -> str:
     return log.read_text()
 
 
-def test_threads_tasks_and_what_the_program_says(tmp_path: Path) -> None:
+def test_the_dump_has_threads_tasks_and_the_programs_own_lines(tmp_path: Path) -> None:
     said = dumped(tmp_path, HEAD + TURNS, "end of the dump")
     assert "Current thread" in said or "Thread 0x" in said
     assert said.index("hread 0x") < said.index("barnabas.dump dump")
@@ -65,12 +65,12 @@ def test_threads_tasks_and_what_the_program_says(tmp_path: Path) -> None:
         assert line in said
 
 
-def test_a_loop_that_is_stuck_still_shows_where(tmp_path: Path) -> None:
+def test_a_stuck_event_loop_still_dumps_its_thread_stack(tmp_path: Path) -> None:
     said = dumped(tmp_path, HEAD + STUCK, "in stuck_for_ever", "in main")
     assert "barnabas.dump" not in said
 
 
-def test_the_stack_of_a_task_is_the_chain_of_what_it_waits_for() -> None:
+def test_the_stack_of_a_task_is_its_chain_of_awaits() -> None:
     async def inner() -> None:
         await asyncio.Event().wait()
 

@@ -104,7 +104,7 @@ def test_short_writes_are_continued(
     assert file.pread(99, 2) == b"abcdefghijklmnopqrst0123456789"
 
 
-def test_write_without_progress_ends(
+def test_a_write_without_progress_raises(
     disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (file,) = make_files(disk, tmp_path, 1)
@@ -131,7 +131,7 @@ def nowait(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("nowait")
-def test_cold_pages_and_strange_file_systems_decline(
+def test_pread_nowait_declines_uncached_pages_and_unsupported_file_systems(
     disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (file,) = make_files(disk, tmp_path, 1)
@@ -150,7 +150,7 @@ def test_cold_pages_and_strange_file_systems_decline(
 
 
 @pytest.mark.usefixtures("nowait")
-def test_a_large_read_sets_no_device_to_work(
+def test_a_large_pread_nowait_checks_the_page_cache_before_reading(
     disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (file,) = make_files(disk, tmp_path, 1)
@@ -177,7 +177,7 @@ def test_a_large_read_sets_no_device_to_work(
     assert file.pread_nowait(2 * ASKED_BYTES, size - ASKED_BYTES) is None
 
 
-def test_the_kernel_tells_what_it_holds(disk: HostDisk, tmp_path: Path) -> None:
+def test_is_warm_follows_the_kernels_page_cache(disk: HostDisk, tmp_path: Path) -> None:
     (file,) = make_files(disk, tmp_path, 1)
     file.pwritev([b"x" * (4 * ASKED_BYTES)], 0)
     assert page_cache.is_warm(file.fileno(), ASKED_BYTES, 0, file.size())
@@ -190,7 +190,7 @@ def test_the_kernel_tells_what_it_holds(disk: HostDisk, tmp_path: Path) -> None:
     assert page_cache.is_warm(file.fileno(), ASKED_BYTES, 0, file.size())
 
 
-def test_a_span_is_there_only_when_all_of_it_is_in_memory(
+def test_a_span_is_returned_only_when_all_its_pages_are_cached(
     disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("barnabas.host.files.file.SEEN_NS", 0)
@@ -204,7 +204,7 @@ def test_a_span_is_there_only_when_all_of_it_is_in_memory(
         assert (span is not None) is there, cached
 
 
-def test_of_who_reads_in_order_the_kernel_is_asked_about_more_than_the_next_bytes(
+def test_sequential_reads_share_one_page_cache_check_until_it_expires(
     disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     page, now, asked = page_cache.PAGE, [1], [0]
@@ -229,7 +229,7 @@ def test_of_who_reads_in_order_the_kernel_is_asked_about_more_than_the_next_byte
     assert file.span_nowait(page, 40 * page) is None
 
 
-def test_what_is_read_ahead_has_to_be_in_memory_too(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_read_ahead_range_must_be_cached_too(monkeypatch: pytest.MonkeyPatch) -> None:
     page, ahead = page_cache.PAGE, page_cache.AHEAD_BYTES
     size, cold = 10 * ahead, 5 * ahead
 
@@ -247,7 +247,7 @@ def test_what_is_read_ahead_has_to_be_in_memory_too(monkeypatch: pytest.MonkeyPa
     assert page_cache.whole_until(0, cold, cold) == cold
 
 
-def test_spans_leave_descriptors_for_others(
+def test_the_number_of_open_spans_is_bounded(
     disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(page_cache, "_cached_pages", lambda *_: 1)
@@ -271,7 +271,7 @@ def test_a_span_outlives_its_file(disk: HostDisk, tmp_path: Path) -> None:
     assert file.span_nowait(10, 0) is None
 
 
-def test_a_span_that_lost_its_end_says_so(disk: HostDisk, tmp_path: Path) -> None:
+def test_a_span_of_a_truncated_file_raises_eof_error(disk: HostDisk, tmp_path: Path) -> None:
     (file,) = make_files(disk, tmp_path, 1)
     file.pwritev([bytes(200)], 0)
     span = HostFileRegion(file.fileno(), 100, 50)
@@ -368,7 +368,9 @@ def test_removal_survives_a_race(
     assert os.listdir(tmp_path) == []
 
 
-def test_an_error_in_looking_for_a_file_is_not_its_absence(disk: HostDisk, tmp_path: Path) -> None:
+def test_exists_and_is_dir_raise_errors_other_than_not_found(
+    disk: HostDisk, tmp_path: Path
+) -> None:
     (loop := tmp_path / "loop").symlink_to(loop)
     for look in (disk.exists, disk.is_dir):
         with pytest.raises(OSError, match="loop"):

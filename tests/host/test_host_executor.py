@@ -45,7 +45,9 @@ def test_run_gives_results_and_errors(
     loop.run_until_complete(main())
 
 
-def test_done_runs_on_the_loop(loop: asyncio.AbstractEventLoop, executor: HostExecutor) -> None:
+def test_the_completion_callback_runs_on_the_loop_thread(
+    loop: asyncio.AbstractEventLoop, executor: HostExecutor
+) -> None:
     async def main() -> None:
         told: asyncio.Future[tuple[Any, Any, int]] = loop.create_future()
         executor.submit(lambda: 7, lambda r, e: told.set_result((r, e, threading.get_ident())))
@@ -54,7 +56,7 @@ def test_done_runs_on_the_loop(loop: asyncio.AbstractEventLoop, executor: HostEx
     loop.run_until_complete(main())
 
 
-def test_a_system_without_threads_left_costs_no_job(
+def test_no_job_is_lost_when_no_new_thread_can_start(
     loop: asyncio.AbstractEventLoop, executor: HostExecutor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def none_left(_: threading.Thread) -> None:

@@ -21,7 +21,7 @@ from barnabas.ports import Ports, Transport
 from tests.sim.streams import Recorder, Tidy
 
 
-def test_open_ports_gives_all_doors() -> None:
+def test_open_ports_gives_a_working_executor_and_disk_and_closes_twice() -> None:
     async def main(_stop: asyncio.Event) -> None:
         ports = open_ports(asyncio.get_running_loop(), threads=2)
         doors: Ports = ports
@@ -32,7 +32,7 @@ def test_open_ports_gives_all_doors() -> None:
     run(main)
 
 
-def test_clock() -> None:
+def test_the_clock_sleeps_and_fires_and_cancels_timers() -> None:
     async def main(_stop: asyncio.Event) -> None:
         clock = open_ports(asyncio.get_running_loop()).clock
         fired: list[str] = []
@@ -47,7 +47,7 @@ def test_clock() -> None:
     run(main)
 
 
-def test_random() -> None:
+def test_random_gives_bytes_and_bounded_integers() -> None:
     async def main(_stop: asyncio.Event) -> None:
         random = open_ports(asyncio.get_running_loop()).random
         assert len(random.bytes(16)) == 16
@@ -59,7 +59,7 @@ def test_random() -> None:
     run(main)
 
 
-def test_first_signal_asks_second_one_ends() -> None:
+def test_the_first_signal_requests_a_stop_and_the_second_interrupts() -> None:
     async def main(stop: asyncio.Event) -> str:
         assert not stop.is_set()
         os.kill(os.getpid(), signal.SIGTERM)
@@ -96,7 +96,7 @@ def test_plain_asyncio_without_uvloop(monkeypatch: pytest.MonkeyPatch) -> None:
     loop.close()
 
 
-def test_addresses() -> None:
+def test_socket_addresses_are_normalized_to_host_and_port() -> None:
     assert _address(None) == ("", 0)
     assert _address(("127.0.0.1", 5)) == ("127.0.0.1", 5)
     assert _address(("::ffff:127.0.0.1", 5, 0, 0)) == ("127.0.0.1", 5)
@@ -105,7 +105,7 @@ def test_addresses() -> None:
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
 @pytest.mark.parametrize("host", ["", "127.0.0.1"])
-def test_small_answers_leave_at_once(
+def test_tcp_nodelay_is_set_on_both_ends(
     host: str, factory: Callable[[], asyncio.AbstractEventLoop]
 ) -> None:
     """TCP_NODELAY on both ends; neither loop needs to be told."""
@@ -182,7 +182,7 @@ def test_nothing_is_written_to_the_descriptor_of_a_cancelled_connect() -> None:
 
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
-def test_bytes_come_together_when_they_are_expected_so(
+def test_expect_delays_delivery_until_that_many_bytes_have_arrived(
     factory: Callable[[], asyncio.AbstractEventLoop],
 ) -> None:
     async def main() -> None:
@@ -212,7 +212,7 @@ def test_bytes_come_together_when_they_are_expected_so(
 
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
-def test_who_expects_more_than_a_socket_holds_gets_it_in_parts(
+def test_expecting_more_than_the_socket_buffer_still_delivers_data(
     factory: Callable[[], asyncio.AbstractEventLoop],
 ) -> None:
     async def main() -> None:
@@ -234,7 +234,7 @@ def test_who_expects_more_than_a_socket_holds_gets_it_in_parts(
 
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
-def test_bytes_of_files_keep_their_place_among_others(
+def test_file_regions_and_other_writes_are_sent_in_order(
     factory: Callable[[], asyncio.AbstractEventLoop], tmp_path: Path
 ) -> None:
     """More than a socket takes at once: the rest follows, and what is written behind it."""
@@ -269,7 +269,7 @@ def test_bytes_of_files_keep_their_place_among_others(
 
 
 @pytest.mark.parametrize("factory", [new_event_loop, asyncio.new_event_loop])
-def test_bytes_of_a_file_do_not_overtake_what_waits(
+def test_a_file_region_does_not_overtake_buffered_writes(
     factory: Callable[[], asyncio.AbstractEventLoop], tmp_path: Path
 ) -> None:
     """The transport holds older bytes, though the socket has room again."""
@@ -303,7 +303,7 @@ def test_bytes_of_a_file_do_not_overtake_what_waits(
         runner.run(main())
 
 
-def test_ipv6_and_both_at_once() -> None:
+def test_ipv6_and_dual_stack_listeners_accept_connections() -> None:
     async def main(_stop: asyncio.Event) -> None:
         network = Tidy(HostNetwork(asyncio.get_running_loop()))
         asked = [
@@ -323,7 +323,7 @@ def test_ipv6_and_both_at_once() -> None:
     run(main)
 
 
-def test_name_means_ipv4_first() -> None:
+def test_listening_on_a_host_name_prefers_ipv4() -> None:
     async def main(_stop: asyncio.Event) -> None:
         network = HostNetwork(asyncio.get_running_loop())
         listener = await network.listen("localhost", 0, Recorder)
@@ -335,7 +335,7 @@ def test_name_means_ipv4_first() -> None:
 
 @pytest.mark.parametrize("make_loop", [new_event_loop, asyncio.new_event_loop])
 @pytest.mark.parametrize("host", ["a..b", "x" * 64 + ".org"])
-def test_what_no_host_can_be_called_is_an_address_that_is_unknown(
+def test_an_invalid_host_name_raises_gaierror(
     make_loop: Callable[[], asyncio.AbstractEventLoop], host: str
 ) -> None:
     async def main() -> None:

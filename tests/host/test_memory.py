@@ -10,7 +10,9 @@ import pytest
 from barnabas.host.system import memory
 
 
-def test_seldom_while_much_is_made(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_relax_gc_raises_the_threshold_only_in_our_own_process(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     before = gc.get_threshold()
     try:
         memory.relax_gc(True)
@@ -25,7 +27,7 @@ def test_seldom_while_much_is_made(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("resize", [memory.resize, memory.resize_clear])
-def test_bytes_stay_where_there_is_more_room(resize: Callable[[bytearray, int], object]) -> None:
+def test_resizing_a_buffer_keeps_its_bytes(resize: Callable[[bytearray, int], object]) -> None:
     data = bytearray(b"here")
     for size in (5, 100_000, 9_000_000):
         resize(data, size)

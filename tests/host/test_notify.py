@@ -17,7 +17,7 @@ async def told(channel: socket.socket) -> str:
 
 
 @pytest.mark.parametrize("abstract", [False, True])
-def test_ready_alive_and_stopping(tmp_path: Path, abstract: bool) -> None:
+def test_ready_watchdog_and_stopping_are_sent(tmp_path: Path, abstract: bool) -> None:
     path = str(tmp_path / "notify")
 
     async def main() -> None:
@@ -41,7 +41,7 @@ def test_ready_alive_and_stopping(tmp_path: Path, abstract: bool) -> None:
     asyncio.run(main())
 
 
-def test_without_a_service_manager_nothing_is_told() -> None:
+def test_without_a_service_manager_no_notification_is_sent() -> None:
     async def main() -> None:
         manager = ServiceManager({"WATCHDOG_USEC": "1000"}, asyncio.get_running_loop())
         manager.ready()
@@ -50,7 +50,7 @@ def test_without_a_service_manager_nothing_is_told() -> None:
     asyncio.run(main())
 
 
-def test_a_service_manager_that_is_gone_is_a_line_in_the_log(
+def test_a_service_manager_that_is_gone_is_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:

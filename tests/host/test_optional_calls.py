@@ -21,7 +21,7 @@ def refusing(number):
 
 
 @REFUSALS
-def test_reads_do_without_preadv2_and_sendfile(tmp_path, monkeypatch, number):
+def test_reads_work_without_preadv2_and_sendfile(tmp_path, monkeypatch, number):
     file = HostDisk().open(f"{tmp_path}/log", create=True)
     file.pwritev([b"abc"], 0)
     monkeypatch.setattr("barnabas.host.files.file._RWF_NOWAIT", 8)
@@ -33,7 +33,7 @@ def test_reads_do_without_preadv2_and_sendfile(tmp_path, monkeypatch, number):
 
 
 @REFUSALS
-def test_the_lock_does_without_open_file_description_locks(tmp_path, monkeypatch, number):
+def test_the_lock_works_without_open_file_description_locks(tmp_path, monkeypatch, number):
     locked = []
     monkeypatch.setattr(fcntl, "fcntl", refusing(number))
     monkeypatch.setattr(fcntl, "lockf", lambda _fd, how: locked.append(how))

@@ -97,7 +97,7 @@ def run(processes: int, path: Path, test: Callable[[PoolDriver], Awaitable[None]
     return asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
 
 
-def test_every_call_is_told_of_once(tmp_path: Path) -> None:
+def test_every_call_runs_and_is_reported_once(tmp_path: Path) -> None:
     async def test(driver: PoolDriver) -> None:
         os.mkfifo(driver.path + ".fifo")
         driver.submit(range(1_000), {0: "meet", 1: "meet"})
@@ -120,7 +120,7 @@ def test_one_process_calls_in_order(tmp_path: Path) -> None:
     assert list(driver.told) == list(range(1_000))
 
 
-def test_errors_are_those_of_their_calls(tmp_path: Path) -> None:
+def test_each_error_is_reported_for_the_call_that_raised_it(tmp_path: Path) -> None:
     what = {7: "fail", 8: "local", 150: "stubborn", 151: "fail", 299: "exit"}
 
     async def test(driver: PoolDriver) -> None:
@@ -140,7 +140,7 @@ def test_errors_are_those_of_their_calls(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_process_that_dies_takes_no_other_call_along(tmp_path: Path) -> None:
+def test_a_process_that_dies_fails_only_the_call_that_it_was_running(tmp_path: Path) -> None:
     what = {40: "die", 41: "die", 400: "die", 777: "fail"}
 
     async def test(driver: PoolDriver) -> None:
@@ -173,7 +173,7 @@ def test_a_process_that_is_killed_with_nothing_to_do_is_replaced(tmp_path: Path)
     assert len({pid for pid, _ in driver.calls()}) == 2
 
 
-def test_what_no_process_has_is_given_back(tmp_path: Path) -> None:
+def test_withdraw_returns_calls_not_yet_sent_to_a_process(tmp_path: Path) -> None:
     async def test(driver: PoolDriver) -> None:
         driver.submit(range(1_000))
         back = driver.pool.withdraw(range(500, 2_000))
@@ -208,7 +208,7 @@ def lost(_argument: object) -> None:
     """Never called."""
 
 
-def test_a_function_that_cannot_go_over_is_an_error_at_once() -> None:
+def test_an_unpicklable_function_fails_when_the_pool_opens() -> None:
     async def main(function: Any) -> None:
         pool = ProcessPool(asyncio.get_running_loop(), 1, function, lambda *_: None)
         try:
@@ -236,7 +236,7 @@ def not_here() -> None:
     raise LookupError("not here")
 
 
-def test_chunks_are_as_long_as_their_time_and_their_share() -> None:
+def test_chunk_size_follows_call_duration_and_each_process_share() -> None:
     pace = Pace()
     assert (pace.size(1_000, 2), pace.ahead) == (1, 1)  # nothing is known
     pace.learn(1, 0.001)

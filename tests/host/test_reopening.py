@@ -148,7 +148,9 @@ def test_a_lock_and_a_failed_sync_follow_their_directory():
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [Seed, ClusterSeed])
 @pytest.mark.parametrize("number", [*range(3), *in_soak(*range(3, 40))])
-def test_nodes_keep_their_promises_under_windows_rules(monkeypatch, seed, kind, number):
+def test_simulated_nodes_keep_their_invariants_under_windows_file_rules(
+    monkeypatch, seed, kind, number
+):
     swarm = FaultPlan.swarm
     monkeypatch.setattr(FaultPlan, "swarm", lambda pick: replace(swarm(pick), windows_disks=True))
     assert kind(seed + number).execute() == []

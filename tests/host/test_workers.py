@@ -82,7 +82,7 @@ async def finish(
     return items, await ended
 
 
-def test_a_sandbox_that_refuses_another_priority_does_not_keep_it_from_its_work(
+def test_a_worker_runs_when_a_sandbox_refuses_to_change_its_priority(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "sitecustomize.py").write_text(
@@ -115,7 +115,7 @@ def test_two_jobs_at_once_have_two_processes() -> None:
     with_executor(act)
 
 
-def test_the_bench_has_the_disk(tmp_path: Path) -> None:
+def test_a_job_can_write_to_the_disk(tmp_path: Path) -> None:
     path = tmp_path / "file"
 
     async def act(executor: HostExecutor) -> None:
@@ -125,7 +125,7 @@ def test_the_bench_has_the_disk(tmp_path: Path) -> None:
     assert path.read_bytes() == b"written"
 
 
-def test_an_error_arrives_as_it_was_raised_and_the_process_goes_on() -> None:
+def test_a_jobs_error_arrives_unchanged_and_the_next_job_runs() -> None:
     async def act(executor: HostExecutor) -> None:
         items, error = await finish(executor, fail)
         assert items == [1]
@@ -156,7 +156,7 @@ def test_a_cancelled_job_ends_and_the_next_has_a_new_process() -> None:
     with_executor(act)
 
 
-def test_a_process_that_is_killed_is_said_to_be_lost() -> None:
+def test_a_killed_process_is_reported_as_lost() -> None:
     async def act(executor: HostExecutor) -> None:
         loop = asyncio.get_running_loop()
         ended: asyncio.Future[BaseException | None] = loop.create_future()
@@ -190,7 +190,7 @@ class FakeTime:
         self.slept += seconds
 
 
-def test_a_job_is_held_to_its_pace(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_job_is_throttled_to_its_byte_rate(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = FakeTime()
     monkeypatch.setattr(worker_main, "time", clock)
     bench = worker_main.WorkerBench(HostDisk(), 1000.0, Parent(os.getppid()))

@@ -72,7 +72,7 @@ def test_a_request_without_a_response_is_in_flight(broker, settings, topic):
         assert producer.metrics().value("record_send_total") == 0
 
 
-def test_the_lag_is_the_backlog_and_leaves_with_its_partition(settings, topic):
+def test_lag_equals_the_backlog_and_is_removed_when_the_partition_is_unassigned(settings, topic):
     fill(settings, topic, [b"x"] * 30, partition=0)
     fill(settings, topic, [b"x"] * 12, partition=1)
     with sync.Consumer(topic, settings | EARLIEST, group_id=topic, enable_auto_commit=False) as c:

@@ -59,7 +59,7 @@ def in_order(samples):
     return sorted((name, sorted(labels.items()), value) for name, labels, value in samples)
 
 
-def test_a_value_is_found_by_the_end_of_its_name_and_summed():
+def test_a_value_is_found_by_name_suffix_and_summed():
     found = Metrics([Sample("a_lag", {"p": p}, 10 + p) for p in (0, 1)] + [Sample("b_lag", {}, 1)])
     assert (found.value("a_lag"), found.value("lag", p=1), found.value("b_lag")) == (21, 11, 1)
     for name, text in [("lag", "a_lag or b_lag"), ("ag", "no sample")]:
@@ -69,7 +69,7 @@ def test_a_value_is_found_by_the_end_of_its_name_and_summed():
 
 
 @pytest.mark.parametrize("name", ['a"} 1\nfake{b="', "back\\n", "é ☃\r", ""])
-def test_users_text_stays_in_its_label(name):
+def test_any_text_in_a_label_value_survives_export_and_parsing(name):
     found = barnabas.Consumer(client_id="c", group_id=name or None).metrics()
     assert parsed(found).samples == found.samples
     assert {each.labels["group_id"] for each in found.samples} == {name}
@@ -79,7 +79,7 @@ def test_a_lone_surrogate_does_not_break_a_scrape():
     assert b"udcff" in Metrics([Sample("a", {"file": "\udcff"}, 1)]).encode()
 
 
-def test_clients_with_one_id_stay_apart():
+def test_clients_with_the_same_id_have_separate_series():
     found = parsed(collect(*(barnabas.Producer() for _ in range(3))))
     assert [each.labels.get("duplicate") for each in found.samples if each.name == SENT] == [
         None,
@@ -92,12 +92,12 @@ def test_clients_with_one_id_stay_apart():
 @pytest.mark.parametrize(
     "wrong", [9400, [Part()], barnabas.Producer], ids=["port", "list", "class"]
 )
-def test_what_is_no_part_is_refused_at_once(wrong):
+def test_serve_refuses_an_object_without_metrics(wrong):
     with pytest.raises(TypeError, match="metrics"):
         serve(wrong, port=0)
 
 
-def test_the_port_serves_the_present_values_and_nothing_else(caplog):
+def test_the_port_serves_current_values_and_refuses_other_paths_and_hosts(caplog):
     part = Part(Sample("a", {}, 1))
     with serve(part, port=0) as server:
         assert scrape(server.url).value("a") == 1
@@ -122,7 +122,7 @@ def test_opentelemetry_gets_what_prometheus_gets(settings, topic, reader, provid
         assert (SENT, [("client_id", "barnabas")], 7) in exported(reader)
 
 
-def test_series_come_and_go_and_a_part_is_read_once_a_collection(reader, provider):
+def test_series_follow_the_samples_and_each_part_is_read_once_per_collection(reader, provider):
     first, second = Part(), Part(Sample("own_total", {}, 1))
     instrument(first, meter_provider=provider)
     assert exported(reader) == []
@@ -203,14 +203,14 @@ def test_the_global_provider_may_be_set_between_two_calls(reader, provider, monk
 
 
 @pytest.mark.parametrize("number", range(2))
-def test_a_program_of_the_page_runs(broker, topic, number, monkeypatch):
+def test_the_programs_in_the_docs_run(broker, topic, number, monkeypatch):
     monkeypatch.setattr(exporters, "_instruments", {})
     code = PROGRAMS[number].replace("localhost:9092", broker.bootstrap_servers)
     code = re.sub("orders|visits", topic, code)
     exec(code.replace("port=9400", "port=0"), {"__name__": "__main__"})
 
 
-def test_the_page_lists_every_metric():
+def test_the_docs_list_every_metric():
     listed, prefix = {}, ""
     for given, name, text in re.findall(r"(?m)^\| (?:`(\w+)` )?\| `(\w+)` \| (.*) \|$", PAGE):
         prefix = given or prefix

@@ -25,7 +25,7 @@ def test_a_quantile_is_off_by_a_bucket_at_most(ns: int) -> None:
         assert ns / 1.2 <= quantile_ns(times.counts, share) <= ns * 1.2
 
 
-def test_quantiles_keep_their_order_and_know_nothing_of_nothing() -> None:
+def test_quantiles_are_ordered_and_zero_without_samples() -> None:
     times = Times()
     for number in range(1, 1001):
         times.add(number * 1_000_000)
@@ -35,13 +35,13 @@ def test_quantiles_keep_their_order_and_know_nothing_of_nothing() -> None:
     assert quantile_ns([0] * BUCKETS, 0.99) == 0.0
 
 
-def test_what_is_longer_than_every_bucket_counts_as_the_longest() -> None:
+def test_a_duration_above_every_bucket_counts_as_the_last_bound() -> None:
     times = Times()
     times.add(10 * BOUNDS_NS[-1])
     assert quantile_ns(times.counts, 0.5) == BOUNDS_NS[-1]
 
 
-def test_recent_forgets_what_is_two_windows_old() -> None:
+def test_recent_drops_durations_that_are_two_windows_old() -> None:
     times = Times()
     times.recent(0)
     times.add(1_000_000)

@@ -26,7 +26,7 @@ def show(bug: Bug, place: Path) -> None:
 
 
 @pytest.mark.parametrize("bug", BUGS, ids=[bug.name for bug in BUGS])
-def test_its_change_fits_once_and_its_tests_are_there(bug: Bug) -> None:
+def test_each_bugs_patch_applies_and_its_named_tests_exist(bug: Bug) -> None:
     ast.parse(patched(bug))
     for test in bug.caught_by:
         path, _, function = test.partition("::")
@@ -35,7 +35,7 @@ def test_its_change_fits_once_and_its_tests_are_there(bug: Bug) -> None:
         ), test
 
 
-def test_names_say_which() -> None:
+def test_bug_names_are_unique() -> None:
     assert [name for name, count in Counter(bug.name for bug in BUGS).items() if count > 1] == []
     assert len(BUGS) >= 100
 

@@ -58,7 +58,7 @@ class Stage:
         ([50, 60, 150, 120, 110, 130, 110, 120, 130], True),
     ],
 )
-def test_a_warm_up_ends_when_it_brings_no_progress(values, steady) -> None:
+def test_a_warm_up_ends_when_results_stop_improving(values, steady) -> None:
     assert summary.is_steady(values) is steady
     assert summary.is_steady([1 / each for each in values], lower_is_better=True) is steady
 
@@ -77,7 +77,7 @@ def test_a_win_needs_every_round_and_a_margin(ours, peer, value, tie) -> None:
     assert summary.ratio(peer, ours) == (pytest.approx(1 / value), tie)
 
 
-def test_sides_warm_up_and_then_take_turns() -> None:
+def test_sides_warm_up_and_then_alternate() -> None:
     stage = Stage()
     sides = {
         "a": stage.side("a", [10, 10, 10, 1, 2, 3, 4, 5]),
@@ -121,7 +121,7 @@ def test_a_failed_row_has_no_figure_and_the_next_one_is_stored() -> None:
     assert stage.saved == [1]
 
 
-def test_pages_show_what_was_stored_and_nothing_else(tmp_path: Path) -> None:
+def test_pages_show_only_the_stored_results(tmp_path: Path) -> None:
     columns = [
         Column("synced", [400, 500, 612.3], [], steady=True),
         Column("cached", [900, 2_000, 2_100], [], steady=True),

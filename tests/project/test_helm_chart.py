@@ -94,7 +94,7 @@ def validate(manifests: list[Manifest], version: str, folder: Path) -> subproces
 
 
 @pytest.mark.parametrize("name", VALUES)
-def test_it_lints_and_each_node_accepts_its_settings(name: str) -> None:
+def test_the_chart_lints_and_each_node_accepts_its_settings(name: str) -> None:
     done = helm("lint", "--strict", CHART, values=VALUES[name])
     assert done.returncode == 0, done.stdout + done.stderr
     release = Release(VALUES[name])
@@ -129,11 +129,11 @@ def test_the_schemas_catch_a_misspelled_field(tmp_path: Path) -> None:
     assert "readynessProbe" in done.stdout + done.stderr
 
 
-def test_nothing_is_random() -> None:
+def test_rendering_is_deterministic() -> None:
     assert Release(VALUES["everything"]).text == Release(VALUES["everything"]).text
 
 
-def test_more_nodes_restart_nothing_and_keep_the_voters() -> None:
+def test_adding_nodes_restarts_no_pod_and_keeps_the_voters() -> None:
     three, five = Release(EXTERNAL), Release({**EXTERNAL, "replicas": 5})
     assert {**nodes(three)["spec"], "replicas": 5} == nodes(five)["spec"]
     assert settings(three, 2) == settings(five, 2)
@@ -143,7 +143,7 @@ def test_more_nodes_restart_nothing_and_keep_the_voters() -> None:
     assert "kafka-4.example.com" in five.one("Certificate")["spec"]["dnsNames"]
 
 
-def test_other_voters_change_a_field_that_kubernetes_does_not_let_change() -> None:
+def test_changing_the_voter_count_changes_the_immutable_selector() -> None:
     three, five = (Release({"replicas": 5, "voters": voters}) for voters in (3, 5))
     assert nodes(three)["spec"]["selector"] != nodes(five)["spec"]["selector"]
     assert three.all("ConfigMap")[0]["metadata"] != five.all("ConfigMap")[0]["metadata"]

@@ -83,12 +83,12 @@ def login(mechanism, user, password):
 @pytest.mark.parametrize(
     "scenario", [scenarios.keeps_its_records, scenarios.serves_the_registry_and_the_console]
 )
-def test_the_image(scenario, network, start):
+def test_image_scenarios_pass(scenario, network, start):
     scenario(network, start)
 
 
 @pytest.mark.parametrize("name", POSTED)
-def test_a_posted_service(name, network, start, tmp_path):
+def test_a_published_compose_service_runs_or_is_refused(name, network, start, tmp_path):
     facts, services = POSTED[name], []
     for host, environment in environments(facts).items():
         service = {"hostname": host, "environment": environment, "volumes": []}
@@ -169,7 +169,7 @@ def test_bitnamis_logins(on_zookeeper, network, start, tmp_path):
     assert ("the variables give bob" in log, "the variables give ada" in log) == (True, False)
 
 
-def test_a_jaas_file(network, start, tmp_path):
+def test_logins_from_a_jaas_file_are_enforced(network, start, tmp_path):
     start_zookeeper(network, tmp_path)
     jaas = """KafkaServer { // the node's login, and the users
       org.apache.kafka.common.security.plain.PlainLoginModule required
@@ -268,7 +268,7 @@ def test_bitnamis_init_scripts_run_once(network, start, tmp_path):
     assert node.healthy().log.splitlines().count("ran") == 1
 
 
-def test_without_logins_the_registry_and_the_console_stay_inside(network, start):
+def test_without_logins_the_registry_and_console_listen_only_inside_the_container(network, start):
     node = start({"command": "--registry --console"}).healthy()
     for port in (8081, 8080):
         eventually(lambda port=port: not network.attempt("nc", "-z", "localhost", port).returncode)
@@ -276,7 +276,7 @@ def test_without_logins_the_registry_and_the_console_stay_inside(network, start)
     assert node.log.count("listens only inside the container") == 2
 
 
-def test_other_commands(start):
+def test_a_system_command_runs_and_an_unknown_one_fails(start):
     assert start({"command": "sleep 600"}).healthy()
     unknown = start({"command": "redpanda start --smp 1"})
     assert unknown.exit_code() != 0

@@ -22,7 +22,9 @@ GIT = {"url": "https://example.org/b.git", "vcs_info": {"vcs": "git", "commit_id
         ({}, "starlette>="),
     ],
 )
-def test_outside_a_clone_and_without_an_active_environment(origin, wanted, monkeypatch, tmp_path):
+def test_the_install_hint_names_the_origin_outside_a_clone_and_a_virtualenv(
+    origin, wanted, monkeypatch, tmp_path
+):
     requires = metadata.requires("barnabas")
     installed = SimpleNamespace(read_text=lambda _: json.dumps(origin), requires=requires)
     monkeypatch.setattr(extras, "__file__", str(tmp_path / "lib/barnabas/extras.py"))

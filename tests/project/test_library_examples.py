@@ -33,14 +33,14 @@ SERIALIZATION = dict(examples(exported(serialization)))
 
 
 @pytest.mark.parametrize("name", CONNECT)
-def test_connect(name: str) -> None:
+def test_connect_examples_run(name: str) -> None:
     context = connect.SinkContext if name == "SinkContext" else connect.SourceContext
     names = exported(connect, testing) | {"context": context("test"), "__name__": __name__}
     for each in ("Source", "Sink", name):  # The harnesses run the classes of the first two.
         exec(compile(CONNECT[each], each, "exec"), names)
 
 
-def test_serialization() -> None:
+def test_serialization_examples_run() -> None:
     with unchecked_registry() as registry:
         given = {"url": registry.url, "uuid": uuid, "StringValue": StringValue}
         for name, code in SERIALIZATION.items():

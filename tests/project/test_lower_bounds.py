@@ -88,7 +88,7 @@ def run_on(pins, tests, folder):
     assert subprocess.call(command, cwd=REPOSITORY, env=env) == 0
 
 
-def test_the_package_and_its_extras(tmp_path):
+def test_the_package_and_its_extras_work_at_their_lowest_versions(tmp_path):
     listed = [text for name, texts in EXTRAS.items() if name not in ALONE for text in texts]
     # The SDK reads the spans in the tests, and must be of the API's release.
     listed += [text.replace("-api", "-sdk") for text in EXTRAS["traces"]]
@@ -96,5 +96,5 @@ def test_the_package_and_its_extras(tmp_path):
 
 
 @pytest.mark.parametrize("extra", ALONE)
-def test_an_extra_alone(extra, tmp_path):
+def test_a_separately_installed_extra_works_at_its_lowest_versions(extra, tmp_path):
     run_on(lowest(EXTRAS[extra]), ALONE[extra], tmp_path)

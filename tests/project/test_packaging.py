@@ -45,12 +45,12 @@ def test_the_commands_and_their_options_exist(words: list[str]) -> None:
     assert {word for word in words[2:] if word.startswith("-")} <= known | {"--"}
 
 
-def test_what_cannot_start_is_not_started_again() -> None:
+def test_systemd_does_not_restart_after_a_startup_failure() -> None:
     codes = {int(code) for code in settings("RestartPreventExitStatus")[0].split()}
     assert codes == {Exit.USAGE, Exit.NOT_FOUND, Exit.CANNOT_START}
 
 
-def test_the_unit_grants_what_a_node_needs_of_what_it_takes_away() -> None:
+def test_the_units_syscall_filter_allows_the_calls_that_a_node_needs() -> None:
     """Seen with strace: of `@privileged` and `@resources` a node with compaction needs these."""
     assert "~@privileged @resources" in settings("SystemCallFilter")
     assert set(settings("SystemCallFilter")[-1].split()) == {

@@ -5,7 +5,7 @@ import json
 from tests.project.public_api import MODULES, SNAPSHOT, public_api
 
 
-def test_nothing_of_the_last_release_is_gone(tmp_path):
+def test_no_public_name_of_the_last_release_is_gone(tmp_path):
     released = json.loads(SNAPSHOT.read_text())
     now, broken = public_api(released, tmp_path), []
     assert [path for path in MODULES if not released[path]] == []

@@ -109,7 +109,7 @@ def clone(tmp_path):
     return tmp_path / "clone"
 
 
-def test_in_a_clone_and_then_the_tutorial(clone):
+def test_the_readme_and_then_the_tutorial_work_in_a_clone(clone):
     # `make setup` has just compiled the same sources in the same way.
     for build in (REPOSITORY / "src").rglob("_native"):
         shutil.copytree(build, clone / build.relative_to(REPOSITORY))
@@ -128,7 +128,7 @@ def test_in_a_clone_and_then_the_tutorial(clone):
         )
 
 
-def test_the_page_on_pypi(clone, tmp_path):
+def test_the_steps_of_the_pypi_page_work(clone, tmp_path):
     """With the portable wheel; `make test-newest` installs a compiled one."""
     run(
         [

@@ -14,7 +14,7 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 
-def test_what_is_not_begun_in_time_fails() -> None:
+def test_tests_not_started_within_the_time_limit_fail() -> None:
     one = "tests/wire/test_frames.py"
     command = [sys.executable, "-m", "pytest", "-p", "no:xdist", "--minutes", "0", one]
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
@@ -30,7 +30,7 @@ def run_pytest(*arguments, **variables):
 
 
 @pytest.mark.slow
-def test_the_seed_chooses_no_test():
+def test_the_seed_does_not_change_which_tests_are_collected():
     def listed(seed):
         done = run_pytest("--collect-only", "-m", "not soak", BARNABAS_SEED=seed)
         assert done.returncode == 0, done.stdout[-2000:]

@@ -156,7 +156,7 @@ def report(faults: list[str]) -> None:
         pytest.fail("\n" + "\n".join(faults), pytrace=False)
 
 
-def test_functions_fit_on_a_screen() -> None:
+def test_functions_stay_within_the_line_limit() -> None:
     faults = []
     for path in python_files(*CODE_ROOTS):
         if is_generated(path):
@@ -169,7 +169,7 @@ def test_functions_fit_on_a_screen() -> None:
     report(faults)
 
 
-def test_files_have_one_job() -> None:
+def test_files_stay_within_the_line_limit() -> None:
     faults = []
     for path in python_files(*CODE_ROOTS):
         text = path.read_text(encoding="utf-8")
@@ -181,7 +181,7 @@ def test_files_have_one_job() -> None:
     report(faults)
 
 
-def test_the_outside_is_reached_through_ports() -> None:
+def test_io_calls_go_through_ports() -> None:
     faults = []
     for path in source_files_behind_ports():
         in_cli = path.relative_to(SOURCE).as_posix().startswith("barnabas/cli/")
@@ -193,7 +193,7 @@ def test_the_outside_is_reached_through_ports() -> None:
     report(faults)
 
 
-def test_nothing_prints_but_the_command_line() -> None:
+def test_only_the_command_line_prints() -> None:
     faults: list[str] = []
     for path in python_files("src"):
         if path.relative_to(SOURCE).as_posix().startswith("barnabas/cli/"):
@@ -219,7 +219,7 @@ def test_every_task_has_an_owner() -> None:
     report(faults)
 
 
-def test_no_open_ends_without_an_issue() -> None:
+def test_no_todo_comment_lacks_an_issue() -> None:
     faults = []
     for path in python_files(*CODE_ROOTS):
         if path == THIS_FILE:
@@ -291,7 +291,7 @@ def test_nothing_imports_a_test_file() -> None:
     report(faults)
 
 
-def test_tests_wait_in_one_way() -> None:
+def test_tests_wait_only_with_the_shared_waiting_helpers() -> None:
     """A deadline that is written by hand is too short for some machine, and explains nothing."""
     own_limits = ("support/waiting.py", "support/cleanup.py", "project/test_tidy.py")
     faults = [

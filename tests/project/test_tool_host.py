@@ -24,7 +24,7 @@ def test_an_exception_ends_the_program_with_1() -> None:
     assert "JsonParseException" in done.stderr
 
 
-def test_who_takes_too_long_is_ended_and_the_next_one_is_not() -> None:
+def test_a_program_that_times_out_is_ended_and_the_next_one_runs() -> None:
     with pytest.raises(ToolError, match=r"had 1\.0 s"):
         java_tool("PatternMember", "127.0.0.1:1", "group", "topic", "1", timeout=1.0)
     assert java_tool("kafka.tools.StorageTool", "random-uuid").stdout

@@ -55,7 +55,7 @@ def test_fields_of_a_batch_that_kafka_wrote() -> None:
     assert crc_valid(KAFKA_BATCH, 0, len(KAFKA_BATCH))
 
 
-def test_ours_is_the_same_bytes() -> None:
+def test_a_built_batch_has_the_same_bytes_as_kafkas() -> None:
     ours = build_batch(
         [(b"k", b"v", 1_700_000_000_123, (("h", b"1"),)), (None, None, 1_700_000_000_124, ())],
         base_offset=42,
@@ -75,7 +75,7 @@ def test_a_header_needs_61_bytes() -> None:
         read_header(KAFKA_BATCH, len(KAFKA_BATCH) - HEADER_SIZE + 1)
 
 
-def test_any_change_behind_the_crc_field_breaks_it() -> None:
+def test_any_change_after_the_crc_field_fails_the_crc() -> None:
     for at in range(21, len(KAFKA_BATCH)):
         broken = bytearray(KAFKA_BATCH)
         broken[at] ^= 1
@@ -124,7 +124,7 @@ def test_a_length_below_the_header_is_damage(length: int) -> None:
 
 
 @pytest.mark.parametrize("magic", [0, 1, 3, 255])
-def test_another_magic_is_not_walked(magic: int) -> None:
+def test_iter_batches_refuses_another_magic(magic: int) -> None:
     batches = two()
     batches[16] = magic
     with pytest.raises(CorruptRecord):

@@ -30,7 +30,7 @@ LIMIT = 1 << 20
 
 
 @given(ROWS, CODECS, st.integers(0, 2**62), st.integers(-1, 2**31 - 1))
-def test_records_there_and_back(rows: list[NewRecord], codec: int, base: int, epoch: int) -> None:
+def test_records_round_trip(rows: list[NewRecord], codec: int, base: int, epoch: int) -> None:
     batch = build_batch(rows, codec=codec, base_offset=base, leader_epoch=epoch)
     header = read_header(batch)
     assert header.size == len(batch)
@@ -43,7 +43,7 @@ def test_records_there_and_back(rows: list[NewRecord], codec: int, base: int, ep
 
 
 @given(ROWS, CODECS, st.data())
-def test_compaction_leaves_the_rest_alone(
+def test_compaction_leaves_the_kept_records_unchanged(
     rows: list[NewRecord], codec: int, data: st.DataObject
 ) -> None:
     batch = build_batch(rows, codec=codec, base_offset=9)
@@ -61,7 +61,7 @@ def sorted_by_offset(records: list[Record]) -> list[Record]:
 
 
 @given(st.binary(max_size=5000), CODECS, st.integers(-1, 9))
-def test_codecs_there_and_back(data: bytes, codec: int, level: int) -> None:
+def test_codecs_round_trip(data: bytes, codec: int, level: int) -> None:
     packed = compress(codec, data * 5, level if codec in (1, 4) and level else None)
     assert decompress(codec, packed, len(data) * 5) == data * 5
 
@@ -75,7 +75,7 @@ def test_any_bytes_inflate_to_no_more_than_allowed(data: bytes, codec: int, limi
 
 
 @given(st.binary(max_size=200), st.integers(-5, 50))
-def test_any_bytes_as_records(data: bytes, count: int) -> None:
+def test_any_bytes_decode_as_records_or_raise_corrupt_record(data: bytes, count: int) -> None:
     try:
         columns = decode_columns(data, count)
     except CorruptRecord:
@@ -84,7 +84,7 @@ def test_any_bytes_as_records(data: bytes, count: int) -> None:
 
 
 @given(ROWS, CODECS, st.binary(min_size=1, max_size=6), st.data())
-def test_a_produced_batch_is_answered_whatever_it_holds(
+def test_a_corrupted_produced_batch_gives_an_error_code_and_never_raises(
     rows: list[NewRecord], codec: int, noise: bytes, data: st.DataObject
 ) -> None:
     batch = build_batch(rows, codec=codec)
@@ -139,7 +139,7 @@ class Transaction:
 
 
 @given(OPERATIONS)
-def test_transactions_beside_a_model(operations: list[tuple[str, int, int, int]]) -> None:
+def test_transaction_state_agrees_with_a_model(operations: list[tuple[str, int, int, int]]) -> None:
     """The first unstable offset, from the whole history instead of from what is kept of it."""
     states = ProducerStates()
     history: list[Transaction] = []
@@ -192,7 +192,7 @@ EPOCHS = st.lists(st.tuples(st.integers(0, 9), st.integers(0, 30)), max_size=12)
 
 
 @given(EPOCHS, st.integers(0, 40), st.integers(0, 40))
-def test_epochs_stay_in_order_and_survive_their_file(
+def test_leader_epochs_stay_in_order_and_survive_encoding(
     entries: list[tuple[int, int]], start: int, end: int
 ) -> None:
     epochs = LeaderEpochs()

@@ -42,7 +42,7 @@ def test_plain_records_over_every_width_of_offset_delta(seed: int) -> None:
     assert {record.timestamp for record in records} == {5}
 
 
-def test_records_with_keys_are_the_same_on_the_short_way(seed: int) -> None:
+def test_the_fast_path_for_keyed_records_gives_the_same_bytes(seed: int) -> None:
     random = Random(seed)
     sizes = (0, 1, 62, 63, 64, 65, 4_000, 8_100, 8_190, 8_200)
     rows = [
@@ -58,7 +58,7 @@ def test_records_with_keys_are_the_same_on_the_short_way(seed: int) -> None:
 
 
 @pytest.mark.parametrize("codec", list(Codec))
-def test_what_is_built_is_read(seed: int, codec: Codec) -> None:
+def test_built_batches_are_read_back_unchanged(seed: int, codec: Codec) -> None:
     rows = random_records(Random(seed), 500)
     batch = build_batch(rows, codec=codec)
     assert crc_valid(batch, 0, len(batch))
@@ -84,7 +84,7 @@ def test_compaction_keeps_offsets_and_the_producer() -> None:
     assert crc_valid(kept, 0, len(kept))
 
 
-def test_a_delete_horizon_takes_the_place_of_the_base_timestamp() -> None:
+def test_a_delete_horizon_replaces_the_base_timestamp() -> None:
     batch = build_batch([(b"k", None, 100, ()), (b"l", b"v", 105, ())])
     records = read_records(batch, limit=100)
     marked = rebuild_batch(read_header(batch), records, delete_horizon=9_999)

@@ -20,7 +20,7 @@ TEXT = b"The quick brown fox jumps over the lazy dog. " * 5000  # 220 KiB: sever
 
 @pytest.mark.parametrize("codec", list(Codec))
 @pytest.mark.parametrize("size", [1, 100, 32 * 1024, 64 * 1024, 64 * 1024 + 1, 300_000])
-def test_there_and_back(codec: Codec, size: int, seed: int) -> None:
+def test_compression_round_trips(codec: Codec, size: int, seed: int) -> None:
     noise = Random(seed).randbytes(size)
     for data in (noise, bytes(size), TEXT[:size]):
         packed = compress(codec, data)
@@ -52,7 +52,7 @@ def test_levels_of_the_configs(codec: Codec, levels: tuple[int, ...]) -> None:
         assert decompress(codec, compress(codec, TEXT, level), len(TEXT)) == TEXT
 
 
-def test_harder_work_packs_tighter() -> None:
+def test_a_higher_level_compresses_better() -> None:
     noise = Random(7)
     data = b"".join(b"user-%d,%d;" % (noise.randrange(999), at) for at in range(20_000))
     for codec, fast, slow in ((Codec.GZIP, 1, 9), (Codec.LZ4, 9, 12), (Codec.ZSTD, -131072, 19)):
@@ -68,7 +68,7 @@ def test_there_are_five_codecs(codec: int) -> None:
 
 
 @pytest.mark.parametrize("codec", COMPRESSING)
-def test_every_truncation_is_damage(codec: Codec) -> None:
+def test_every_truncation_is_corrupt(codec: Codec) -> None:
     packed = compress(codec, b"some records" * 9)
     for end in range(len(packed)):
         if codec == Codec.SNAPPY and end in range(16, 20):
@@ -80,7 +80,9 @@ def test_every_truncation_is_damage(codec: Codec) -> None:
 
 
 @pytest.mark.parametrize("codec", COMPRESSING)
-def test_changed_bytes_never_surprise(codec: Codec, seed: int) -> None:
+def test_corrupted_bytes_raise_corrupt_record_or_stay_within_the_limit(
+    codec: Codec, seed: int
+) -> None:
     random = Random(seed)
     packed = compress(codec, TEXT[:3000] + random.randbytes(300))
     for _ in range(600):
@@ -93,7 +95,7 @@ def test_changed_bytes_never_surprise(codec: Codec, seed: int) -> None:
             continue
 
 
-def test_a_gzip_member_that_ends_with_a_step() -> None:
+def test_a_gzip_member_that_ends_on_a_read_step_boundary_is_read() -> None:
     member = bytes(2 * GZIP_STEP)
     packed = compress(Codec.GZIP, member) + compress(Codec.GZIP, b"end")
     assert decompress(Codec.GZIP, packed, 3 * GZIP_STEP) == member + b"end"
@@ -112,7 +114,7 @@ def test_gzip_members_are_one_stream() -> None:
         decompress(Codec.GZIP, broken, 40_000)
 
 
-def test_what_follows_gzip_and_is_none_is_ignored() -> None:
+def test_trailing_bytes_after_gzip_are_ignored() -> None:
     assert decompress(Codec.GZIP, gzip.compress(b"data") + b"\0" * 30, 10) == b"data"
     assert decompress(Codec.GZIP, gzip.compress(b"data") + b"\x1f", 10) == b"data"
 
@@ -122,7 +124,7 @@ def test_bare_deflate_is_not_gzip() -> None:
         decompress(Codec.GZIP, zlib.compress(b"data"), 10)
 
 
-def test_snappy_framed_bare_and_strung_together() -> None:
+def test_snappy_is_read_framed_raw_and_concatenated() -> None:
     framed = compress(Codec.SNAPPY, TEXT)
     assert framed.startswith(XERIAL_MAGIC + bytes((0, 0, 0, 1, 0, 0, 0, 1)))
     bare = bytes(cramjam.snappy.compress_raw(TEXT))
@@ -133,7 +135,7 @@ def test_snappy_framed_bare_and_strung_together() -> None:
 
 
 @pytest.mark.parametrize("size", ["7fffffff", "ffffffff", "80000000", "00000001", "00000000"])
-def test_snappy_blocks_with_lengths_that_lie(size: str) -> None:
+def test_snappy_blocks_with_wrong_lengths_are_refused(size: str) -> None:
     head = compress(Codec.SNAPPY, b"")
     with pytest.raises(CorruptRecord):
         decompress(Codec.SNAPPY, head + bytes.fromhex(size), 100)
@@ -221,7 +223,7 @@ def test_the_stated_size_of_a_large_lz4_frame(stated: int, right: bool) -> None:
             decompress(Codec.LZ4, packed, 1 << 25)
 
 
-def test_zstd_frames_strung_together_and_skippable_ones() -> None:
+def test_concatenated_and_skippable_zstd_frames_are_read() -> None:
     frame = compress(Codec.ZSTD, TEXT)
     skippable = bytes.fromhex("5a2a4d18 03000000") + b"xyz"
     packed = skippable + frame + skippable + frame

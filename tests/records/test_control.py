@@ -58,7 +58,7 @@ def test_markers_of_later_versions_are_read_by_their_known_part() -> None:
         (b"\0\0\0\1", b"\xff\xff\0\0\0\0"),
     ],
 )
-def test_broken_markers(key: bytes | None, value: bytes | None) -> None:
+def test_malformed_markers_are_refused(key: bytes | None, value: bytes | None) -> None:
     with pytest.raises(CorruptRecord):
         read_marker(control(key, value))
 
@@ -93,12 +93,12 @@ def test_kraft_records_in_one_batch() -> None:
     assert isinstance(read_control(second), KRaftVersionRecord)
 
 
-def test_kinds_unknown_are_skipped() -> None:
+def test_unknown_control_types_are_skipped() -> None:
     assert parse_control_key(bytes.fromhex("00000063")) == 99
     assert read_control(control(bytes.fromhex("00000063"), b"what ever")) is None
 
 
-def test_a_kraft_record_cut_off() -> None:
+def test_a_truncated_kraft_record_is_refused() -> None:
     key = control_key(ControlType.SNAPSHOT_HEADER)
     value = bytes.fromhex("0000 0000000000000005 00")
     read = read_control(control(key, value))

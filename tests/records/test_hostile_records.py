@@ -80,7 +80,7 @@ def test_header_fields_at_their_extremes(field: str, codec: int) -> None:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_two_fields_at_once(codec: int, seed: int) -> None:
+def test_two_header_fields_at_their_extremes_give_a_known_code(codec: int, seed: int) -> None:
     random = Random(seed)
     for _ in range(400):
         batch = build_batch(ROWS, codec=codec)
@@ -92,7 +92,7 @@ def test_two_fields_at_once(codec: int, seed: int) -> None:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_every_truncation(codec: int) -> None:
+def test_every_truncation_is_refused(codec: int) -> None:
     whole = build_batch(ROWS, codec=codec)
     for end in range(len(whole)):
         assert judge(whole[:end]) == 87
@@ -106,7 +106,7 @@ def test_every_truncation(codec: int) -> None:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_damage_behind_a_good_crc(codec: int, seed: int) -> None:
+def test_corrupt_records_with_a_valid_crc_give_a_known_code(codec: int, seed: int) -> None:
     random = Random(seed)
     for _ in range(500):
         batch = build_batch(ROWS, codec=codec)
@@ -215,13 +215,13 @@ BOMBS: dict[str, tuple[Codec, Callable[[int], bytes]]] = {
 
 @pytest.mark.parametrize("name", list(BOMBS))
 @pytest.mark.parametrize("limit", [0, 1000, 1 << 20])
-def test_bombs_do_not_go_off(name: str, limit: int) -> None:
+def test_decompression_bombs_stop_at_the_limit(name: str, limit: int) -> None:
     codec, make = BOMBS[name]
     with pytest.raises(InflateLimit):
         decompress(codec, make(1 << 24), limit)
 
 
-def test_claims_below_the_limit_are_not_believed_either() -> None:
+def test_false_size_claims_below_the_limit_are_refused() -> None:
     with pytest.raises(CorruptRecord, match="claim"):
         decompress(Codec.SNAPPY, snappy_claim(1 << 24), 1 << 30)
     with pytest.raises(CorruptRecord):
@@ -271,7 +271,7 @@ def test_many_empty_members_take_linear_time() -> None:
     assert decompress(Codec.SNAPPY, blocks, 10) == b""
 
 
-def test_a_snappy_header_behind_the_blocks() -> None:
+def test_a_second_snappy_header_after_the_blocks_must_be_complete() -> None:
     whole = compress(Codec.SNAPPY, b"data")
     for end in range(4, 16):
         with pytest.raises(CorruptRecord, match="header"):

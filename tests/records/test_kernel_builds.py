@@ -45,7 +45,7 @@ def ask(copy: Path, form: str = "") -> list[str]:
     ).splitlines()
 
 
-def test_an_edit_is_never_hidden(copy: Path) -> None:
+def test_a_stale_build_never_hides_a_source_edit(copy: Path) -> None:
     if kernels.COMPILED:
         assert ask(copy)[:3] == ["None", "275646681", "False"]
     with (copy / "hashing.py").open("a") as source:

@@ -24,7 +24,9 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.mark.parametrize("form", ["compiled", "plain"])
-def test_a_round_trip(form: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_serves_records_in_each_kernel_form(
+    form: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     if form == "compiled" and not COMPILED:
         pytest.skip("the kernels are not compiled: make kernels")
     monkeypatch.setenv("BARNABAS_KERNELS", form)

@@ -35,7 +35,7 @@ RECORDS = st.lists(st.tuples(FIELDS, FIELDS, TIMES, HEADERS), min_size=1, max_si
 
 
 @given(RECORDS, TIMES, st.sampled_from([0, 62, 8190, 2**31 - 6]))
-def test_what_is_written_is_read(records, base, first):
+def test_written_records_are_read_back_unchanged(records, base, first):
     written = set()
     for form in FORMS:
         writer = form.encoding.RecordWriter(base, first)
@@ -51,7 +51,7 @@ def test_what_is_written_is_read(records, base, first):
     assert assert_readers_agree(data, len(records))
 
 
-def test_a_record_that_fails_leaves_nothing_behind():
+def test_a_failed_append_leaves_no_bytes_in_the_writer():
     for form in FORMS:
         writer = form.encoding.RecordWriter(0)
         for bad in ((b"k", "text", 0, ()), (b"k", b"v", 0, (("\ud800", None),))) * 2:
@@ -90,7 +90,7 @@ def test_each_known_fault_is_found(fault):
 
 
 @pytest.mark.parametrize(("front", "back", "length"), [(b"\0", b"\0", 10), (b"\0\0", b"", 5)])
-def test_every_last_byte_of_the_longest_numbers(front, back, length):
+def test_readers_agree_on_every_last_byte_of_the_longest_varints(front, back, length):
     for last in range(256):
         body = front + b"\xff" * (length - 1) + bytes([last]) + back + b"\1\1\0"
         fits = last < (2 if length == 10 else 16)
@@ -110,7 +110,7 @@ def naive_murmur2(data: bytes) -> int:
 
 
 @given(st.lists(st.binary(max_size=40)))
-def test_hashes(keys):
+def test_murmur2_and_fnv1a_match_their_references(keys):
     keys = [*keys, b"\xff" * 7, struct.pack("<i", -113)]
     for form in FORMS:
         assert form.hashing.murmur2(b"foobar") == -790332482 % 2**32  # Java's Utils.murmur2
@@ -127,7 +127,9 @@ def test_hashes(keys):
     st.sampled_from([0, 2, UNBOUNDED_MS]),
     st.booleans(),
 )
-def test_a_batch_stays_exactly_when_it_keeps_the_rules(rows, before, after, compacted):
+def test_a_batch_passes_unchanged_exactly_when_it_meets_the_produce_rules(
+    rows, before, after, compacted
+):
     batch = build_batch([(key, b"v", time, ()) for key, time in rows])
     rules = ProduceRules(
         max_bytes=999, segment_bytes=999, before_ms=before, after_ms=after, compacted=compacted
@@ -168,7 +170,7 @@ def odd_batch(random: Random) -> tuple[bytes, bytes]:
     return bytes(recode_batch(header, data, random.choice((0, 2)), None)), data
 
 
-def test_the_fast_path_passes_only_what_the_walk_leaves_alone(seed, monkeypatch):
+def test_the_fast_path_passes_only_batches_that_full_validation_leaves_unchanged(seed, monkeypatch):
     assert set(RULE_VALUES) == set(inspect.signature(ProduceRules).parameters)
     monkeypatch.setattr("barnabas.records.validate.stays_as_it_is", lambda *_: False)
     random, passed = Random(seed), 0
@@ -183,7 +185,7 @@ def test_the_fast_path_passes_only_what_the_walk_leaves_alone(seed, monkeypatch)
     assert passed > 200
 
 
-def test_a_batch_that_passes_within_a_request_is_one_that_the_full_check_leaves_alone(seed):
+def test_the_in_request_check_passes_only_batches_that_the_full_check_leaves_unchanged(seed):
     draw, passed = Random(seed), 0
     for _ in range(10_000):
         records = [

@@ -48,7 +48,7 @@ def test_keys_are_those_of_the_full_decoder(seed: int) -> None:
             assert (one.keys[0], one.values[0]) == (whole.keys[at], whole.values[at])
 
 
-def test_gaps_in_offsets_and_none_at_all() -> None:
+def test_keys_are_read_with_offset_gaps_and_from_no_records() -> None:
     data = encode_record(5, 0, b"a", b"v", ()) + encode_record(9000, -3, b"b", None, ())
     found = read_keys(data, 2)
     assert found.offset_deltas == [5, 9000]
@@ -58,7 +58,7 @@ def test_gaps_in_offsets_and_none_at_all() -> None:
 
 
 @pytest.mark.parametrize("count", [-1, 0, 1, 3, 1 << 30])
-def test_another_count_than_there_are(count: int) -> None:
+def test_a_wrong_record_count_is_refused(count: int) -> None:
     data = encode_record(0, 0, b"a", b"v", ()) + encode_record(1, 0, b"b", b"v", ())
     with pytest.raises(CorruptRecord):
         read_keys(data, count)

@@ -55,7 +55,7 @@ def expected(first: int, second: int) -> list[Record]:
     ]
 
 
-def test_magic_0_knows_no_time() -> None:
+def test_magic_0_has_no_timestamps() -> None:
     assert records(MAGIC_0) == expected(-1, -1)
 
 
@@ -63,7 +63,7 @@ def test_magic_0_lz4_has_a_wrong_header_checksum() -> None:
     assert records(MAGIC_0_LZ4) == expected(-1, -1)
 
 
-def test_magic_1() -> None:
+def test_magic_1_is_read_plain_and_gzipped() -> None:
     assert records(MAGIC_1) == expected(FIRST, SECOND)
     assert records(MAGIC_1_GZIP) == expected(FIRST, SECOND)
 
@@ -92,7 +92,7 @@ def test_inflating_is_bounded() -> None:
 
 
 @pytest.mark.parametrize("sample", [MAGIC_0, MAGIC_0_LZ4, MAGIC_1, MAGIC_1_GZIP])
-def test_any_change_but_of_offsets_is_noticed(sample: bytes) -> None:
+def test_any_change_outside_the_offsets_is_detected(sample: bytes) -> None:
     starts = [pos for pos, _ in iter_messages(sample)]
     offsets = {at for pos in starts for at in range(pos, pos + 8)}
     for at in set(range(len(sample))) - offsets:

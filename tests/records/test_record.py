@@ -29,7 +29,7 @@ def test_records_of_a_batch() -> None:
 
 
 @pytest.mark.parametrize("kind", [bytes, bytearray, memoryview])
-def test_any_buffer_and_position(kind: type) -> None:
+def test_records_are_read_from_any_buffer_type_and_position(kind: type) -> None:
     batch = build_batch([(b"k", b"v", 1, ())])
     records = read_records(kind(b"before" + batch + b"behind"), 6, limit=100)
     assert records == [Record(0, 1, b"k", b"v", ())]
@@ -90,7 +90,7 @@ def test_damage_is_refused(data: bytes, count: int) -> None:
         decode_columns(data, count)
 
 
-def test_nothing_in_nothing() -> None:
+def test_empty_bytes_decode_to_no_records() -> None:
     assert decode_columns(b"", 0).keys == []
 
 
@@ -103,7 +103,7 @@ def test_times_wrap_in_64_bits() -> None:
     ]
 
 
-def test_a_batch_that_is_not_all_there() -> None:
+def test_a_truncated_batch_or_another_magic_is_refused() -> None:
     batch = build_batch([(None, b"value", 1, ())])
     for end in range(len(batch)):
         with pytest.raises(CorruptRecord):
@@ -120,7 +120,7 @@ def test_append_time_is_that_of_the_header() -> None:
     assert [record.timestamp for record in read_records(batch, limit=100)] == [77, 77]
 
 
-def test_records_in_pieces_are_those_of_the_whole(seed: int) -> None:
+def test_decoding_in_chunks_gives_the_same_records(seed: int) -> None:
     draw = random.Random(seed)
     rows: list[NewRecord] = [
         (draw.randbytes(draw.randrange(80)), None, 100 - at, (("h", b"v"),) * (at % 2))
@@ -136,7 +136,7 @@ def test_records_in_pieces_are_those_of_the_whole(seed: int) -> None:
 
 
 @pytest.mark.parametrize("count", [-1, 2, 4, 1_000])
-def test_pieces_are_as_strict_as_the_whole(count: int) -> None:
+def test_decoding_in_chunks_refuses_wrong_counts_and_lengths(count: int) -> None:
     data = PLAIN + bytes.fromhex("0c 00 00 02 01 01 00") + bytes.fromhex("0c 00 00 04 01 01 00")
     assert len(list(iter_columns(data, 3, 2))) == 2
     with pytest.raises(CorruptRecord):

@@ -59,27 +59,27 @@ def walked(batch: bytes | bytearray, wanted: ProduceRules, limit: int = 1 << 20)
 
 
 @pytest.mark.parametrize("codec", range(5))
-def test_a_header_without_its_largest_timestamp_is_given_it(codec: int) -> None:
+def test_a_missing_max_timestamp_is_filled_in(codec: int) -> None:
     good = build_batch(ROWS, codec=codec)
     sent = good[:35] + b"\xff" * 8 + good[43:]
     write_crc(sent, 0, len(sent))
     assert walked(sent, PLAIN).replacement == good
 
 
-def test_append_time_clears_attributes_that_nobody_knows() -> None:
+def test_append_time_clears_unknown_attributes() -> None:
     batch = changed(21, 0x100, size=2)
     set_append_time(batch, 0, NOW)
     assert read_header(batch).attributes == 0x08
 
 
 @pytest.mark.parametrize("codec", range(5))
-def test_a_good_batch_passes_by_its_header(codec: int) -> None:
+def test_a_valid_batch_passes_on_its_header_alone(codec: int) -> None:
     batch = build_batch(ROWS, codec=codec, producer_id=5, producer_epoch=0, base_sequence=0)
     for buf in (batch, bytes(batch), memoryview(batch)):
         assert check_produce(buf, PLAIN, NOW, 13) == (0, read_header(batch), False)
 
 
-def test_not_one_whole_batch_of_magic_2() -> None:
+def test_anything_but_one_whole_batch_of_magic_2_is_refused() -> None:
     batch = build_batch(ROWS)
     assert code(b"") == ErrorCode.INVALID_RECORD
     assert code(batch + batch) == ErrorCode.INVALID_RECORD
@@ -92,19 +92,19 @@ def test_not_one_whole_batch_of_magic_2() -> None:
 
 
 @pytest.mark.parametrize("length", [-(2**31), -1, 0, 13, 14, 48])
-def test_lengths_that_cannot_be(length: int) -> None:
+def test_impossible_batch_lengths_are_corrupt(length: int) -> None:
     batch = bytearray(build_batch(ROWS))
     batch[8:12] = length.to_bytes(4, "big", signed=True)
     assert code(batch) == ErrorCode.CORRUPT_MESSAGE
 
 
-def test_a_length_beyond_the_end_is_no_batch() -> None:
+def test_a_length_beyond_the_buffer_is_an_invalid_record() -> None:
     batch = bytearray(build_batch(ROWS))
     batch[8:12] = (2**31 - 1).to_bytes(4, "big")
     assert code(batch) == ErrorCode.INVALID_RECORD
 
 
-def test_what_is_cut_off_behind_the_batch_is_ignored() -> None:
+def test_a_truncated_tail_after_the_batch_is_ignored() -> None:
     batch = build_batch(ROWS)
     for tail in (b"\0" * 11, batch[:-1], b"\0" * 8 + b"\0\0\0\x0e"):
         assert check_produce(batch + tail, PLAIN, NOW, 13) == (0, read_header(batch), False)
@@ -118,11 +118,11 @@ def test_zstd_needs_produce_version_7() -> None:
     assert code(batch, version=7) == 0
 
 
-def test_offsets_are_the_leaders_to_give() -> None:
+def test_a_nonzero_base_offset_is_refused() -> None:
     assert code(build_batch(ROWS, base_offset=1)) == ErrorCode.INVALID_RECORD
 
 
-def test_sizes() -> None:
+def test_a_batch_over_the_message_or_segment_size_is_refused() -> None:
     batch = build_batch(ROWS)
     size = len(batch)
     assert code(batch, rules(max_bytes=size)) == 0
@@ -130,7 +130,7 @@ def test_sizes() -> None:
     assert code(batch, rules(segment_bytes=size - 1)) == ErrorCode.RECORD_LIST_TOO_LARGE
 
 
-def test_every_bit_behind_the_crc_counts() -> None:
+def test_a_flipped_bit_in_any_byte_from_the_crc_on_is_corrupt() -> None:
     batch = build_batch(ROWS)
     for at in range(17, len(batch)):
         broken = bytearray(batch)
@@ -139,7 +139,7 @@ def test_every_bit_behind_the_crc_counts() -> None:
 
 
 @pytest.mark.parametrize("codec", [5, 6, 7])
-def test_codecs_that_do_not_exist(codec: int) -> None:
+def test_unknown_codecs_are_refused(codec: int) -> None:
     assert code(changed(21, codec, 2)) == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
 
 
@@ -165,12 +165,12 @@ def test_no_control_batches_from_clients() -> None:
     assert code(build_batch(ROWS, control=True)) == ErrorCode.INVALID_RECORD
 
 
-def test_a_producer_id_comes_with_sequences() -> None:
+def test_a_producer_id_without_a_sequence_is_refused() -> None:
     assert code(build_batch(ROWS, producer_id=0, producer_epoch=0)) == ErrorCode.INVALID_RECORD
     assert code(build_batch(ROWS, base_sequence=-1)) == 0
 
 
-def test_when_the_header_is_not_enough() -> None:
+def test_records_are_walked_only_when_the_header_check_is_not_enough() -> None:
     batch = build_batch(ROWS, codec=1)
 
     def must_walk(buf: bytes | bytearray, wanted: ProduceRules) -> bool:
@@ -193,7 +193,7 @@ def test_when_the_header_is_not_enough() -> None:
     assert not must_walk(build_batch([(None, b"", -1, ())]), PLAIN)
 
 
-def test_a_walk_that_finds_nothing() -> None:
+def test_full_validation_leaves_a_valid_batch_unchanged() -> None:
     for codec in range(5):
         result = walked(build_batch(ROWS, codec=codec), rules(full=True))
         assert result == (0, None, [], None)
@@ -208,7 +208,7 @@ def test_compacted_topics_need_keys() -> None:
     assert result.replacement is None
 
 
-def test_times_out_of_bounds() -> None:
+def test_timestamps_out_of_bounds_are_refused() -> None:
     times = (NOW - 60_001, NOW - 60_000, -1, NOW + HOUR, NOW + HOUR + 1)
     batch = build_batch([(b"k", b"v", time, ()) for time in times])
     result = walked(batch, rules(before_ms=60_000))
@@ -232,7 +232,7 @@ def test_the_list_of_errors_is_bounded() -> None:
     assert len(result.record_errors) == MAX_RECORD_ERRORS
 
 
-def test_append_time_is_not_for_producers() -> None:
+def test_a_producers_log_append_time_flag_is_refused_or_cleared() -> None:
     batch = build_batch(ROWS, log_append_time=NOW)
     result = walked(batch, rules(append_time=True))
     assert result.error_code == ErrorCode.INVALID_TIMESTAMP
@@ -245,7 +245,7 @@ def test_append_time_is_not_for_producers() -> None:
     assert crc_valid(result.replacement, 0, len(result.replacement))
 
 
-def test_a_header_that_claims_too_late_a_time_is_set_right() -> None:
+def test_a_max_timestamp_that_is_too_late_is_corrected() -> None:
     batch = changed(35, NOW + 9 * HOUR, 8)
     result = walked(batch, PLAIN)
     assert result.error_code == 0
@@ -279,7 +279,7 @@ def test_recompression(source: int, target: int) -> None:
     assert read_records(result.replacement, limit=1 << 20) == read_records(batch, limit=1 << 20)
 
 
-def test_what_recompression_makes_too_large() -> None:
+def test_a_batch_that_recompression_makes_too_large_is_refused() -> None:
     batch = build_batch([(b"k", bytes(5000), NOW, ())], codec=4)
     result = walked(batch, rules(codec=0, max_bytes=1000))
     assert result == (ErrorCode.MESSAGE_TOO_LARGE, None, [], None)
@@ -288,7 +288,7 @@ def test_what_recompression_makes_too_large() -> None:
 
 
 @pytest.mark.parametrize("codec", [0, 3])
-def test_inner_offsets_are_set_right(codec: int) -> None:
+def test_inner_offsets_are_corrected(codec: int) -> None:
     payload = encode_record(5, 0, b"k", b"v", ()) + encode_record(-2, 5, b"l", b"w", ())
     batch = recode_batch(read_header(build_batch(ROWS)), payload, codec, None)
     result = walked(batch, rules(full=True))
@@ -296,7 +296,7 @@ def test_inner_offsets_are_set_right(codec: int) -> None:
     assert result.replacement == build_batch(ROWS, codec=codec)
 
 
-def test_damage_and_bombs_behind_a_good_crc() -> None:
+def test_corrupt_records_and_bombs_with_a_valid_crc_are_refused() -> None:
     batch = build_batch([(b"k", bytes(100_000), NOW, ())], codec=1)
     assert walked(batch, rules(full=True), limit=1000).error_code == ErrorCode.MESSAGE_TOO_LARGE
     broken = build_batch(ROWS, codec=1)
@@ -309,12 +309,12 @@ def test_damage_and_bombs_behind_a_good_crc() -> None:
     assert walked(broken, rules(full=True)).error_code == ErrorCode.INVALID_RECORD
 
 
-def test_the_walk_looks_at_the_batch_and_not_at_what_follows() -> None:
+def test_full_validation_ignores_bytes_after_the_batch() -> None:
     batch = build_batch(ROWS)
     assert walked(batch + b"\0" * 11, rules(full=True)) == (0, None, [], None)
 
 
-def test_stamping_after_the_check() -> None:
+def test_append_time_is_set_after_validation() -> None:
     batch = build_batch(ROWS, codec=2)
     assert code(batch, rules(append_time=True)) == 0
     set_append_time(batch, 0, NOW + 7)

@@ -117,7 +117,9 @@ def test_soft_and_permanent_deletion(call: Calls) -> None:
         ("FULL_TRANSITIVE", ""),
     ],
 )
-def test_levels(call: Calls, level: str, accepted: str) -> None:
+def test_each_compatibility_level_accepts_the_right_schemas(
+    call: Calls, level: str, accepted: str
+) -> None:
     def schema(*required: str) -> str:
         fields = [{"name": each, "type": "int"} for each in required]
         return json.dumps({"type": "record", "name": "R", "fields": fields})

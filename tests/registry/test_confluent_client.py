@@ -39,7 +39,9 @@ def reader(registry: RegistryThread) -> Iterator[SchemaRegistryClient]:
         yield client
 
 
-def test_the_client(writer: SchemaRegistryClient, reader: SchemaRegistryClient) -> None:
+def test_the_client_registers_looks_up_configures_and_deletes(
+    writer: SchemaRegistryClient, reader: SchemaRegistryClient
+) -> None:
     schema = Schema(record("x"), "AVRO")
     assert writer.register_schema("a/b", schema) == reader.lookup_schema("a/b", schema).schema_id
     latest = reader.get_latest_version("a/b")

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.parametrize(
 )
 
 
-def test_avro(seed: int) -> None:
+def test_an_accepted_avro_schema_reads_old_data(seed: int) -> None:
     draw, accepted = random.Random(seed), 0
     for old, new in avro_pairs.pairs(seed, 150):
         writer, reader = avro_pairs.parse(old), avro_pairs.parse(new)
@@ -59,7 +59,7 @@ def _numbers(message: Any) -> dict[int, object]:
     return {n: v.encode() if isinstance(v, str) else v for n, v in last.items()}
 
 
-def test_protobuf(seed: int) -> None:
+def test_an_accepted_protobuf_schema_reads_old_data(seed: int) -> None:
     draw, verdicts = random.Random(seed), []
     for _ in range(8):
         old = {number: _field(draw) for number in (1, 2, 3, 4)}

@@ -27,7 +27,7 @@ def store(registry: RegistryThread, subject: str, schema: str, **in_key: int) ->
     registry.store.state.apply(json.dumps(key).encode(), json.dumps(value).encode())
 
 
-def test_nested_messages_keep_their_indexes_beside_maps() -> None:
+def test_nested_messages_keep_their_indexes_among_map_entries() -> None:
     parts = ("message A {}", "message B {}", "map<string, A> x = 2;", "map<int32, int32> y = 1;")
     for order in itertools.permutations(parts):
         if order.index(parts[0]) > order.index(parts[1]):
@@ -62,7 +62,9 @@ def test_descriptor_proto_can_be_registered_and_used(call: Calls) -> None:
     call.register("u", user.text, schemaType="PROTOBUF", references=[uses("d") | {"name": name}])
 
 
-def test_an_id_that_another_registry_gave_twice(registry: RegistryThread, call: Calls) -> None:
+def test_an_id_that_another_registry_assigned_twice_needs_a_subject(
+    registry: RegistryThread, call: Calls
+) -> None:
     store(registry, "a", '"long"')
     store(registry, "same", '{"type": "long"}')
     assert call("GET /schemas/ids/7")["schema"] == '"long"'

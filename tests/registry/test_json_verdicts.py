@@ -78,7 +78,7 @@ def test_a_models_field_may_widen_but_not_narrow(narrow: Any, wide: Any) -> None
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_lenient_passes_what_models_read_of_each_other(seed: int) -> None:
+def test_lenient_accepts_exactly_the_pydantic_models_that_read_each_other(seed: int) -> None:
     """The oracle is pydantic: it writes declared fields only, and here skips unknown ones."""
     draw = Random(seed)
     samples = {int: [1], float: [0.5], str: ["s"], int | None: [1, None], list[int]: [[1]]}
@@ -154,7 +154,7 @@ def test_large_unions_and_many_conditions_stay_within_the_limit() -> None:
         assert rules(narrow, wide)
 
 
-def test_each_refusal_names_a_way_on(call: Calls) -> None:
+def test_each_refusal_advises_a_fix(call: Calls) -> None:
     def event(name: str) -> object:
         return {"type": "object", "properties": {name: TEXT}, "required": [name]}
 

@@ -29,7 +29,7 @@ pytestmark = pytest.mark.interop
 DOCS = REPOSITORY / "docs" / "schema-registry.md"
 
 
-def test_a_secured_node_needs_logins_and_a_right_for_changes(tmp_path: Path) -> None:
+def test_a_secured_node_needs_logins_and_a_permission_for_changes(tmp_path: Path) -> None:
     data = tmp_path / "data"
     start = ("start", "--port=0", f"--data={data}", "--secure", "--registry-port=0")
 

@@ -153,7 +153,7 @@ def test_three_instances_write_at_once(config: TopicConfig) -> None:
 
 
 @pytest.mark.parametrize("step", ["begin_transaction", "commit_transaction"])
-def test_a_frozen_instance_decides_again(
+def test_a_frozen_instance_retries_its_registration_on_the_newer_state(
     config: TopicConfig, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     config = TopicConfig(config.admin, config.consumer, config.producer, f"frozen-{step}")
@@ -264,7 +264,7 @@ def test_added_partitions_are_not_used(config: TopicConfig) -> None:
             assert Calls(registry.url).register(subject, record(subject)) == number
 
 
-def test_a_schema_that_the_topic_cannot_take(broker: Broker, config: TopicConfig) -> None:
+def test_a_schema_too_large_for_the_topic_is_refused(broker: Broker, config: TopicConfig) -> None:
     configs = {"cleanup.policy": "compact", "max.message.bytes": "1000"}
     broker.create_topic(config.topic, 1, configs=configs)
     with RegistryThread(lambda: open_store(config)) as registry:
@@ -273,7 +273,7 @@ def test_a_schema_that_the_topic_cannot_take(broker: Broker, config: TopicConfig
         assert call.register("a", '"int"') == 1
 
 
-def test_no_id_is_served_once_the_topic_has_gone_back(config: TopicConfig) -> None:
+def test_no_id_is_served_after_the_topics_offsets_go_backwards(config: TopicConfig) -> None:
     with RegistryThread(lambda: open_store(config)) as registry:
         call = Calls(registry.url)
         call.register("a", '"int"')

@@ -84,7 +84,9 @@ def test_the_checks_for_new_schemas_can_be_turned_off(call: Calls, kind: str, te
     ("kind", "text"),
     [*FAULTY, ("PROTOBUF", HEAD + "enum A { X = 0; } enum B { X = 0; }"), ("JSON", "{'a': 1}")],
 )
-def test_import_stores_what_would_be_refused_as_new(call: Calls, kind: str, text: str) -> None:
+def test_import_mode_stores_schemas_that_would_be_refused_as_new(
+    call: Calls, kind: str, text: str
+) -> None:
     call("PUT /mode", mode="IMPORT")
     assert call.code("POST /subjects/s/versions", schema="oops!", schemaType=kind, id=8) == 42201
     for subject in "sst":
@@ -119,7 +121,7 @@ def test_a_look_up_follows_references_by_their_content(call: Calls) -> None:
     assert call.code("POST /subjects/s", **body("other", "string")) == 40403
 
 
-def test_harmless_slips_of_json_schemas_register(call: Calls) -> None:
+def test_json_schemas_with_harmless_mistakes_register(call: Calls) -> None:
     call.register("a.json", "{}", schemaType="JSON")
     slips = [
         {"$schema": "https://json-schema.org/draft-04/schema", "required": [], "enum": [1, 1]},

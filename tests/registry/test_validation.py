@@ -213,7 +213,9 @@ def test_the_registrys_topic_may_have_another_name(monkeypatch: pytest.MonkeyPat
             assert not site.refusal("t", header(site.call.register("t-value", '"int"')))
 
 
-def test_the_config_needs_the_extra(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_schema_validation_needs_the_registry_extra(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(extra, "LIBRARIES", ("no_such_library",))
     site.topic({"confluent.value.schema.validation": False})
     with pytest.raises(KafkaError, match=r"INVALID_CONFIG.*pip install.*\[registry\]"):

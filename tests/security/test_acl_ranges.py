@@ -51,7 +51,7 @@ def test_a_range_covers_the_addresses_with_its_prefix(kind, bits, seed):
         ("0.0.0.0/0", "::1", False),
     ],
 )
-def test_spellings_and_families(host, client, inside):
+def test_ranges_match_across_address_spellings_and_families(host, client, inside):
     assert allows([acl(host)], client) == inside
 
 

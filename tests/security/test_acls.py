@@ -51,7 +51,7 @@ def loaded(acls, allow_if_no_acl=False):
         ([acl(operation=Op.DESCRIBE), acl(deny=True)], Op.DESCRIBE, True),
     ],
 )
-def test_decisions(acls, operation, allowed):
+def test_acls_allow_or_deny_each_operation(acls, operation, allowed):
     assert loaded(acls).authorize(ALICE, "::1", operation, TOPIC, "orders") is allowed
 
 
@@ -80,7 +80,7 @@ def test_before_the_acls_are_loaded_only_super_users_may_act():
         ("a", "*", False),
     ],
 )
-def test_read_on_some_topic(allow, deny, allowed):
+def test_authorize_any_weighs_allow_and_deny_patterns(allow, deny, allowed):
     assert (
         loaded([acl(allow), acl(deny, deny=True)]).authorize_any(ALICE, "h", Op.READ, TOPIC)
         is allowed
@@ -91,7 +91,7 @@ def test_read_on_some_topic(allow, deny, allowed):
     ("pattern", "found"),
     [(PatternType.ANY, [0, 1]), (PatternType.MATCH, [0, 1, 2, 3]), (PatternType.PREFIXED, [1])],
 )
-def test_filters(pattern, found):
+def test_filters_select_the_matching_acls(pattern, found):
     acls = [acl(), acl("orders…"), acl("o…"), acl("*"), acl("other")]
     wanted = AclFilter(resource_name="orders", pattern_type=pattern)
     assert [at for at, each in enumerate(acls) if wanted.matches(each)] == found

@@ -84,12 +84,12 @@ PLAIN = {"sasl.mechanism": "PLAIN", "sasl.username": "a", "sasl.password": "b"}
         ({"security.protocol": "SSL", "ssl.cipher.suites": "TLS_AES_256_GCM_SHA384"}, "AES_128"),
     ],
 )
-def test_a_client_names_what_it_does_not_use(given, sentence):
+def test_a_client_reports_unused_security_settings(given, sentence):
     (found,) = unused_by_client(given, client_security(given))
     assert sentence in found
 
 
-def test_a_client_that_uses_all_says_nothing():
+def test_a_client_that_uses_all_its_security_settings_reports_none():
     given = {
         "security.protocol": "SASL_SSL",
         "ssl.truststore.type": "PEM",
@@ -138,7 +138,7 @@ def node(protocol, more):
         ("SSL", {"security.providers": "org.example.Fips"}, "TLS comes from OpenSSL"),
     ],
 )
-def test_a_node_names_what_it_does_not_use(protocol, more, sentence):
+def test_a_node_reports_unused_security_settings(protocol, more, sentence):
     assert node(protocol, {}) == []
     assert [sentence in each for each in node(protocol, more)] == [True]
 

@@ -106,7 +106,7 @@ def test_the_first_rule_that_matches_the_whole_name_wins():
         PrincipalMapper("RULE:(/x/")
 
 
-def test_a_providers_settings_mean_the_same_under_both_names():
+def test_java_and_librdkafka_login_settings_mean_the_same():
     common = {"security.protocol": "SASL_SSL", "session.timeout.ms": "45000", "acks": "all"}
     java = {
         "sasl.mechanism": "PLAIN",

@@ -12,7 +12,7 @@ def test_principals_are_written_as_kafka_does() -> None:
     assert str(ANONYMOUS) == "User:ANONYMOUS"
 
 
-def test_numbers_are_those_of_acl_records() -> None:
+def test_operation_and_resource_type_codes_match_acl_records() -> None:
     assert [o.value for o in Operation] == list(range(16))
     assert (Operation.READ, Operation.DESCRIBE_CONFIGS, Operation.TWO_PHASE_COMMIT) == (3, 10, 15)
     assert [t.value for t in ResourceType] == list(range(8))

@@ -66,7 +66,7 @@ def test_a_token_file_as_editors_save_it(tmp_path, encoding):
     assert oauth.access_token(settings, 0).value == "a.b.c"
 
 
-def test_a_token_serves_until_its_end_while_the_provider_is_away(monkeypatch):
+def test_a_token_is_used_until_it_expires_while_the_provider_is_down(monkeypatch):
     responses = [(200, b'{"access_token": "a", "expires_in": 100}'), *[(503, b"")] * 2]
     monkeypatch.setattr(oauth, "_tokens", {})
     monkeypatch.setattr(oauth, "_fetch", lambda *_: responses.pop(0))

@@ -25,7 +25,7 @@ def test_numpys_numbers_are_written_exactly():
         (date(2026, 1, 31), b'"2026-01-31"'),
     ],
 )
-def test_what_would_come_back_changed_needs_the_option_that_its_error_names(value, written):
+def test_a_value_that_would_not_round_trip_needs_the_convert_option(value, written):
     with pytest.raises((TypeError, ValueError), match=r"Json\(convert=True\)"):
         Json().dumps([value])
     assert Json(convert=True).dumps([value]) == b"[%s]" % written

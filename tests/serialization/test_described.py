@@ -112,7 +112,7 @@ def test_avro_is_resolved_to_the_readers_schema(client: RegistryClient) -> None:
     assert old.deserialize(new.serialize({"number": 6, "note": "x"}, HERE), HERE) == {"number": 6}
 
 
-def test_avro_with_a_schema_that_another_one_uses(client: RegistryClient) -> None:
+def test_avro_with_a_schema_reference_round_trips(client: RegistryClient) -> None:
     Avro(client, MONEY, subject_name_strategy="record").serialize({"cents": 1}, HERE)
     uses = [Reference("shop.Money", "shop.Money", 1)]
     avro = Avro(client, record(NUMBER, PRICE), references=uses)
@@ -122,7 +122,7 @@ def test_avro_with_a_schema_that_another_one_uses(client: RegistryClient) -> Non
     assert avro.deserialize(data, HERE) == value
 
 
-def test_avro_of_several_records_that_are_registered_alone(client: RegistryClient) -> None:
+def test_an_avro_union_of_referenced_records_round_trips(client: RegistryClient) -> None:
     """As one topic has them whose order has to stay."""
     Avro(client, MONEY, subject_name_strategy="record").serialize({"cents": 1}, HERE)
     first = [Reference("shop.Money", "shop.Money", 1)]
@@ -148,7 +148,7 @@ def test_avro_of_several_records_that_are_registered_alone(client: RegistryClien
         (5, r"the value is 5, not shop\.Order"),
     ],
 )
-def test_avro_writes_nothing_that_the_schema_does_not_say(
+def test_avro_refuses_values_that_do_not_match_the_schema(
     client: RegistryClient, value: Any, told: str
 ) -> None:
     label = {"name": "label", "type": ["null", "string"], "default": None}
@@ -156,7 +156,9 @@ def test_avro_writes_nothing_that_the_schema_does_not_say(
         Avro(client, record(NUMBER, NOTE, label)).serialize(value, HERE)
 
 
-def test_subjects(registry: RegistryThread, client: RegistryClient) -> None:
+def test_subject_names_follow_the_strategy(
+    registry: RegistryThread, client: RegistryClient
+) -> None:
     strategies: list[Any] = ["topic", "record", "topic-record", lambda _context, name: f"{name}!"]
     for strategy in strategies:
         avro = Avro(client, record(NUMBER), subject_name_strategy=strategy)
@@ -184,7 +186,7 @@ def test_without_auto_register_the_schema_has_to_be_there(
     assert careful.serialize({"number": 1}, HERE) == data
 
 
-def test_the_latest_version_is_written_with(registry: RegistryThread) -> None:
+def test_use_latest_version_writes_with_the_latest_schema(registry: RegistryThread) -> None:
     client = RegistryClient(registry.url, latest_ttl_ms=0, retries=0)
     latest = Avro(client, use_latest_version=True)
     Avro(client, record(NUMBER)).serialize({"number": 1}, HERE)
@@ -278,6 +280,6 @@ def test_protobuf_names_the_message_and_registers_imports(
         Protobuf(client, int)
 
 
-def test_what_a_format_needs_is_named() -> None:
+def test_a_missing_library_gives_an_install_hint() -> None:
     with pytest.raises(ImportError, match=r"pip install -e '/.+\[avro\]'"):
         library("no_such_library", "avro")

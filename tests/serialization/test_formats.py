@@ -50,7 +50,7 @@ class Order:
     note: str | None = None
 
 
-def test_kafkas_own_bytes() -> None:
+def test_primitive_serializers_give_kafkas_bytes() -> None:
     assert Short().serialize(-2, HERE) == b"\xff\xfe"
     assert Integer().serialize(16909060, HERE) == bytes.fromhex("01020304")
     assert Long().serialize(922337203685477580, HERE) == bytes.fromhex("0ccccccccccccccc")
@@ -62,30 +62,30 @@ def test_kafkas_own_bytes() -> None:
     assert UUID().deserialize(str(SOME).encode(), HERE) == SOME
 
 
-def test_three_bytes_are_no_integer() -> None:
+def test_an_integer_of_three_bytes_is_refused() -> None:
     with pytest.raises(ValueError, match="Integer is 4 bytes, not 3"):
         Integer().deserialize(b"123", HERE)
 
 
 @given(st.integers(-(2**63), 2**63 - 1))
-def test_a_long_comes_back(number: int) -> None:
+def test_a_long_round_trips(number: int) -> None:
     assert Long().deserialize(Long().serialize(number, HERE), HERE) == number
 
 
 @given(st.integers(), st.lists(st.text()), st.none() | st.text())
 @pytest.mark.slow
-def test_a_dataclass_comes_back(number: int, tags: list[str], note: str | None) -> None:
+def test_a_dataclass_round_trips(number: int, tags: list[str], note: str | None) -> None:
     order = Order(number % 10**300, tags, note)
     assert Json(Order).deserialize(Json(Order).serialize(order, HERE), HERE) == order
 
 
-def test_a_dataclass_says_which_field_is_wrong() -> None:
+def test_a_dataclass_error_names_the_wrong_field() -> None:
     with pytest.raises(ValueError, match=r"Order\.id: str"):
         Json(Order).deserialize(b'{"id":"x","tags":[]}', HERE)
 
 
 @given(st.lists(st.integers(0, 2**30), min_size=1, max_size=32))
-def test_message_indexes_come_back(path: list[int]) -> None:
+def test_message_indexes_round_trip(path: list[int]) -> None:
     data = message_indexes(path)
     assert read_message_indexes(data, 0) == (tuple(path), len(data))
 
@@ -134,7 +134,7 @@ def registry() -> Iterator[tuple[str, Answers, list[str]]]:
         thread.join()
 
 
-def test_faults_are_tried_again_and_answers_remembered(
+def test_registry_faults_are_retried_and_responses_are_cached(
     registry: tuple[str, Answers, list[str]],
 ) -> None:
     url, answers, asked = registry
@@ -145,14 +145,16 @@ def test_faults_are_tried_again_and_answers_remembered(
     assert asked == ["POST /subjects/a%2Fb/versions"] * 4
 
 
-def test_a_huge_answer_is_no_answer(registry: tuple[str, Answers, list[str]]) -> None:
+def test_an_oversized_registry_response_is_refused(
+    registry: tuple[str, Answers, list[str]],
+) -> None:
     url, answers, _ = registry
     answers.append((200, json.dumps({"schema": "x" * 2_000}).encode()))
     with pytest.raises(RegistryUnavailable, match="longer than 1000"):
         RegistryClient(url, retries=0, max_response_bytes=1_000).schema(1)
 
 
-def test_an_unknown_id_is_asked_for_once(registry: tuple[str, Answers, list[str]]) -> None:
+def test_an_unknown_id_is_requested_once(registry: tuple[str, Answers, list[str]]) -> None:
     url, answers, asked = registry
     answers.append((404, b'{"error_code":40403,"message":"Schema not found"}'))
     client = RegistryClient(url)
@@ -162,7 +164,7 @@ def test_an_unknown_id_is_asked_for_once(registry: tuple[str, Answers, list[str]
     assert len(asked) == 1
 
 
-def test_a_refusal_is_final(registry: tuple[str, Answers, list[str]]) -> None:
+def test_a_registry_refusal_is_not_retried(registry: tuple[str, Answers, list[str]]) -> None:
     url, answers, asked = registry
     answers.append((409, b'{"error_code":409,"message":"incompatible"}'))
     with pytest.raises(RegistryError, match="incompatible"):

@@ -87,7 +87,7 @@ def trip(form, value):
 
 @pytest.mark.parametrize("form", [Json, MsgPack])
 @pytest.mark.parametrize("make", [dataclass_of, model_of, strict_model_of])
-def test_fields_come_back(form, make):
+def test_fields_round_trip(form, make):
     for kind, value in [
         (dict[int, str], {1: "tea"}),
         (dict[uuid.UUID, Decimal], {uuid.UUID(int=1): Decimal("1.10")}),
@@ -121,7 +121,7 @@ def test_generic_and_recursive_dataclasses():
 
 @pytest.mark.parametrize("form", [Json, MsgPack])
 @pytest.mark.parametrize("make", [dataclass_of, model_of])
-def test_what_would_come_back_changed_is_refused(form, make):
+def test_a_value_that_would_not_round_trip_is_refused(form, make):
     credit, debit = make("Credit", cents=int), make("Debit", cents=int)
     child = type("Child", (credit,), {})
     for kind, value in [
@@ -221,7 +221,7 @@ def test_avro_keeps_the_branch_of_a_union(client, make):
         ),
     ],
 )
-def test_avro_values_come_back(lax_client, schema, value):
+def test_avro_values_round_trip(lax_client, schema, value):
     assert repr(trip(avro(lax_client, schema), value)) == repr(value)
 
 
@@ -243,7 +243,7 @@ def test_avro_refuses_to_lose_digits(client, schema, value, told):
         avro(client, schema).serialize(value, HERE)
 
 
-def test_avro_bytes_have_no_length(client):
+def test_top_level_avro_bytes_have_no_length_prefix(client):
     assert avro(client, "bytes").serialize(b"png", HERE)[5:] == b"png"
 
 
@@ -269,7 +269,7 @@ def test_avro_defaults_have_their_types_and_lax_ones_are_ignored(lax_client):
 
 
 @pytest.mark.parametrize("own", ["customers", "http://shop.invalid/a/customer.json", "urn:a:b"])
-def test_json_schema_finds_references_beside_an_id(lax_client, own):
+def test_json_schema_resolves_references_in_a_schema_with_an_id(lax_client, own):
     address = {"$id": "http://other.invalid/x", "required": ["town"]}
     lax_client.register("address", Schema(json.dumps(address), "JSON"))
     schema = {"$id": own, "properties": {"home": {"$ref": "./address.json"}, "x": {"$ref": "no"}}}

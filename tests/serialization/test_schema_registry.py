@@ -84,7 +84,7 @@ def pair(format_: str, ours: RegistryClient, theirs: SchemaRegistryClient) -> tu
 
 @pytest.mark.parametrize("first", ["ours", "theirs"])
 @pytest.mark.parametrize("format_", ["avro", "json", "protobuf", "nested"])
-def test_what_one_writes_the_other_reads(
+def test_our_serializers_and_confluents_read_each_other(
     ours: RegistryClient, theirs: SchemaRegistryClient, format_: str, first: str
 ) -> None:
     mine, writer, reader, value = pair(format_, ours, theirs)
@@ -101,7 +101,9 @@ def test_what_one_writes_the_other_reads(
     assert mine.deserialize(data, here) == value
 
 
-def test_schemas_that_others_use(ours: RegistryClient, theirs: SchemaRegistryClient) -> None:
+def test_confluents_deserializer_reads_our_avro_with_references(
+    ours: RegistryClient, theirs: SchemaRegistryClient
+) -> None:
     here = Context("used", "value")
     there = SerializationContext("used", MessageField.VALUE)
     money = record("Money", {"name": "cents", "type": "long"})
@@ -114,7 +116,7 @@ def test_schemas_that_others_use(ours: RegistryClient, theirs: SchemaRegistryCli
     assert Avro(ours).deserialize(data, here) == value
 
 
-def test_versions(ours: RegistryClient) -> None:
+def test_schema_versions_register_resolve_and_serve_as_latest(ours: RegistryClient) -> None:
     here = Context("versions", "value")
     old, new = Avro(ours, record("Order", NUMBER)), Avro(ours, AVRO)
     with pytest.raises(SchemaNotFound):
@@ -129,7 +131,7 @@ def test_versions(ours: RegistryClient) -> None:
         ours.register("versions-value", Schema("no schema", "AVRO"))
 
 
-def test_on_topics(
+def test_our_clients_and_confluents_exchange_avro_through_a_topic(
     node: Node, make_topic: MakeTopic, ours: RegistryClient, theirs: SchemaRegistryClient
 ) -> None:
     topic = make_topic()

@@ -36,7 +36,7 @@ class Order:
     number: int
 
 
-def test_types_follow_from_what_is_given() -> None:
+def test_client_types_are_inferred_from_the_serializers() -> None:
     assert_type(Producer(), Producer[Buffer, Buffer])
     assert_type(Producer(value_serializer=Json(Order), linger_ms=1), Producer[Buffer, Order])
     assert_type(Producer(key_serializer=str.encode), Producer[str, Buffer])
@@ -63,14 +63,14 @@ def test_types_follow_from_what_is_given() -> None:
         (5, "takes an object such as .* or a function, not 5"),
     ],
 )
-def test_what_is_no_serializer_is_refused(given: object, told: str) -> None:
+def test_a_value_that_is_not_a_serializer_is_refused(given: object, told: str) -> None:
     with pytest.raises(ValueError, match=f"value.serializer.* {told}"):
         producer_settings({"value.serializer": given}, {})
     with pytest.raises(ValueError, match=f"key.deserializer.* {told}"):
         consumer_settings({"key.deserializer": given}, {})
 
 
-def test_without_serializers_there_is_nothing_on_the_way() -> None:
+def test_without_serializers_there_is_no_encoder_or_decoder() -> None:
     assert producer_settings({"key.serializer": None}, {}).encoder is None
     assert consumer_settings(None, {"value_deserializer": None}).decoder is None
 
@@ -79,7 +79,7 @@ def event(value: bytes) -> Event[Any, Any]:
     return Event("t", 3, 14, 0, b"k", value, ())
 
 
-def test_a_decoder_goes_to_processes_with_its_errors() -> None:
+def test_a_decoder_and_its_errors_can_be_pickled() -> None:
     decoder = consumer_settings({"value.deserializer": Json(Order)}, {}).decoder
     assert decoder is not None
     decoder = pickle.loads(pickle.dumps(decoder))
@@ -104,7 +104,9 @@ def test_a_decoder_goes_to_processes_with_its_errors() -> None:
         (ValueError("rubbish"), False),
     ],
 )
-def test_a_record_is_at_fault_unless_the_registry_is(error: Exception, retriable: bool) -> None:
+def test_a_deserialization_error_is_retriable_only_if_the_registry_is_at_fault(
+    error: Exception, retriable: bool
+) -> None:
     def fails(_: bytes) -> None:
         raise error
 
@@ -115,7 +117,7 @@ def test_a_record_is_at_fault_unless_the_registry_is(error: Exception, retriable
     assert caught.value.retriable is retriable
 
 
-def test_the_page_names_all_there_is() -> None:
+def test_the_docs_name_every_exported_name() -> None:
     stub = Path(serialization.__file__).with_suffix(".pyi")
     names = re.findall(r" as (\w+)$", stub.read_text(encoding="utf-8"), re.MULTILINE)
     page = REPOSITORY / "docs" / "serialization.md"
@@ -125,7 +127,7 @@ def test_the_page_names_all_there_is() -> None:
         assert getattr(serialization, name).__name__ == name
 
 
-def test_a_function_takes_the_bytes_alone() -> None:
+def test_a_deserializer_function_gets_only_the_bytes() -> None:
     decoder = consumer_settings({"value.deserializer": json.loads}, {}).decoder
     assert decoder is not None
     assert decoder.decode(event(b"[1]")) == ("t", 3, 14, 0, b"k", [1], ())

@@ -296,7 +296,7 @@ def test_polled_microseconds_reach_each_sink_by_default(postgres, target_of, kin
 
 
 @pytest.mark.parametrize("kind", ["postgres", "mariadb", "iceberg"])
-def test_batch_cuts_change_nothing(target_of, seed, kind):
+def test_batch_boundaries_do_not_change_the_target_table(target_of, seed, kind):
     batch_cuts_change_nothing(target_of(kind), random.Random(seed), 8 if kind == "iceberg" else 40)
 
 
@@ -323,7 +323,9 @@ def test_batch_cuts_change_nothing(target_of, seed, kind):
         ("mariadb", "longtext", "a", ["a" * (17 << 20)]),
     ],
 )
-def test_a_users_column_takes_only_what_it_holds(target_of, kind, column, good, bad):
+def test_a_value_that_an_existing_column_cannot_hold_is_a_bad_record(
+    target_of, kind, column, good, bad
+):
     target = target_of(kind)
     sql(target.url, f"CREATE TABLE t (v {column})")
     with target.sink("t", {}) as sink:
@@ -332,7 +334,7 @@ def test_a_users_column_takes_only_what_it_holds(target_of, kind, column, good, 
     assert len(target.rows("t")) == 1
 
 
-def test_mariadb_never_changes_the_row_of_another_unique_value(target_of):
+def test_a_mariadb_upsert_never_updates_another_row_on_a_unique_conflict(target_of):
     target = target_of("mariadb")
     sql(target.url, "CREATE TABLE t (id int PRIMARY KEY, name varchar(9) UNIQUE)")
     events = [(1, "ann"), (2, "new"), (3, "ann"), (1, "former"), (2, "ann")]
@@ -373,7 +375,7 @@ def test_microseconds_reach_a_table_without_a_schema(target_of, kind):
     ]
 
 
-def test_a_trigger_refuses_one_row_and_a_missing_right_stops_the_task(target_of):
+def test_a_trigger_refuses_one_row_and_a_missing_privilege_stops_the_task(target_of):
     target = target_of("postgres")
     sql(
         target.url,
@@ -395,7 +397,7 @@ def test_a_trigger_refuses_one_row_and_a_missing_right_stops_the_task(target_of)
 @pytest.mark.parametrize(
     ("kind", "option"), [("postgres", "ssl=true"), ("mariadb", "sslMode=REQUIRED")]
 )
-def test_a_url_that_asks_for_tls_never_connects_without(target_of, kind, option):
+def test_a_url_that_requires_tls_never_connects_in_plaintext(target_of, kind, option):
     sink = SinkHarness(
         "JdbcSink", {"connection.url": f"{target_of(kind).url}&{option}&socketTimeout=900"}
     )

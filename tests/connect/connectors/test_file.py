@@ -56,7 +56,7 @@ def test_a_file_is_awaited_resumed_and_read_again_when_truncated(tmp_path):
 
 @pytest.mark.parametrize("down", [False, True])
 @pytest.mark.parametrize("renamed", [False, True])
-def test_a_file_that_takes_the_place_of_another_is_read_whole(tmp_path, caplog, down, renamed):
+def test_a_file_that_replaces_another_is_read_from_the_start(tmp_path, caplog, down, renamed):
     path = tmp_path / "in"
     path.write_bytes(b"one\n")
     source = SourceHarness("FileStreamSource", {"file": path, "topic": "t"})
@@ -114,7 +114,7 @@ def test_javas_offsets_file_is_read_and_kept_and_workers_may_share_it(tmp_path):
     assert (tmp_path / "offsets.java").read_bytes() == JAVA_OFFSETS
 
 
-def test_the_sink_follows_its_name_and_ends_a_torn_line(tmp_path):
+def test_the_sink_reopens_a_renamed_or_deleted_file_and_ends_a_torn_line(tmp_path):
     path = tmp_path / "out"
     path.write_text("to")
     with SinkHarness("FileStreamSink", {"file": path}) as sink:

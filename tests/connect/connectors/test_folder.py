@@ -33,7 +33,7 @@ ROWS = [
     ],
     ids=["plain", "no end", "ctrl-z", "bom", "utf-16", "gzip", "title", "semicolons"],
 )
-def test_csv_as_people_save_it(tmp_path, data):
+def test_common_csv_variants_give_the_same_rows(tmp_path, data):
     assert read(tmp_path, "a.csv", data) == (ROWS, [])
 
 
@@ -175,7 +175,7 @@ def test_parquet_keeps_its_types(tmp_path):
         ({"encoding": "ansi-x"}, "cp1252"),
     ],
 )
-def test_wrong_configs(tmp_path, more, text):
+def test_invalid_configs_are_refused(tmp_path, more, text):
     with pytest.raises(ConfigError, match=text):
         folder(tmp_path, **more)
 

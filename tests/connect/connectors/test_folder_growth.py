@@ -111,7 +111,7 @@ def test_a_replacement_with_the_same_size_and_time_is_read(tmp_path):
             assert amounts(source) == [amount]
 
 
-def test_offsets_of_the_first_release(tmp_path):
+def test_offsets_stored_by_the_first_release_are_still_used(tmp_path):
     (tmp_path / "a.csv").write_text("amount\n1\n2\n")
     (tmp_path / "b.csv").write_text("amount\n3\n")
     for path in tmp_path.iterdir():

@@ -30,7 +30,7 @@ def test_translation_never_skips_and_follows_a_rewind():
     assert translate(99_901) == 200_001
 
 
-def test_the_syncs_of_another_copy_are_not_used():
+def test_offset_syncs_of_another_target_topic_id_are_not_used():
     syncs, name = OffsetSyncs(), ("t", 0)
     syncs.add(name, 9, 9)
     syncs.add(name, 99, 99, "old")
@@ -38,7 +38,7 @@ def test_the_syncs_of_another_copy_are_not_used():
     assert [syncs.translate(name, 100, each) for each in copies] == [100, 10, None]
 
 
-def test_names():
+def test_the_replication_policy_names_remote_and_internal_topics():
     default, identity = ReplicationPolicy("A", "B"), ReplicationPolicy("A", "B", identity=True)
     assert [default.remote("t"), identity.remote("t")] == ["A.t", "t"]
     assert identity.remote("heartbeats") == "A.heartbeats"

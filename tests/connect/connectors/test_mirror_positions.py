@@ -56,7 +56,7 @@ def test_a_topic_that_was_created_again_stops_the_mirror(clusters):
         pass
 
 
-def test_a_group_is_not_sent_beyond_the_end_of_a_new_copy(clusters):
+def test_a_group_offset_is_not_translated_past_the_end_of_a_new_remote_topic(clusters):
     """The syncs are those that Java's connector has left for an earlier copy."""
     source, target = (each.bootstrap_servers for each in clusters)
     fill(clusters[0], "anew", *[b"x"] * 10)
@@ -121,7 +121,7 @@ def test_settings_work_or_are_refused():
             SourceHarness("MirrorSource", CONFIG | {key: "other"})
 
 
-def test_a_copy_that_was_deleted_stops_the_mirror(clusters):
+def test_a_deleted_remote_topic_stops_the_mirror(clusters):
     fill(clusters[0], "gone", b"old")
     with mirror(clusters, "gone") as source:
         assert copied(source) == [b"old"]
@@ -137,7 +137,7 @@ def test_a_copy_that_was_deleted_stops_the_mirror(clusters):
         assert copied(source) == [b"new"]
 
 
-def test_a_copy_takes_old_records_and_its_leftover_configs_are_named(clusters, caplog):
+def test_a_remote_topic_gets_no_timestamp_limit_and_leftover_configs_are_logged(clusters, caplog):
     with (
         Admin(bootstrap_servers=clusters[0].bootstrap_servers) as origin,
         Admin(bootstrap_servers=clusters[1].bootstrap_servers) as target,
@@ -150,7 +150,7 @@ def test_a_copy_takes_old_records_and_its_leftover_configs_are_named(clusters, c
     assert "source.set has retention.ms=3600000" in caplog.text
 
 
-def test_a_router_is_named_because_group_offsets_do_not_follow_it(clusters, caplog):
+def test_a_router_logs_a_warning_because_group_offsets_do_not_follow_it(clusters, caplog):
     router = {"type": "RegexRouter", "regex": "source.(.*)", "replacement": "$1"}
     more = {f"transforms.r.{name}": value for name, value in router.items()}
     with mirror(clusters, "routed", transforms="r", **more):
@@ -171,7 +171,7 @@ def test_stored_positions_outlast_latest_and_later_topics_are_copied_whole(clust
         assert sorted(values) == [b"after", b"first"]
 
 
-def test_a_default_that_differs_between_the_clusters_is_named(clusters, caplog):
+def test_a_broker_default_that_differs_between_the_clusters_is_logged(clusters, caplog):
     with Broker({"log.retention.ms": -1}) as keeping:
         keeping.create_topic("kept")
         with mirror((keeping, clusters[1]), "kept") as source:

@@ -97,7 +97,7 @@ def test_parquet_without_a_schema_reports_what_does_not_fit(tmp_path):
     ]
 
 
-def test_record_time_and_memory_cut_objects(tmp_path):
+def test_record_time_and_buffer_memory_rotate_objects(tmp_path):
     with store(tmp_path, rotate_interval_ms=10, timestamp_extractor="Record") as sink:
         sink.put(Record("test", {"n": at}, timestamp=at) for at in (0, 9, 10, 19))
     assert stored(tmp_path) == [0, 9]
@@ -115,7 +115,7 @@ def test_names_from_records_stay_inside_one_folder(tmp_path):
     assert folders == ["k=" + "%C3%A9" * 4 + "%C", "k=..%2F..%2Fx", "k=__HIVE_DEFAULT_PARTITION__"]
 
 
-def test_wrong_configs(tmp_path):
+def test_invalid_configs_are_refused(tmp_path):
     worker = {"connector.allowed.paths": tmp_path / "allowed"}
     for url, more, text in [
         (tmp_path, {}, "outside the allowed"),

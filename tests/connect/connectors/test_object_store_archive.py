@@ -48,7 +48,9 @@ def archive(path):
 @pytest.mark.parametrize("rounds", [8, pytest.param(200, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("kind", ["Json", "Parquet"])
 @pytest.mark.slow
-def test_cuts_and_crashes_change_nothing(tmp_path, monkeypatch, seed, kind, rounds):
+def test_batch_boundaries_and_crashes_do_not_change_the_archive(
+    tmp_path, monkeypatch, seed, kind, rounds
+):
     writes_left, write = [-1], Store.write
 
     def failing(self, key, data):
@@ -139,7 +141,7 @@ def test_an_object_is_never_overwritten(tmp_path, caplog):
     assert "test+0+0000000000.json exists with other content" in caplog.text
 
 
-def test_manifests_of_the_first_release(tmp_path):
+def test_manifests_of_the_first_release_are_still_read(tmp_path):
     (folder := tmp_path / "topics/_offsets/test").mkdir(parents=True)
     (folder / "test+0.offset").write_text('{"next": 2}')
     (folder / "test+1.offset").write_text('{"next": 9, "first": 1, "objects": ["topics/missing"]}')

@@ -73,7 +73,7 @@ def test_json_and_avro_are_what_javas_converters_write_and_read(tmp_path, seed):
     ("form", "shown", "micros"),
     [("java", 1700000000123, 123_000), ("barnabas", "2023-11-14T22:13:20.123456Z", 123_456)],
 )
-def test_the_form_decides_how_a_time_is_written(tmp_path, caplog, form, shown, micros):
+def test_the_output_form_decides_how_a_time_is_written(tmp_path, caplog, form, shown, micros):
     def file(kind):
         return next(
             iter(written(tmp_path / kind, [TIMED], format_class=kind, output_form=form).values())
@@ -120,7 +120,7 @@ def test_the_registrys_version_says_which_schema_is_older(tmp_path, kind, caplog
     assert "schema.compatibility=NONE" in caplog.text
 
 
-def test_names_have_values_as_they_are_and_tombstones_have_their_folder(tmp_path):
+def test_object_names_keep_field_values_and_tombstones_get_their_own_folder(tmp_path):
     values = ({"k": "São Paulo"}, None, {"k": "a/../b"})
     more = {"partitioner_class": "Field", "partition_field_name": "k", "store_kafka_keys": True}
     more |= {"file_delim": "++", "filename_offset_zero_pad_width": 2}

@@ -28,7 +28,7 @@ def harness(kind, name, code, config=None, worker=None):
     return kind(name, config, worker={"commands.program": command, **(worker or {})})
 
 
-def test_a_tap_goes_on_from_its_stored_state():
+def test_a_tap_resumes_from_its_stored_state():
     tap = """
 n = given("state").get("n", 0)
 say(type="SCHEMA", stream="my users", schema={}, key_properties=["id"])
@@ -63,7 +63,7 @@ def test_stop_ends_the_program():
     assert process.returncode is not None
 
 
-def test_only_the_worker_names_commands_and_files(tmp_path):
+def test_only_the_worker_config_allows_commands_and_files(tmp_path):
     with pytest.raises(ConfigError, match="no command '/bin/true'"):
         SourceHarness("SingerSource", {"command": "/bin/true"})
     limited = {"connector.allowed.paths": tmp_path}
@@ -71,7 +71,7 @@ def test_only_the_worker_names_commands_and_files(tmp_path):
         harness(SourceHarness, "AirbyteSource", "", {"command.config": "{}"}, limited)
 
 
-def test_an_airbyte_error_trace_is_the_message():
+def test_an_airbyte_error_trace_becomes_the_task_error():
     code = 'say(type="TRACE", trace={"type": "ERROR", "error": {"message": "no such host"}}); sys.exit(1)'
     with (
         pytest.raises(ConnectError, match="no such host"),
@@ -89,7 +89,7 @@ def test_nothing_is_committed_for_a_target_that_fails_at_its_end():
         assert sink.committed == {}
 
 
-def test_a_talkative_target_gets_schemas_that_fit_its_records(tmp_path):
+def test_a_target_with_much_output_gets_schemas_that_fit_its_records(tmp_path):
     target = f"""
 with open({str(tmp_path / "got")!r}, "a") as file:
     for line in sys.stdin:
@@ -122,7 +122,7 @@ def test_a_state_that_would_skip_records_stops_the_source(change, text):
         pass
 
 
-def test_a_program_that_is_silent_is_not_idle():
+def test_a_running_program_without_output_is_not_idle():
     with harness(SourceHarness, "SingerSource", "import time; time.sleep(600)") as source:
         assert (source.poll(), source.task.context.unfinished) == ([], True)
 
@@ -167,7 +167,7 @@ def test_streams_share_a_topic_only_if_the_config_says_so():
         assert [r.topic for r in run_once(source)] == ["all", "all"]
 
 
-def test_an_airbyte_run_that_ends_with_status_0_hides_no_trouble(caplog):
+def test_airbyte_errors_and_warnings_are_reported_despite_exit_status_0(caplog):
     code = """
 print("page 2...", end="")
 say(type="RECORD", record={"stream": "s", "data": {}})

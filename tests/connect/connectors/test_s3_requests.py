@@ -98,7 +98,7 @@ def sink(bucket, more=None):
         ),
     ],
 )
-def test_every_write_asks_for_the_encryption(bucket, settings, headers):
+def test_every_write_requests_server_side_encryption(bucket, settings, headers):
     with sink(bucket, settings) as task:
         task.put([{"n": 1}])
         task.restart()
@@ -123,7 +123,7 @@ def test_a_key_without_its_algorithm_is_refused(bucket):
         ((400, "KMS.NotFoundException"), "encryption"),
     ],
 )
-def test_a_lasting_cause_fails_the_start_and_is_not_retried(bucket, refusal, advice):
+def test_a_permanent_s3_error_fails_the_start_and_is_not_retried(bucket, refusal, advice):
     bucket.refusal, bucket.refused = refusal, ("PUT",)
     harness = sink(bucket)
     with pytest.raises(ConnectError, match=advice) as caught, harness:
@@ -131,7 +131,7 @@ def test_a_lasting_cause_fails_the_start_and_is_not_retried(bucket, refusal, adv
     assert not harness.task.is_transient(caught.value)
 
 
-def test_the_right_to_delete_is_not_needed_to_start(bucket, caplog):
+def test_the_delete_permission_is_not_needed_to_start(bucket, caplog):
     bucket.refusal, bucket.refused = (403, "AccessDenied"), ("DELETE",)
     with sink(bucket):
         assert "can't be deleted" in caplog.text

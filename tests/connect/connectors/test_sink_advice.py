@@ -202,7 +202,7 @@ def test_a_parquet_column_takes_the_advised_type(tmp_path):
 @pytest.mark.parametrize(
     ("form", "table"), [("java", "sales.orders"), ("barnabas", '"sales.orders"')]
 )
-def test_the_table_of_a_dotted_topic_shows_the_form(target, form, table):
+def test_the_output_form_is_detected_from_the_table_of_a_dotted_topic(target, form, table):
     create(target, "CREATE SCHEMA sales")
     config = AUTO | {"connection.url": target.url, "topics": "sales.orders", "output.form": form}
     with SinkHarness(CONFLUENT, config) as sink:
@@ -278,7 +278,7 @@ def test_a_time_of_day_is_moved_to_the_databases_zone_only_if_that_is_chosen(tar
 
 
 @on("sqlite", "duckdb", *SERVERS)
-def test_unique_and_check_constraints_name_a_way_on(target):
+def test_unique_and_check_violations_advise_a_setting_that_works(target):
     def refusal(row, more):
         with target.sink("t", more | {"name": f"try-{row['id']}-{len(more)}"}) as sink:
             sink.put([row])

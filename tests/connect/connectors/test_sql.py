@@ -8,7 +8,7 @@ from tests.connect.connectors.sql_checks import CHECKS, sql
 
 
 @pytest.mark.parametrize("check", CHECKS)
-def test_on_sqlite(check, tmp_path):
+def test_the_connector_checks_pass_on_sqlite(check, tmp_path):
     check(f"jdbc:sqlite:{tmp_path}/test.db")
 
 
@@ -30,7 +30,7 @@ def test_a_url_reaches_no_file_outside_the_allowed_folders(tmp_path, url, messag
         )
 
 
-def test_tables_are_divided_and_a_wrong_name_gets_the_nearest(tmp_path):
+def test_tables_are_divided_among_tasks_and_a_mistyped_name_gets_a_suggestion(tmp_path):
     url = f"sqlite:///{tmp_path}/test.db"
     sql(url, *(f"CREATE TABLE {name} (id INTEGER)" for name in ("orders", "people", "items")))
     config = {"connection.url": url, "mode": "bulk", "tasks.max": 2}

@@ -19,7 +19,9 @@ def url(tmp_path):
     return f"jdbc:sqlite:{tmp_path}/test.db"
 
 
-def test_an_update_without_its_large_value_and_row_is_bad_unless_deleted(url, monkeypatch):
+def test_a_partial_update_of_a_missing_row_is_a_bad_record_unless_a_delete_follows(
+    url, monkeypatch
+):
     monkeypatch.setattr(orphans, "QUIET_MS", 0)
     rows = {1: "large", 2: UNAVAILABLE, 3: UNAVAILABLE}
     with SqlTarget(url).sink("t", UPSERT) as sink:
@@ -42,7 +44,7 @@ def test_a_row_that_capture_sends_again_is_stored_once(url, config, stored):
 
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4])
-def test_a_restart_loses_no_row_that_shares_its_number(url, size):
+def test_a_restart_loses_no_row_with_a_repeated_incrementing_value(url, size):
     sql(url, "CREATE TABLE t (id INTEGER, n INTEGER)")
     sql(url, "INSERT INTO t VALUES (1, 1), (2, 2), (3, 2), (4, 2), (5, 3)")
     config = {"connection.url": url, "query": "SELECT * FROM t", "topic.prefix": "t"}
@@ -58,7 +60,7 @@ def test_a_restart_loses_no_row_that_shares_its_number(url, size):
 
 @pytest.mark.parametrize("mode", ["incrementing", "timestamp+incrementing"])
 @pytest.mark.parametrize("limit", [1, 2, 3])
-def test_a_limit_loses_no_row_that_shares_its_number(url, mode, limit):
+def test_a_query_limit_loses_no_row_with_a_repeated_incrementing_value(url, mode, limit):
     sql(
         url,
         "CREATE TABLE t (id INTEGER, connect_number INTEGER, at TIMESTAMP DEFAULT '2024-01-01')",

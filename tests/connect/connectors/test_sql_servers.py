@@ -53,7 +53,7 @@ def pool_url(port):
 
 
 @pytest.mark.parametrize("check", CHECKS)
-def test_behind_a_pool_that_keeps_no_setting(postgres, check):
+def test_connectors_work_behind_a_pooler_that_keeps_no_session_settings(postgres, check):
     name = postgres.database()
     sql(postgres.url(name), f"CREATE SCHEMA own; ALTER DATABASE {name} SET DateStyle = German")
     with pooled(postgres, name, keeps_sessions=False) as port:
@@ -90,7 +90,7 @@ def test_the_next_user_of_a_pooled_session_finds_it_unchanged(postgres):
 
 @BOTH
 @pytest.mark.parametrize("value", [{"id": 1}, {"id": 1, "new": 2}])
-def test_a_read_only_moment_restarts_the_sink_and_refuses_no_row(server, value):
+def test_a_briefly_read_only_database_restarts_the_sink_and_refuses_no_row(server, value):
     url = server.url(server.database())
     sql(url, "CREATE TABLE t (id int)")
     with sink(url, AUTO) as copy:
@@ -107,12 +107,14 @@ def test_a_read_only_moment_restarts_the_sink_and_refuses_no_row(server, value):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("version", [14, 18, 16, 17, "mysql"])
-def test_other_versions(version):
+def test_the_connector_checks_pass_on_mysql_and_other_postgres_versions(version):
     with MySql() if version == "mysql" else PostgresOfVersion(version) as server:
         for check in CHECKS:
             check(server.url(server.database()))
         test_qualified_and_quoted_names(server)
-        test_a_read_only_moment_restarts_the_sink_and_refuses_no_row(server, {"id": 1, "new": 2})
+        test_a_briefly_read_only_database_restarts_the_sink_and_refuses_no_row(
+            server, {"id": 1, "new": 2}
+        )
         if version == "mysql":
             server.run("CREATE USER ada IDENTIFIED BY 'é€@ x'")
             url = server.url(server.first).partition("?")[0]
@@ -205,7 +207,7 @@ def test_a_view_is_read_as_the_refusal_advises(server):
 
 
 @pytest.mark.parametrize("upgraded", [pytest.param(False, marks=pytest.mark.soak), True])
-def test_polling_goes_on_after_pg_upgrade_but_not_in_a_cluster_that_looks_alike(upgraded):
+def test_polling_resumes_after_pg_upgrade_but_not_in_a_lookalike_cluster(upgraded):
     fill = "CREATE TABLE t (id serial PRIMARY KEY)", "INSERT INTO t DEFAULT VALUES"
     with Postgres() as server:
         url = server.url("postgres")
@@ -254,7 +256,7 @@ def in_zone(server):
 
 @BOTH
 @pytest.mark.parametrize(("zone", "column"), [(8, 8), (8, 0), (-5, -5), (-5, 0)])
-def test_polling_goes_by_the_clock_that_fills_the_column(server, in_zone, zone, column):
+def test_timestamp_polling_uses_the_clock_that_fills_the_column(server, in_zone, zone, column):
     """Rows are read once they are older than the delay: neither hours later, nor sooner."""
     url, kind = in_zone(zone), "timestamp" if isinstance(server, Postgres) else "datetime"
     sql(url, f"CREATE TABLE t (id int, at {kind} NOT NULL)")

@@ -107,7 +107,7 @@ def test_tables_are_chosen_as_jdbc_lists_them(postgres):
 
 
 @pytest.mark.parametrize("kind", [*TYPES, "sqlite"])
-def test_a_query_has_the_columns_of_today(request, kind, tmp_path):
+def test_a_query_picks_up_a_column_added_while_polling(request, kind, tmp_path):
     server = None if kind == "sqlite" else request.getfixturevalue(kind)
     url = server.url(server.database()) if server else f"jdbc:sqlite:{tmp_path}/db"
     sql(url, "CREATE TABLE t (id int)", "INSERT INTO t VALUES (1)")

@@ -43,13 +43,13 @@ PLACES = (
         ("jdbc:postgresql://db", (None, None, "db", None)),
     ],
 )
-def test_urls_beyond_javas(text, expected):
+def test_urls_that_javas_drivers_refuse_are_parsed(text, expected):
     url = parse_url(text)
     assert (url.user, url.password, url.servers[0].host, url.database) == expected
 
 
 @pytest.mark.parametrize("text", ["a b.db", "file:a%20b.db", "///a b.db?busy_timeout=1"])
-def test_sqlites_file(text):
+def test_a_sqlite_url_gives_the_file_name(text):
     assert parse_url(f"jdbc:sqlite:{text}").database == "a b.db"
 
 
@@ -60,7 +60,7 @@ def test_a_password_that_begins_like_a_port_is_hidden(start):
     assert "Zqxj" not in secrets.redact(f"can't connect to {text}") + without_url_passwords(text)
 
 
-def test_an_at_sign_in_a_parameter_hides_nothing():
+def test_an_at_sign_in_a_parameter_is_not_masked_as_a_password():
     text = "jdbc:postgresql://db:5432/shop?user=ada@server"
     assert without_url_passwords(text) == text
 

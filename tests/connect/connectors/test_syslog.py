@@ -50,7 +50,7 @@ NOW = datetime(2025, 1, 1, 0, 0, 5, tzinfo=UTC)
         (b"<999>caf\xe9", {"format": "unknown", "message": "<999>caf\\xe9"}),
     ],
 )
-def test_messages(data, expected):
+def test_messages_are_parsed_into_fields(data, expected):
     fields = parse(data, NOW, UTC)
     assert {name: fields[name] for name in expected} == expected
 

@@ -117,7 +117,7 @@ def test_long_lines_are_split_between_characters(tmp_path):
     assert max(len(piece.encode()) for piece in pieces) == 16
 
 
-def test_what_is_no_text_is_reported(tmp_path):
+def test_undecodable_lines_and_utf16_files_are_reported(tmp_path):
     (tmp_path / "a.log").write_text("windows\n", "utf-16")
     append(tmp_path / "b.log", b"caf\xe9\nfine\n")
     with tail(tmp_path, invalid_bytes="report") as source:
@@ -172,7 +172,7 @@ def test_a_long_line_is_split_between_characters(tmp_path, encoding):
         assert "".join(lines(source)) == text
 
 
-def test_lines_that_end_with_cr_alone_are_named(tmp_path, caplog):
+def test_lines_that_end_with_cr_alone_log_a_warning(tmp_path, caplog):
     append(tmp_path / "a.log", b"one\rtwo\r")
     with tail(tmp_path) as source:
         assert lines(source) == []

@@ -72,7 +72,9 @@ def test_random_writes_rotations_and_restarts(tmp_path, monkeypatch, seed, style
 @pytest.mark.parametrize("style", ["create", "copytruncate", "renamecopy"])
 @pytest.mark.parametrize("packed_from", [None, 0, 1])
 @pytest.mark.parametrize("down", [False, True])
-def test_files_that_begin_alike(tmp_path, style, packed_from, down):
+def test_rotated_files_with_the_same_first_line_are_each_read_once(
+    tmp_path, style, packed_from, down
+):
     log, rotate = tmp_path / "app.log", Rotator(style, NAMES[0], packed_from)
     append(log, b"banner\n")
     with tail(tmp_path) as source:
@@ -88,7 +90,7 @@ def test_files_that_begin_alike(tmp_path, style, packed_from, down):
         assert drain(source) == ["mon", "banner", "tue", "banner", "wed"]
 
 
-def test_what_was_rotated_before_the_first_start_is_not_read(tmp_path):
+def test_files_rotated_before_the_first_start_are_not_read(tmp_path):
     append(tmp_path / "app.log.1", b"history\n")
     (tmp_path / "app.log.2.bz2").write_bytes(bz2.compress(b"older\n"))
     append(tmp_path / "app.log", b"today\n")
@@ -102,7 +104,7 @@ def test_what_was_rotated_before_the_first_start_is_not_read(tmp_path):
 
 
 @pytest.mark.parametrize("down", [False, True])
-def test_an_old_file_that_cannot_be_found_is_named(tmp_path, caplog, down):
+def test_a_rotated_file_that_cannot_be_found_is_reported(tmp_path, caplog, down):
     log = tmp_path / "app.log"
     append(log, b"one\n")
     with tail(tmp_path) as source:
@@ -118,7 +120,7 @@ def test_an_old_file_that_cannot_be_found_is_named(tmp_path, caplog, down):
     assert "after its byte 4" in caplog.text
 
 
-def test_archives_that_cannot_be_unpacked_are_named(tmp_path, caplog):
+def test_archives_that_cannot_be_unpacked_are_reported(tmp_path, caplog):
     append(tmp_path / "app.log", b"one\n")
     with tail(tmp_path) as source:
         drain(source)
@@ -139,7 +141,7 @@ def test_lines_between_the_copy_and_the_truncation_repeat_nothing(tmp_path):
         assert drain(source) == ["three"]
 
 
-def test_a_link_that_moves_to_each_days_file(tmp_path):
+def test_a_symlink_that_moves_to_each_days_file_is_followed(tmp_path):
     link = tmp_path / "app.log"
     append(tmp_path / "app-2025-01-01.log", b"mon\n")
     link.symlink_to("app-2025-01-01.log")
@@ -165,7 +167,7 @@ def test_a_file_renamed_to_any_name_is_finished(tmp_path):
         assert drain(source) == ["two"]
 
 
-def test_a_folder_that_comes_back_is_not_read_again(tmp_path):
+def test_a_folder_that_reappears_is_not_read_again(tmp_path):
     (logs := tmp_path / "logs").mkdir()
     append(logs / "app.log.1", b"history\n")
     append(logs / "app.log", b"one\n")
@@ -182,7 +184,7 @@ def test_a_folder_that_comes_back_is_not_read_again(tmp_path):
         assert drain(source) == ["two"]
 
 
-def test_more_files_than_descriptors(tmp_path):
+def test_more_files_than_max_open_files_are_all_read(tmp_path):
     def descriptors():
         return len(os.listdir("/dev/fd"))
 

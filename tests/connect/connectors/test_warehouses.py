@@ -156,7 +156,7 @@ def test_iceberg_offsets_without_a_topic_id_work_and_get_one(tmp_path):
 
 
 @pytest.mark.parametrize("own", [{}, {"commit.retry.num-retries": "7"}])
-def test_iceberg_leaves_other_writers_their_retries_and_merges_manifests(tmp_path, own):
+def test_iceberg_keeps_the_tables_retry_properties_and_merges_manifests(tmp_path, own):
     wanted = own | {"commit.manifest.min-count-to-merge": "3"}
     config = {f"iceberg.tables.auto-create-props.{key}": text for key, text in wanted.items()}
 
@@ -265,7 +265,7 @@ def test_iceberg_follows_an_operation_field_and_nests_plain_json(tmp_path):
         assert (rows_of(sink), sink.reported) == ([last], [])
 
 
-def test_iceberg_goes_on_where_a_restored_topic_departs(tmp_path):
+def test_iceberg_resumes_where_a_restored_topic_diverges(tmp_path):
     with iceberg(tmp_path, {"on.topic.restore": "resume"}) as sink:
         sink.put({"id": n} for n in range(3))
         sink.commit()

@@ -92,7 +92,7 @@ def everything(folder):
     return dict(served)
 
 
-def test_all_that_is_queried_is_served(tmp_path):
+def test_every_queried_metric_and_label_is_served(tmp_path):
     served, wrong = everything(tmp_path), []
     for rule in RULES:
         shown = re.findall(r"\$labels\.(\w+)", str(rule.get("annotations")))
@@ -122,6 +122,6 @@ def test_all_that_is_queried_is_served(tmp_path):
         ("a > 1", ["partition"], "the result lacks partition"),
     ],
 )
-def test_a_mistake_in_a_query_is_seen(query, shown, problem):
+def test_a_mistake_in_a_query_is_detected(query, shown, problem):
     (found,) = problems(query, {"a": [{"topic": "t"}], "up": [{}]}, shown)
     assert found.startswith(problem)

@@ -123,7 +123,7 @@ def test_consumer_group_command_shows_a_live_group(
     assert (state["ASSIGNMENT-STRATEGY"], state["COORDINATOR"]) == (strategy, node.address)
 
 
-def test_consumer_group_command_leaves_a_live_group_alone(
+def test_consumer_group_command_cannot_reset_or_delete_a_live_group(
     node: Node, member: tuple[str, str]
 ) -> None:
     group, topic = member
@@ -236,7 +236,9 @@ def test_groups_command(
     assert rows(tool("GroupsCommand", node, "--list", "--share").stdout) == []
 
 
-def test_console_consumer_goes_on_where_its_group_was(node: Node, make_topic: MakeTopic) -> None:
+def test_console_consumer_resumes_from_its_groups_offsets(
+    node: Node, make_topic: MakeTopic
+) -> None:
     topic = make_topic(PARTITIONS)
     fill(node, topic)
     seen = []

@@ -132,7 +132,7 @@ def running(worker: Worker, names: tuple[str, ...]) -> dict[str, str]:
 
 
 @pytest.mark.timeout(600)
-def test_a_worker_takes_over_what_another_one_did(
+def test_a_worker_takes_over_the_tasks_of_another(
     node: Node, make_topic: MakeTopic, tmp_path: Path
 ) -> None:
     topic = make_topic(1)

@@ -141,7 +141,9 @@ def test_ipv6_alone(net: Topology, start: Start, kcat: str) -> None:
 
 
 @pytest.mark.parametrize("host", ["::", EVERYWHERE])
-def test_both_families(net: Topology, start: Start, kcat: str, host: str) -> None:
+def test_a_client_is_advertised_an_address_of_its_own_ip_family(
+    net: Topology, start: Start, kcat: str, host: str
+) -> None:
     """A client is told an address of the family that it came by, never a mapped one (::ffff:…)."""
     net.machine("server")
     net.machine("client")
@@ -197,7 +199,9 @@ def test_a_mapped_port(net: Topology, start: Start, kcat: str) -> None:
     assert not [f for f in client.doctor("10.2.0.254:19092") if f["level"] == "error"]
 
 
-def test_an_inside_and_an_outside(net: Topology, start: Start, kcat: str) -> None:
+def test_internal_and_external_listeners_advertise_their_own_addresses(
+    net: Topology, start: Start, kcat: str
+) -> None:
     """Two listeners with an advertised address each: the usual answer to a mapped port that also
     has clients within."""
     for name in ("server", "gate", "client"):
@@ -219,7 +223,7 @@ def test_an_inside_and_an_outside(net: Topology, start: Start, kcat: str) -> Non
     inside.round_trip("10.1.0.1:9092", "from inside")
 
 
-def test_loopback_is_for_nobody_else(net: Topology, start: Start, kcat: str) -> None:
+def test_by_default_other_machines_cannot_connect(net: Topology, start: Start, kcat: str) -> None:
     """Without an option nobody outside of the machine gets in."""
     net.machine("server")
     net.machine("client")

@@ -29,7 +29,7 @@ PLAIN = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
         ({"listener.name.plaintext.ssl.keystore.location": "/k"}, True),
     ],
 )
-def test_what_may_change_at_run_time(configs: dict[str, str], per_broker: bool) -> None:
+def test_dynamic_broker_configs_are_accepted(configs: dict[str, str], per_broker: bool) -> None:
     validate_broker_configs(broker_config(), configs, per_broker=per_broker)
 
 
@@ -66,7 +66,7 @@ def test_what_may_change_at_run_time(configs: dict[str, str], per_broker: bool) 
         ({"max.connections.per.ip.overrides": "localhost:5"}, False, "not looked up"),
     ],
 )
-def test_what_may_not_change_at_run_time(
+def test_invalid_run_time_changes_are_refused(
     configs: dict[str, str], per_broker: bool, part: str
 ) -> None:
     with pytest.raises(KafkaError, match=part) as caught:
@@ -74,7 +74,7 @@ def test_what_may_not_change_at_run_time(
     assert caught.value.code is ErrorCode.INVALID_REQUEST
 
 
-def test_one_level_is_checked_under_the_other() -> None:
+def test_cluster_defaults_are_validated_together_with_per_broker_configs() -> None:
     config = broker_config().with_dynamic({}, {"log.retention.bytes": "5"})
     validate_broker_configs(config, {"log.local.retention.bytes": "5"}, per_broker=False)
     with pytest.raises(KafkaError):

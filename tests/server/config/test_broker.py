@@ -18,7 +18,7 @@ def errors(changes: dict[str, str | None]) -> tuple[str, ...]:
     return caught.value.errors
 
 
-def test_a_node_without_a_file() -> None:
+def test_a_node_without_a_config_file_has_the_defaults() -> None:
     config = broker_config()
     assert config.node_id == 1
     assert config.process_roles == {"broker", "controller"}
@@ -91,7 +91,7 @@ def test_node_id_and_broker_id_are_synonyms() -> None:
         ({"log.dirs": "/a, /b", "metadata.log.dir": "/m"}, "metadata_log_dir", "/m"),
     ],
 )
-def test_the_first_of_several_that_is_set_wins(
+def test_the_first_synonym_that_is_set_wins(
     changes: dict[str, str | None], attribute: str, value: object
 ) -> None:
     assert getattr(broker_config(changes), attribute) == value
@@ -144,7 +144,7 @@ def test_a_port_may_be_shared_by_ipv4_and_ipv6() -> None:
     assert [endpoint.host for endpoint in config.listeners] == ["127.0.0.1", "::1"]
 
 
-def test_every_address_of_the_machine_is_no_host() -> None:
+def test_a_wildcard_listener_has_no_advertised_host() -> None:
     config = broker_config({"listeners": "PLAINTEXT://:9092,CONTROLLER://:9093"})
     assert config.advertised_broker_listeners[0].host is None
 
@@ -155,7 +155,7 @@ def test_unknown_names_are_kept_or_refused() -> None:
         BrokerConfig.from_properties(default_properties("/d") | {"some.name": "x"}, known_only=True)
 
 
-def test_dynamic_configs_lie_over_the_file() -> None:
+def test_dynamic_configs_override_the_file() -> None:
     static = broker_config({"log.roll.ms": "5", "log.retention.hours": "1"})
     config = static.with_dynamic(
         {"log.roll.ms": "6", "log.retention.ms": "7"}, {"log.roll.ms": "8"}

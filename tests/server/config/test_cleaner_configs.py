@@ -68,7 +68,7 @@ def test_cleanup_policy() -> None:
     "topic:min.cleanable.dirty.ratio",
     "runtime:log.cleaner.min.cleanable.ratio",
 )
-def test_share_that_has_to_be_dirty() -> None:
+def test_min_cleanable_dirty_ratio() -> None:
     async def cleaned_a_little(s: Session) -> bool:
         await send(s, *(b"%d" % at for at in range(30)))
         await s.sleep(2000)
@@ -92,7 +92,7 @@ def test_share_that_has_to_be_dirty() -> None:
     "topic:min.compaction.lag.ms",
     "runtime:log.cleaner.min.compaction.lag.ms",
 )
-def test_time_to_be_left_alone() -> None:
+def test_min_compaction_lag_ms() -> None:
     async def before_and_after(s: Session) -> tuple[bool, bool]:
         young = await kept(s) == 10
         await s.sleep(60_000)
@@ -111,7 +111,7 @@ def test_time_to_be_left_alone() -> None:
     "topic:max.compaction.lag.ms",
     "runtime:log.cleaner.max.compaction.lag.ms",
 )
-def test_time_after_which_it_is_due() -> None:
+def test_max_compaction_lag_ms() -> None:
     async def cleaned_at_last(s: Session) -> tuple[bool, bool]:
         early = await kept(s) < 10
         await s.sleep(60_000)
@@ -130,7 +130,7 @@ def test_time_after_which_it_is_due() -> None:
     "topic:delete.retention.ms",
     "runtime:log.cleaner.delete.retention.ms",
 )
-def test_how_long_a_tombstone_stays() -> None:
+def test_delete_retention_ms() -> None:
     async def gone(s: Session) -> bool:
         await send(s, b"gone", value=None)
         for _ in range(2):
@@ -205,7 +205,7 @@ def seen_in_file_and_at_run_time(
 
 
 @pytest.mark.effect_of("log.cleaner.enable")
-def test_no_cleaner(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_cleaner_enable(monkeypatch: pytest.MonkeyPatch) -> None:
     async def left(s: Session, _: Watch) -> bool:
         return await kept(s) == 10
 
@@ -215,7 +215,7 @@ def test_no_cleaner(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.effect_of("log.cleaner.backoff.ms", "runtime:log.cleaner.backoff.ms")
-def test_time_between_two_looks(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_cleaner_backoff_ms(monkeypatch: pytest.MonkeyPatch) -> None:
     async def left(s: Session, _: Watch) -> tuple[bool, bool]:
         soon = await kept(s) == 10
         await s.sleep(9000)
@@ -226,7 +226,7 @@ def test_time_between_two_looks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.effect_of("log.cleaner.threads", "runtime:log.cleaner.threads")
-def test_logs_that_are_cleaned_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_cleaner_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     async def at_once(s: Session, watch: Watch) -> tuple[int, int]:
         for _ in range(5):
             await send(s, b"k", b"k")
@@ -266,7 +266,7 @@ async def passes(s: Session, watch: Watch) -> int:
     ],
 )
 @pytest.mark.slow
-def test_room_for_keys(
+def test_a_smaller_dedupe_buffer_capacity_takes_more_passes(
     monkeypatch: pytest.MonkeyPatch, name: str, value: str, other: dict[str, str]
 ) -> None:
     other = {**other, "log.cleaner.backoff.ms": "2500"}
@@ -276,7 +276,7 @@ def test_room_for_keys(
 
 
 @pytest.mark.effect_of("log.cleaner.io.buffer.size", "runtime:log.cleaner.io.buffer.size")
-def test_bytes_of_one_read(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_cleaner_io_buffer_size(monkeypatch: pytest.MonkeyPatch) -> None:
     async def read(s: Session, watch: Watch) -> int:
         await kept(s)
         return int(watch.plans[0].read_bytes)
@@ -289,7 +289,7 @@ def test_bytes_of_one_read(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.effect_of(
     "log.cleaner.io.max.bytes.per.second", "runtime:log.cleaner.io.max.bytes.per.second"
 )
-def test_pace(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_cleaner_io_max_bytes_per_second(monkeypatch: pytest.MonkeyPatch) -> None:
     """`tests/host/test_workers.py` sees that a worker keeps it."""
 
     async def allowed(s: Session, watch: Watch) -> bool:

@@ -55,7 +55,7 @@ async def config(kind: int, key: str, s: Session, name: str, value: int) -> int:
         partial(config, CLIENT_METRICS, "interval.ms"),
     ],
 )
-def test_they_are_bounded(
+def test_stored_configs_and_quotas_are_bounded(
     put: Callable[[Session, str, int], Awaitable[int]], caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -70,7 +70,7 @@ def test_they_are_bounded(
     calm(scenario, {LIMIT: "20000"})
 
 
-def test_nothing_is_kept_of_the_deleted_configs_of_a_group() -> None:
+def test_deleted_group_configs_leave_the_cache() -> None:
     async def scenario(s: Session) -> None:
         cache = s.broker.coordinators.groups._configs
         await config(GROUP, "consumer.session.timeout.ms", s, "g", 50_000)
@@ -89,7 +89,7 @@ def test_a_full_node_takes_ordinary_configs_of_topics() -> None:
     calm(scenario, {LIMIT: "1"})
 
 
-def test_a_full_answer_still_describes_each_topic_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_response_still_describes_each_topic_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(describe_configs, "EXTRA_BYTES", 100)
 
     async def scenario(s: Session) -> None:
@@ -102,7 +102,7 @@ def test_a_full_answer_still_describes_each_topic_once(monkeypatch: pytest.Monke
     calm(scenario)
 
 
-def test_a_broker_is_described_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_describing_a_broker_yields_to_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(s: Session) -> None:
         seen, turns, real = Seen(monkeypatch), set[int](), describe.Entry
 

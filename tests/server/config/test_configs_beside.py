@@ -228,13 +228,13 @@ def controllers(nodes: tuple[BarnabasProcess, KafkaProcess]) -> Iterator[Both]:
         yield asked(stack, nodes[0].port + 1, nodes[1].controller_port)
 
 
-def test_a_created_topic_names_its_configs(both: Both) -> None:
+def test_a_created_topic_reports_the_same_configs_as_in_kafka(both: Both) -> None:
     configs = {"flush.ms": " 7 ", "cleanup.policy": "compact"}
     assert both.ours.create("created", configs) == both.kafkas.create("created", configs)
     both.same(TOPIC, "created")
 
 
-def test_descriptions_are_equal_from_the_start(both: Both) -> None:
+def test_initial_config_descriptions_match_kafkas(both: Both) -> None:
     for node in (both.ours, both.kafkas):
         node.create("fresh", {"retention.ms": "1000"})
     for kind, name in ((TOPIC, "fresh"), (BROKER, "1"), (GROUP, "new"), (METRICS, "new")):
@@ -305,7 +305,7 @@ DESCRIBED = (
 )
 
 
-def test_every_step_is_taken_alike(both: Both) -> None:
+def test_each_config_alteration_has_the_same_result_as_in_kafka(both: Both) -> None:
     for node in (both.ours, both.kafkas):
         node.create("t", {"retention.ms": "1000"})
     for step in STEPS:
@@ -341,7 +341,7 @@ def test_configs_are_replaced_alike(both: Both) -> None:
         both.same(kind, name)
 
 
-def test_what_is_only_checked_changes_nothing(both: Both) -> None:
+def test_validate_only_changes_no_config(both: Both) -> None:
     for kind, name, config, value in (
         (BROKER, "", "message.max.bytes", "4000000"),
         (BROKER, "1", "message.max.bytes", "x"),
@@ -369,7 +369,7 @@ def test_what_is_only_checked_changes_nothing(both: Both) -> None:
         # controller for a moment.
     ],
 )
-def test_a_controller_answers_alike(controllers: Both, step: Step) -> None:
+def test_a_controller_responds_as_kafkas_does(controllers: Both, step: Step) -> None:
     controllers.alter(*step)
     for kind, name in ((BROKER, "1"), (BROKER, "2"), (BROKER, ""), (GROUP, "new"), (METRICS, "")):
         controllers.same(kind, name)
@@ -388,7 +388,9 @@ def test_a_controller_answers_alike(controllers: Both, step: Step) -> None:
         (LOGGER, "2"),
     ],
 )
-def test_what_cannot_be_described(both: Both, kind: int, name: str) -> None:
+def test_describing_an_invalid_resource_gives_kafkas_error(
+    both: Both, kind: int, name: str
+) -> None:
     assert both.same(kind, name) != ErrorCode.NONE
 
 
@@ -410,7 +412,7 @@ def test_loggers_have_the_same_form(both: Both) -> None:
     assert forms[0] == forms[1]
 
 
-def test_the_page_on_configurations_has_whatever_kafka_describes(both: Both) -> None:
+def test_the_docs_list_every_config_that_kafka_describes(both: Both) -> None:
     both.kafkas.create("page", {})
     sections = (REPOSITORY / "docs/configuration.md").read_text().split("\n## ")
     pages = {section.partition("\n")[0]: section for section in sections}
@@ -455,7 +457,7 @@ def listener_steps(own: str, port: int) -> list[tuple[str, str, int, str | None]
     ]
 
 
-def test_listeners_come_and_go_alike(both: Both) -> None:
+def test_listeners_are_added_and_removed_as_in_kafka(both: Both) -> None:
     codes: list[list[tuple[str, ErrorCode]]] = []
     for node in (both.ours, both.kafkas):
         (own,) = node.describe(BROKER, "1", [LISTENERS])[1]
@@ -470,7 +472,7 @@ def test_listeners_come_and_go_alike(both: Both) -> None:
     assert codes[0] == codes[1]
 
 
-def test_documentation_is_ours_for_what_works_and_only_when_asked_for(both: Both) -> None:
+def test_only_supported_configs_have_documentation_and_only_on_request(both: Both) -> None:
     for kind, name in ((TOPIC, "d"), (BROKER, "1"), (GROUP, "d"), (METRICS, "d")):
         if kind == TOPIC:
             both.ours.create(name, {})

@@ -269,7 +269,7 @@ def _derived(config: BrokerConfig, seen: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def test_broker_configs_stand_and_fall_as_in_kafka() -> None:
+def test_broker_configs_are_accepted_and_refused_as_in_kafka() -> None:
     answers = ask_jars({"broker": _with(changes)} for changes in CHANGES)
     for changes, answer in zip(CHANGES, answers, strict=True):
         try:
@@ -303,7 +303,7 @@ TOPICS: tuple[tuple[dict[str, str], dict[str, str | None]], ...] = (
 )
 
 
-def test_topic_configs_stand_and_fall_as_in_kafka() -> None:
+def test_topic_configs_are_accepted_and_refused_as_in_kafka() -> None:
     asked = [{"topic": {"configs": t, "broker": _with(broker)}} for t, broker in TOPICS]
     for (configs, broker), answer in zip(TOPICS, ask_jars(asked), strict=True):
         config = BrokerConfig.from_properties(_with(broker))

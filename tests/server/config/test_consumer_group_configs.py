@@ -62,7 +62,7 @@ async def prepared(s: Session) -> None:
 
 
 @pytest.mark.effect_of("group.consumer.heartbeat.interval.ms")
-def test_how_often_members_call() -> None:
+def test_group_consumer_heartbeat_interval_ms() -> None:
     async def scenario(s: Session) -> None:
         await prepared(s)
         assert (await beat(s, "a")).heartbeat_interval_ms == 7_000
@@ -71,7 +71,7 @@ def test_how_often_members_call() -> None:
 
 
 @pytest.mark.effect_of("group.consumer.session.timeout.ms")
-def test_how_long_a_member_may_be_silent() -> None:
+def test_group_consumer_session_timeout_ms() -> None:
     async def scenario(s: Session) -> None:
         await prepared(s)
         await beat(s, "a")
@@ -84,7 +84,7 @@ def test_how_long_a_member_may_be_silent() -> None:
 
 
 @pytest.mark.effect_of("group.consumer.max.size")
-def test_a_consumer_group_has_a_largest_size() -> None:
+def test_a_consumer_group_has_a_maximum_size() -> None:
     async def scenario(s: Session) -> None:
         await prepared(s)
         await beat(s, "a")
@@ -112,7 +112,7 @@ def test_assignors_in_java_stop_the_start() -> None:
 
 
 @pytest.mark.effect_of("group.consumer.assignment.interval.ms")
-def test_how_long_an_assignment_is_kept() -> None:
+def test_group_consumer_assignment_interval_ms() -> None:
     async def scenario(s: Session) -> None:
         await prepared(s)
         await beat(s, "a")
@@ -182,7 +182,7 @@ def test_configs_of_a_group_have_limits() -> None:
     calm(scenario, limits)
 
 
-def test_configs_of_a_group_beyond_new_limits_are_taken_to_the_nearest() -> None:
+def test_group_configs_beyond_new_limits_are_clamped() -> None:
     """Stored before the node's limits were narrowed (4.3)."""
 
     async def scenario(s: Session) -> None:
@@ -223,7 +223,9 @@ def test_configs_of_a_group_are_listed_and_described() -> None:
         ("disabled", False, False),
     ],
 )
-def test_which_protocols_meet(policy: str, *, joins: bool, upgrades: bool) -> None:
+def test_the_migration_policy_decides_whether_group_protocols_mix(
+    policy: str, *, joins: bool, upgrades: bool
+) -> None:
     async def classic(s: Session, group: str) -> JoinGroupResponse:
         protocol = JoinGroupRequestProtocol("range", subscription(["t"]))
         request = JoinGroupRequest(group, 10_000, 60_000, "", None, "consumer", [protocol])
@@ -249,7 +251,7 @@ def test_which_protocols_meet(policy: str, *, joins: bool, upgrades: bool) -> No
 
 
 @pytest.mark.effect_of("group.consumer.regex.refresh.interval.ms")
-def test_how_often_topics_of_regular_expressions_are_looked_up() -> None:
+def test_group_consumer_regex_refresh_interval_ms() -> None:
     rights = Rights()
 
     async def scenario(s: Session) -> None:
@@ -270,7 +272,7 @@ def test_how_often_topics_of_regular_expressions_are_looked_up() -> None:
 
 
 @pytest.mark.effect_of("group.coordinator.rebalance.protocols")
-def test_a_node_without_consumer_groups() -> None:
+def test_the_consumer_protocol_can_be_disabled() -> None:
     async def scenario(s: Session) -> None:
         await prepared(s)
         assert (await beat(s, "a")).error_code == ErrorCode.UNSUPPORTED_VERSION
@@ -299,7 +301,7 @@ class Rights:
         return not (is_topic and resource_name in self.hidden)
 
 
-def test_what_a_client_may_not_know_of_it_cannot_read() -> None:
+def test_an_unauthorized_topic_cannot_be_subscribed_to_by_name_or_regex() -> None:
     """By name: TOPIC_AUTHORIZATION_FAILED; by expression: it does not match. Nor does it see who
     reads such a topic."""
     rights = Rights()

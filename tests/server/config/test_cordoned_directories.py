@@ -38,7 +38,7 @@ async def create(s: Session, name: str, partitions: int) -> tuple[ErrorCode, lis
 
 @pytest.mark.effect_of("cordoned.log.dirs", "runtime:cordoned.log.dirs")
 @pytest.mark.parametrize("level", ["file", "runtime"])
-def test_a_cordoned_directory_gets_nothing_new(level: str) -> None:
+def test_a_cordoned_directory_gets_no_new_partitions(level: str) -> None:
     cordon = {"cordoned.log.dirs": "/one"}
 
     async def scenario(s: Session) -> None:

@@ -98,7 +98,7 @@ def test_dynamic_only_configs_show_once_they_are_set() -> None:
     assert (entry.value, entry.source, entry.read_only) == ("5", ConfigSource.DYNAMIC_BROKER, False)
 
 
-def test_the_cluster_shows_only_its_own_level() -> None:
+def test_the_cluster_resource_shows_only_dynamic_defaults() -> None:
     assert describe_cluster(broker_config()) == []
     config = broker_config({"message.max.bytes": "1"}).with_dynamic(
         {"message.max.bytes": " 2 ", "unknown.name": "x"}, {"message.max.bytes": "3"}
@@ -112,7 +112,7 @@ def test_the_cluster_shows_only_its_own_level() -> None:
     assert len(entries[0].synonyms) == 1
 
 
-def test_unknown_names_asked_for_are_left_out() -> None:
+def test_requested_unknown_names_are_left_out() -> None:
     assert list(describe_broker(broker_config(), ["no.such.config"])) == []
     assert describe_topic(broker_config(), {}, ["no.such.config"]) == []
 
@@ -139,7 +139,7 @@ def test_a_metrics_subscription() -> None:
     ]
 
 
-def test_the_answer_to_a_creation_names_the_level_of_each_value() -> None:
+def test_the_create_topics_response_names_the_source_of_each_value() -> None:
     config = broker_config(
         {"log.retention.hours": " 2", "log.cleanup.policy": "delete, compact"}
     ).with_dynamic({"message.max.bytes": "5"}, {"log.roll.ms": "6"})

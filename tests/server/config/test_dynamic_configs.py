@@ -48,7 +48,7 @@ async def synonyms(s: Session) -> list[tuple[int, str | None]]:
     return [(each.source, each.value) for each in entry.synonyms]
 
 
-def test_the_nearest_level_wins() -> None:
+def test_the_most_specific_config_level_wins() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         steps: list[tuple[int, str | None, int]] = [
@@ -103,7 +103,9 @@ async def refused(s: Session, broker: str, name: str, value: str) -> ErrorCode:
         ("1", "metric.reporters", "com.example.Reporter"),
     ],
 )
-def test_what_cannot_be_changes_nothing(broker: str, name: str, value: str) -> None:
+def test_an_invalid_dynamic_config_is_refused_and_changes_nothing(
+    broker: str, name: str, value: str
+) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         assert s.node.node is not None
@@ -119,7 +121,7 @@ def test_what_cannot_be_changes_nothing(broker: str, name: str, value: str) -> N
 @pytest.mark.parametrize(
     ("factor", "error"), [("1", ErrorCode.NONE), ("2", ErrorCode.INVALID_REPLICATION_FACTOR)]
 )
-def test_replicas_of_a_topic_that_names_none(factor: str, error: ErrorCode) -> None:
+def test_default_replication_factor(factor: str, error: ErrorCode) -> None:
     async def scenario(s: Session) -> None:
         request = CreateTopicsRequest([CreatableTopic("t", -1, -1)], 5000)
         answer = (await s.ask(request, CreateTopicsResponse)).topics[0]

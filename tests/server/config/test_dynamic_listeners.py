@@ -82,7 +82,9 @@ def test_an_address_changes_with_the_next_start(caplog: pytest.LogCaptureFixture
     calm(scenario)
 
 
-def test_a_port_that_is_taken_is_told(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_port_in_use_is_logged_and_other_listeners_still_open(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async def scenario(s: Session) -> None:
         taken = await s.node.host.ports.network.listen("", OTHER, Recorder)
         await alter_node(s, listeners(f"OTHER://:{OTHER}", f"THIRD://:{THIRD}"), broker="1")

@@ -80,7 +80,7 @@ def test_every_config_that_works_has_a_test_that_sees_its_effect() -> None:
     assert sorted(without) == [], "say so with @pytest.mark.effect_of (CONTRIBUTING.md)"
 
 
-def test_a_test_sees_the_effect_of_something_that_works() -> None:
+def test_effect_tests_claim_only_supported_configs() -> None:
     claimed = {name: where for name, where in seen().items() if name not in promised()}
     assert claimed == {}, (
         "no such config, or it is not said to work (server/config/support_table.py)"

@@ -49,7 +49,7 @@ def test_session_timeouts_have_bounds() -> None:
 
 
 @pytest.mark.effect_of("group.max.size")
-def test_a_group_has_a_largest_size() -> None:
+def test_a_group_has_a_maximum_size() -> None:
     async def scenario(s: Session) -> None:
         await find(s)
         assert (await join(s)).error_code == ErrorCode.NONE
@@ -59,7 +59,7 @@ def test_a_group_has_a_largest_size() -> None:
 
 
 @pytest.mark.effect_of("offset.metadata.max.bytes")
-def test_metadata_of_offsets_has_a_largest_size() -> None:
+def test_offset_metadata_has_a_maximum_size() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await find(s)
@@ -86,7 +86,7 @@ def test_offsets_expire() -> None:
 
 
 @pytest.mark.effect_of("offsets.topic.num.partitions", "offsets.topic.segment.bytes")
-def test_the_topic_of_offsets() -> None:
+def test_the_offsets_topic_follows_its_configs() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await find(s)

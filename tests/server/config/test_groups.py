@@ -58,7 +58,7 @@ def test_a_group_needs_a_name() -> None:
     assert caught.value.code is ErrorCode.INVALID_REQUEST
 
 
-def test_a_good_subscription() -> None:
+def test_a_valid_metrics_subscription_is_accepted() -> None:
     validate_client_metrics_configs(
         "s", {"interval.ms": "100", "match": "client_id=a.*, client_source_port=9", "metrics": "*"}
     )
@@ -79,7 +79,9 @@ def test_a_good_subscription() -> None:
         ("s", {"match": "client_id=a=b"}, ErrorCode.INVALID_CONFIG),
     ],
 )
-def test_a_bad_subscription(name: str, configs: dict[str, str | None], code: ErrorCode) -> None:
+def test_an_invalid_metrics_subscription_is_refused(
+    name: str, configs: dict[str, str | None], code: ErrorCode
+) -> None:
     with pytest.raises(KafkaError) as caught:
         validate_client_metrics_configs(name, configs)
     assert caught.value.code is code

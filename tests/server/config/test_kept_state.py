@@ -108,7 +108,7 @@ LARGE: dict[str, Callable[[Session, str], Awaitable[int]]] = {
 
 @pytest.mark.effect_of("barnabas.group.members.max.bytes")
 @pytest.mark.parametrize("kind", LARGE)
-def test_large_members_leave_room_for_ordinary_ones(
+def test_large_members_leave_capacity_for_ordinary_ones(
     kind: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -140,7 +140,7 @@ def test_a_group_rebalances_on_a_full_node() -> None:
 
 @pytest.mark.effect_of("barnabas.group.offsets.max.bytes")
 @pytest.mark.parametrize(("name", "metadata"), [("", ""), (LONG[:1_000], ""), ("", LONG)], ids=len)
-def test_offsets(name: str, metadata: str) -> None:
+def test_committed_offsets_are_bounded(name: str, metadata: str) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         await find(s)
@@ -166,7 +166,7 @@ def test_large_offsets_may_fill_only_an_eighth_of_the_memory_limit() -> None:
     calm(scenario, QUICK | {OFFSETS: "80000"})
 
 
-def test_a_refused_offset_gets_in_neither_by_repeating_nor_in_a_transaction() -> None:
+def test_a_refused_offset_is_also_refused_on_retry_and_in_a_transaction() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await find(s)
@@ -182,7 +182,7 @@ def test_a_refused_offset_gets_in_neither_by_repeating_nor_in_a_transaction() ->
 
 @pytest.mark.effect_of("barnabas.transactions.max.bytes")
 @pytest.mark.parametrize("name", ["", LONG[:1_000]], ids=len)
-def test_transactional_ids(name: str) -> None:
+def test_transactional_ids_are_bounded(name: str) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         old = Transactor(s)
@@ -206,7 +206,7 @@ def test_transactional_ids(name: str) -> None:
 
 
 @pytest.mark.parametrize("send", [write, mark])
-def test_made_up_producer_ids(send: Callable[[Session, int], Awaitable[int]]) -> None:
+def test_made_up_producer_ids_are_bounded(send: Callable[[Session, int], Awaitable[int]]) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         assert await fill(lambda n: send(s, MADE_UP + n), NO_ROOM) == 4
@@ -219,7 +219,7 @@ def test_made_up_producer_ids(send: Callable[[Session, int], Awaitable[int]]) ->
     calm(scenario, QUICK | {PRODUCERS: str(4 * STRANGERS_SHARE)})
 
 
-def test_nothing_is_kept_of_a_producer_with_an_empty_transactional_id() -> None:
+def test_no_state_is_kept_for_a_producer_with_an_empty_transactional_id() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await Transactor(s).init()
@@ -232,7 +232,7 @@ def test_nothing_is_kept_of_a_producer_with_an_empty_transactional_id() -> None:
 
 
 @pytest.mark.effect_of("barnabas.producers.max.entries")
-def test_producers_go_on_and_transactions_end_on_a_full_node() -> None:
+def test_known_producers_continue_and_transactions_end_on_a_full_node() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         producer = Transactor(s)
@@ -256,7 +256,7 @@ def test_producers_go_on_and_transactions_end_on_a_full_node() -> None:
     calm(scenario, QUICK | {PRODUCERS: "5"})
 
 
-def test_offsets_of_a_producer_without_room_get_an_error_of_a_coordinator() -> None:
+def test_a_transactional_offset_commit_at_the_producer_limit_gets_a_coordinator_error() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await find(s)
@@ -288,7 +288,9 @@ def test_some_transactions_replace_offsets_on_a_full_node() -> None:
     calm(scenario, QUICK | {OFFSETS: "1000000"})
 
 
-def test_the_log_tells_how_to_delete_a_very_large_group(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_log_explains_how_to_delete_a_very_large_group(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 34)
         await find(s)

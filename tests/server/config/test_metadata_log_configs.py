@@ -108,7 +108,9 @@ def test_snapshots_by_time() -> None:
         ({"metadata.max.retention.ms": "5000"}, True),
     ],
 )
-def test_what_is_kept(changes: dict[str, str], thrown_away: bool) -> None:
+def test_retention_deletes_old_metadata_segments_and_snapshots(
+    changes: dict[str, str], thrown_away: bool
+) -> None:
     async def scenario(s: Session) -> None:
         for _ in range(6):
             await write(s, 60_000)

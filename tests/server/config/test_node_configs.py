@@ -47,7 +47,7 @@ async def told(s: Session, port: int = PORT) -> tuple[int, str, int, str | None]
 
 @pytest.mark.effect_of("node.id", "broker.id", "broker.rack")
 @pytest.mark.parametrize("name", ["node.id", "broker.id"])
-def test_who_the_node_is(name: str) -> None:
+def test_node_id_and_rack(name: str) -> None:
     async def scenario(s: Session) -> None:
         node_id, _, _, rack = await told(s)
         assert (node_id, rack) == (7, "r1")
@@ -98,7 +98,7 @@ def test_listeners() -> None:
 
 
 @pytest.mark.effect_of("log.dir", "metadata.log.dir")
-def test_where_files_are() -> None:
+def test_log_dir_and_metadata_log_dir() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         assert s.node.host.disk.is_dir("/one/t-0")
@@ -109,7 +109,7 @@ def test_where_files_are() -> None:
 
 
 @pytest.mark.effect_of("delete.topic.enable")
-def test_deletion_may_be_off() -> None:
+def test_topic_deletion_can_be_disabled() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         request = DeleteTopicsRequest([DeleteTopicState(name="t")], timeout_ms=5000)
@@ -121,7 +121,7 @@ def test_deletion_may_be_off() -> None:
 
 
 @pytest.mark.effect_of("max.request.partition.size.limit")
-def test_partitions_of_one_description() -> None:
+def test_max_request_partition_size_limit() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 5)
         request = DescribeTopicPartitionsRequest([TopicRequest("t")], 2000, None)
@@ -133,7 +133,7 @@ def test_partitions_of_one_description() -> None:
 
 
 @pytest.mark.effect_of("fetch.max.bytes")
-def test_bytes_of_one_fetch() -> None:
+def test_fetch_max_bytes() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         for _ in range(10):
@@ -153,7 +153,7 @@ def test_bytes_of_one_fetch() -> None:
 
 
 @pytest.mark.effect_of("socket.request.max.bytes")
-def test_size_of_a_request() -> None:
+def test_socket_request_max_bytes() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         assert (await s.produce("t", s.batch(b"x" * 500))).error_code == ErrorCode.NONE
@@ -165,7 +165,7 @@ def test_size_of_a_request() -> None:
 
 @pytest.mark.effect_of("queued.max.request.bytes")
 @pytest.mark.parametrize(("limit", "waits"), [("-1", False), ("1000000", True)])
-def test_bytes_of_all_requests(limit: str, waits: bool) -> None:
+def test_queued_max_request_bytes(limit: str, waits: bool) -> None:
     async def scenario(s: Session) -> None:
         clients = [Recorder() for _ in range(4)]
         for client in clients:
@@ -182,7 +182,7 @@ def test_bytes_of_all_requests(limit: str, waits: bool) -> None:
 
 @pytest.mark.effect_of("socket.listen.backlog.size")
 @pytest.mark.parametrize(("backlog", "arrive"), [("1", 2), ("50", 6)])
-def test_clients_that_wait_to_be_accepted(backlog: str, arrive: int) -> None:
+def test_socket_listen_backlog_size(backlog: str, arrive: int) -> None:
     async def scenario(s: Session) -> None:
         s.node.host.pause()  # the kernel goes on, the process does not accept
         network = s.host.ports.network
@@ -202,7 +202,9 @@ def test_clients_that_wait_to_be_accepted(backlog: str, arrive: int) -> None:
 @pytest.mark.parametrize(
     ("validation", "error"), [("header", ErrorCode.NONE), ("full", ErrorCode.INVALID_RECORD)]
 )
-def test_how_much_of_a_batch_is_checked(validation: str, error: ErrorCode) -> None:
+def test_the_validation_setting_decides_whether_records_are_checked(
+    validation: str, error: ErrorCode
+) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         assert (await s.produce("t", with_a_bad_record(s))).error_code == error
@@ -228,7 +230,7 @@ def with_a_bad_record(s: Session) -> bytes:
         ({"barnabas.ack.mode": "page-cache"}, {"barnabas.ack.mode": "synced"}, 1),
     ],
 )
-def test_what_an_acknowledgement_promises(
+def test_the_ack_mode_decides_whether_an_acknowledged_record_is_synced(
     node: dict[str, str], topic: dict[str, str], durable: int
 ) -> None:
     async def scenario(s: Session) -> None:

@@ -34,7 +34,7 @@ TEXT = st.text(st.characters(codec="utf-8"))
         ("a=\u2028b", {"a": "\u2028b"}),
     ],
 )
-def test_load(text: str, properties: dict[str, str]) -> None:
+def test_properties_text_is_parsed(text: str, properties: dict[str, str]) -> None:
     assert load(text) == properties
 
 
@@ -44,7 +44,7 @@ def test_an_incomplete_escape_is_an_error(text: str) -> None:
         load(text)
 
 
-def test_a_lone_surrogate_cannot_get_in() -> None:
+def test_a_lone_surrogate_escape_loads_as_encodable_text() -> None:
     load("a=\\uD83D!")["a"].encode()
 
 

@@ -160,12 +160,12 @@ def test_settings_that_are_accepted_silently(changes: dict[str, str]) -> None:
     assert check(default_properties("/data") | changes) == ([], [])
 
 
-def test_nearest_names() -> None:
+def test_a_mistyped_config_name_gets_a_suggestion() -> None:
     assert nearest_name("advertised.listener") == "advertised.listeners"
     assert nearest_name("completely.different") is None
 
 
-def test_dynamic_configs_of_a_directory_are_held_to_the_same() -> None:
+def test_stored_dynamic_configs_are_checked_for_unsupported_settings() -> None:
     config = broker_config()
     assert dynamic_refusals(config.with_dynamic({"log.retention.ms": "5"}, {})) == []
     stored = {"metric.reporters": "com.example.R"}
@@ -212,7 +212,7 @@ def test_every_refusal_and_warning_has_a_test_value() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(TOLD))
-def test_what_is_refused_in_a_file_is_refused_at_run_time(name: str) -> None:
+def test_settings_refused_in_a_file_are_refused_at_run_time(name: str) -> None:
     dynamic = definitions.BROKER[name].dynamic != "R"
     if support_of(name).status == "refused" and dynamic:
         with pytest.raises(KafkaError, match=name):

@@ -110,7 +110,7 @@ def test_message_timestamp_type() -> None:
     "topic:message.timestamp.before.max.ms",
     "runtime:log.message.timestamp.before.max.ms",
 )
-def test_oldest_timestamp() -> None:
+def test_message_timestamp_before_max_ms() -> None:
     async def tried(s: Session) -> tuple[ErrorCode, ErrorCode]:
         return await error_of(s, b"a", s.now - 500), await error_of(s, b"a", s.now - 5000)
 
@@ -125,7 +125,7 @@ def test_oldest_timestamp() -> None:
     "topic:message.timestamp.after.max.ms",
     "runtime:log.message.timestamp.after.max.ms",
 )
-def test_newest_timestamp() -> None:
+def test_message_timestamp_after_max_ms() -> None:
     async def tried(s: Session) -> tuple[ErrorCode, ErrorCode]:
         ahead = s.now + 2 * HOUR_MS
         return await error_of(s, b"a", ahead), await error_of(s, b"a", ahead + 2 * HOUR_MS)

@@ -20,7 +20,7 @@ def test_without_any_config_kafkas_defaults_hold() -> None:
     assert log_config(broker_config(), {}) == LogConfig()
 
 
-def test_the_order_of_levels() -> None:
+def test_topic_overrides_broker_overrides_cluster_overrides_static_config() -> None:
     static = broker_config({"message.max.bytes": "1", "log.retention.hours": "1"})
     assert log_config(static, {}).max_message_bytes == 1
     cluster = static.with_dynamic({"message.max.bytes": "2"}, {})
@@ -84,7 +84,7 @@ def test_overrides_of_another_release_count_as_not_set() -> None:
         ({}, {"barnabas.ack.mode": "page-cache", "flush.messages": "1"}, "synced"),
     ],
 )
-def test_the_mode_of_acknowledgement(
+def test_the_ack_mode_follows_node_and_topic_configs(
     node: dict[str, str | None], topic: dict[str, str], mode: str
 ) -> None:
     config = broker_config(node)
@@ -116,7 +116,7 @@ def test_invalid_topic_configs(
     assert caught.value.code is ErrorCode.INVALID_CONFIG
 
 
-def test_the_node_counts_in_rules_between_configs() -> None:
+def test_rules_between_topic_configs_use_the_brokers_values() -> None:
     config = broker_config({"log.cleaner.max.compaction.lag.ms": "10"})
     validate_topic_configs(config, {"min.compaction.lag.ms": "10"})
     with pytest.raises(KafkaError):

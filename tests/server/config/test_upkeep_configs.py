@@ -61,7 +61,7 @@ def noted(s: Session, file_name: str) -> int:
         ({"log.retention.minutes": "30", "log.retention.ms": "600000"}, 10 * MINUTE_MS),
     ],
 )
-def test_coarse_retention(changes: dict[str, str], lasts_ms: int) -> None:
+def test_retention_in_minutes_and_hours(changes: dict[str, str], lasts_ms: int) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await s.produce("t", s.batch(b"a"))
@@ -84,7 +84,7 @@ def test_coarse_retention(changes: dict[str, str], lasts_ms: int) -> None:
     ],
 )
 @pytest.mark.slow
-def test_coarse_rolls(changes: dict[str, str], rolls: range) -> None:
+def test_segment_rolls_in_hours(changes: dict[str, str], rolls: range) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         for _ in range(60):
@@ -96,7 +96,7 @@ def test_coarse_rolls(changes: dict[str, str], rolls: range) -> None:
 
 
 @pytest.mark.effect_of("log.initial.task.delay.ms", "log.retention.check.interval.ms")
-def test_when_retention_runs() -> None:
+def test_retention_runs_after_the_initial_delay_and_at_the_check_interval() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await s.produce("t", s.batch(b"a"))
@@ -127,7 +127,7 @@ def test_when_retention_runs() -> None:
         ("replica.high.watermark.checkpoint.interval.ms", names.HIGH_WATERMARKS, 2),
     ],
 )
-def test_when_checkpoints_are_written(config: str, file_name: str, value: int) -> None:
+def test_checkpoints_are_written_at_their_interval(config: str, file_name: str, value: int) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         for event in (b"a", b"b"):
@@ -155,7 +155,7 @@ async def is_known(s: Session, identity: dict[str, int]) -> bool:
     "runtime:producer.id.expiration.ms",
 )
 @pytest.mark.parametrize("level", ["default", "file", "runtime"])
-def test_when_producers_are_forgotten(level: str) -> None:
+def test_expired_producer_ids_are_removed_at_the_check_interval(level: str) -> None:
     expiration = {"producer.id.expiration.ms": "10000"}
 
     async def scenario(s: Session) -> None:

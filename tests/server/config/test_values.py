@@ -111,12 +111,12 @@ def test_a_password_is_not_shown_when_it_is_wrong() -> None:
         (float("nan"), "NaN"),
     ],
 )
-def test_texts_of_values(value: Value, text: str | None) -> None:
+def test_values_are_written_as_text(value: Value, text: str | None) -> None:
     assert to_text(value) == text
 
 
 @given(st.floats(allow_nan=False))
-def test_a_double_survives_its_text(number: float) -> None:
+def test_a_double_round_trips_through_text(number: float) -> None:
     assert parse(LONG._replace(type="double"), str(to_text(number))) == number
 
 
@@ -145,7 +145,7 @@ def test_lists_split_at_commas_with_blanks_around() -> None:
     assert split_list(",") == ("", "")
 
 
-def test_addresses() -> None:
+def test_host_port_and_voter_addresses_are_parsed() -> None:
     assert host_port("h:1") == ("h", 1)
     assert host_port("[::1]:9092") == ("::1", 9092)
     assert host_port("h") is None
@@ -168,5 +168,5 @@ def test_addresses() -> None:
         ("latest", None),
     ],
 )
-def test_how_long_ago_an_offset_is_reset_to(text: str, expected: int | None) -> None:
+def test_offset_reset_durations_are_parsed(text: str, expected: int | None) -> None:
     assert reset_duration_ms(text) == expected
