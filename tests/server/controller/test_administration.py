@@ -36,7 +36,7 @@ def cluster(new_cluster):
         yield running
 
 
-def test_every_broker_forwards(cluster: Cluster) -> None:
+def test_every_broker_forwards_admin_requests(cluster: Cluster) -> None:
     for node_id in cluster.running:
         name = f"through-{node_id}"
         node = cluster.node(node_id)

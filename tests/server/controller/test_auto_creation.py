@@ -45,7 +45,7 @@ def test_a_client_that_creates_a_topic_retries_or_waits(wait_ms: int, first: set
     calm(scenario, {"barnabas.auto.create.wait.ms": str(wait_ms)})
 
 
-def test_a_client_cannot_outrun_the_controller(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pending_auto_creations_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     begun: list[object] = []
 
     async def stalled(*arguments: object) -> None:
@@ -62,7 +62,9 @@ def test_a_client_cannot_outrun_the_controller(monkeypatch: pytest.MonkeyPatch) 
     assert len(begun) == 3
 
 
-def test_names_that_collide_leave_few_lines(caplog: pytest.LogCaptureFixture) -> None:
+def test_colliding_topic_names_are_logged_only_a_few_times(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     """21 KB of requests left a thousand, 100 KB."""
 
     async def scenario(s: Session) -> None:

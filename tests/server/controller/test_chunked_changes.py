@@ -89,7 +89,7 @@ def creation(count: int = MANY, **options: Any) -> CreateTopicsRequest:
     return CreateTopicsRequest([CreatableTopic(name, 1, 1) for name in names(count)], **options)
 
 
-def test_many_topics_live_and_end_in_parts(records: list[int]) -> None:
+def test_many_topics_are_created_grown_and_deleted_in_chunks(records: list[int]) -> None:
     async def scenario(s: Session) -> None:
         records.clear()
         odd = [CreatableTopic("twice", 1, 1), CreatableTopic("a b", 1, 1)]
@@ -131,7 +131,7 @@ def alteration(key: str, value: str) -> IncrementalAlterConfigsRequest:
     )
 
 
-def test_configs_of_many_topics_change_in_parts(records: list[int]) -> None:
+def test_configs_of_many_topics_change_in_chunks(records: list[int]) -> None:
     async def scenario(s: Session) -> None:
         await s.ask(creation(), CreateTopicsResponse)
         records.clear()
@@ -151,7 +151,7 @@ def test_configs_of_many_topics_change_in_parts(records: list[int]) -> None:
     calm(scenario)
 
 
-def test_quotas_of_many_users_change_in_parts_and_are_answered_in_order(
+def test_quotas_of_many_users_change_in_chunks_with_results_in_order(
     records: list[int],
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -176,7 +176,7 @@ def test_quotas_of_many_users_change_in_parts_and_are_answered_in_order(
     calm(scenario)
 
 
-def test_elections_of_many_partitions_are_answered_as_asked() -> None:
+def test_election_results_for_many_partitions_follow_the_request_order() -> None:
     async def scenario(s: Session) -> None:
         await s.ask(CreateTopicsRequest([CreatableTopic("t", MANY, 1)]), CreateTopicsResponse)
         asked = [
@@ -200,7 +200,7 @@ def test_elections_of_many_partitions_are_answered_as_asked() -> None:
     calm(scenario)
 
 
-def test_topics_that_are_looked_for_are_made_in_parts(
+def test_many_topics_are_auto_created_in_chunks(
     records: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -220,7 +220,7 @@ def test_topics_that_are_looked_for_are_made_in_parts(
     calm(scenario)
 
 
-def test_what_needs_too_many_records_is_refused_before_a_part_is_written(
+def test_a_request_over_the_record_limit_is_refused_before_any_chunk_is_written(
     records: list[int],
 ) -> None:
     async def scenario(s: Session) -> None:

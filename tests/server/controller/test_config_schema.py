@@ -61,7 +61,7 @@ def test_operations_on_a_topic(
     assert changed(editor(TOPIC, current), ConfigChange(*change)) == expected
 
 
-def test_lists_begin_with_the_definition_whatever_the_file_says() -> None:
+def test_append_starts_from_the_built_in_default_not_the_server_properties() -> None:
     edit = editor(TOPIC, {}, log_cleanup_policy="compact")
     assert changed(edit, ConfigChange(POLICY, APPEND, "delete")) == {POLICY: "delete"}
 
@@ -82,7 +82,7 @@ def test_only_lists_can_be_appended_to(resource: int, name: str) -> None:
     assert caught.value.code is ErrorCode.INVALID_CONFIG
 
 
-def test_defaults_come_from_the_file_through_the_brokers_name() -> None:
+def test_topic_defaults_come_from_their_broker_synonyms() -> None:
     schema = editor(TOPIC, {}, min_insync_replicas="2", log_retention_ms="7").settings.schema
     assert schema.default(TOPIC, "min.insync.replicas") == "2"
     assert schema.default(TOPIC, "retention.ms") == "7"

@@ -102,7 +102,7 @@ def test_each_node_registers_in_its_roles() -> None:
 
 
 @pytest.mark.effect_of("broker.session.timeout.ms", "broker.heartbeat.interval.ms")
-def test_a_silent_broker_is_fenced_when_its_session_is_over_and_no_other() -> None:
+def test_only_the_silent_broker_is_fenced_when_its_session_expires() -> None:
     async def scenario(c: Simulated) -> None:
         c.nodes[2].power_loss()
         await c.sleep(800)
@@ -196,7 +196,7 @@ def test_the_preferred_leader_gets_its_partition_back(enabled: str, leader: int)
 
 @pytest.mark.effect_of("controlled.shutdown.enable")
 @pytest.mark.parametrize("enabled", [True, False])
-def test_a_broker_hands_over_before_it_stops(enabled: bool) -> None:
+def test_controlled_shutdown_moves_leadership_before_the_broker_stops(enabled: bool) -> None:
     async def scenario(c: Simulated) -> None:
         await c.create("t", [1, 2, 3])
         await c.nodes[1].stop()
@@ -224,7 +224,7 @@ def test_without_a_controller_requests_fail_with_a_reason_and_a_broker_still_sto
     simulate(scenario)
 
 
-def test_a_forwarded_request_waits_for_the_controller_to_come_back() -> None:
+def test_a_forwarded_request_waits_for_the_controller_to_recover() -> None:
     async def scenario(c: Simulated) -> None:
         c.nodes[CONTROLLER].kill()
         creating = asyncio.ensure_future(c.create("t", [1]))
@@ -297,7 +297,7 @@ def test_a_controller_finds_the_quorum_and_joins_it(joins: str, voters: set[int]
     world.run(main())
 
 
-def test_a_node_id_that_is_in_use_is_refused_and_the_first_process_goes_on() -> None:
+def test_a_duplicate_node_id_is_refused_and_the_first_process_keeps_running() -> None:
     async def scenario(c: Simulated) -> None:
         epoch = c.image.cluster.brokers[2].epoch
         twin = c.nodes["twin"] = Member(c.world, name="twin")

@@ -223,7 +223,7 @@ def test_describe_topic_partitions_page_by_page(sides: Sides) -> None:
                 raise AssertionError("paging does not end")
 
 
-def test_cursors_that_nobody_gave(sides: Sides) -> None:
+def test_describe_topic_partitions_with_arbitrary_cursors(sides: Sides) -> None:
     for names in ([], ["a", "c"], ["none", "a"]):
         topics = [TopicRequest(name) for name in names]
         for cursor in (
@@ -264,7 +264,7 @@ UPDATES: tuple[list[tuple[str, int, int]], ...] = (
 )
 
 
-def test_features_and_the_way_out(tmp_path: Path) -> None:
+def test_update_features_and_a_broker_unregistering_itself(tmp_path: Path) -> None:
     with prepared(tmp_path) as sides:
         try:
             _update_features(sides)

@@ -37,7 +37,7 @@ class OnlyAlice:
         return alice or operation is Operation.CLUSTER_ACTION
 
 
-def test_the_request_inside_is_authorised_as_its_clients() -> None:
+def test_a_forwarded_request_is_authorized_as_the_original_client() -> None:
     async def scenario(s: Session) -> None:
         for principal, address, code in (
             (
@@ -58,7 +58,7 @@ def test_the_request_inside_is_authorised_as_its_clients() -> None:
     calm(scenario, authorizer=OnlyAlice())
 
 
-def test_an_envelope_that_makes_no_sense_is_refused() -> None:
+def test_a_malformed_envelope_is_refused() -> None:
     nested = request_frame(EnvelopeRequest(CREATE, ALICE, ADDRESS), 0, 1, "")[4:]
     metadata = request_frame(MetadataRequest(None), 12, 1, "")[4:]
     cases = [
@@ -85,7 +85,7 @@ def test_an_envelope_that_makes_no_sense_is_refused() -> None:
 @pytest.mark.parametrize(
     "api", [API[key] for key in DECODED if API[key].forwarded], ids=lambda api: api.name
 )
-def test_every_forwarded_api_can_say_that_no_controller_answers(api) -> None:
+def test_every_forwarded_api_can_report_a_controller_timeout(api) -> None:
     for version in range(api.min_version, api.max_version + 1):
         made = refusal(
             full_message(api.request, version),

@@ -45,7 +45,7 @@ def test_leaders_move_without_a_session_timeout_when_a_process_dies(new_cluster)
         load.check()
 
 
-def test_a_rolling_restart_hands_over_before_each_stop(new_cluster) -> None:
+def test_a_rolling_restart_moves_leadership_before_each_stop(new_cluster) -> None:
     with new_cluster(3, NEVER) as cluster:
         cluster.create_topic("t", 3)
         with Load(cluster.bootstrap_servers, "t", 3) as load:
@@ -61,7 +61,7 @@ def test_a_rolling_restart_hands_over_before_each_stop(new_cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_node_that_is_cut_off_is_fenced_after_its_session_and_comes_back(new_cluster) -> None:
+def test_an_isolated_node_is_fenced_after_its_session_and_rejoins(new_cluster) -> None:
     config = {
         "broker.session.timeout.ms": 2_000,
         "broker.heartbeat.interval.ms": 200,
@@ -77,7 +77,7 @@ def test_a_node_that_is_cut_off_is_fenced_after_its_session_and_comes_back(new_c
         eventually(lambda: cluster.leader("t", led) == victim, "the preferred leader")
 
 
-def test_roles_apart() -> None:
+def test_a_dedicated_controller_and_a_broker_restart_under_load() -> None:
     with Cluster(2, NEVER, controllers=1) as cluster:
         assert cluster.controller == 101
         barnabas("topics", "create", "t", "--partitions", 2, "-b", cluster.bootstrap_servers)

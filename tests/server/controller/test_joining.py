@@ -15,7 +15,7 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.mark.slow
-def test_a_node_that_cannot_join_says_what_to_do(tmp_path: Path) -> None:
+def test_a_node_that_cannot_join_reports_how_to_fix_it(tmp_path: Path) -> None:
     with Cluster(1) as up:
         own = up.node(1)._properties()
 

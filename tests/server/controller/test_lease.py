@@ -71,7 +71,7 @@ def test_a_leader_gets_its_lease_back_and_then_waits_for_no_follower(is_controll
 
 
 @pytest.mark.parametrize("replicas", [[1], [1, 2]])
-def test_brokers_without_a_controller_go_on_acknowledging(replicas) -> None:
+def test_brokers_without_a_controller_keep_acknowledging(replicas) -> None:
     @Incident(APART)
     async def _(c: Incident) -> None:
         await c.create(replicas)
@@ -95,7 +95,7 @@ def test_a_leader_that_was_replaced_uncleanly_commits_nothing_alone() -> None:
 
 @pytest.mark.parametrize("change", ["election", "balance", "removal", "move"])
 @pytest.mark.parametrize("is_controller", [False, True])
-def test_a_leader_that_is_replaced_by_choice_loses_nothing(change, is_controller, seed) -> None:
+def test_a_planned_leader_change_loses_no_acknowledged_records(change, is_controller, seed) -> None:
     config = {"auto.leader.rebalance.enable": str(change == "balance")}
     config |= {"leader.imbalance.check.interval.seconds": "1"}
 

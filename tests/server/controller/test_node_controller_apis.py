@@ -293,7 +293,7 @@ def test_raising_kraft_version_names_the_voters() -> None:
     calm(scenario)
 
 
-def test_directories_are_cordoned_by_a_node_that_is_unregistered_in_the_same_moment(
+def test_cordoning_and_unregistering_in_one_commit_logs_no_error(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def scenario(s: Session) -> None:

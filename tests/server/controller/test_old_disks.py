@@ -44,7 +44,7 @@ def test_an_old_copy_does_not_lead_after_a_power_cut(order, min_isr) -> None:
         assert c.partition().unclean_epoch == -1
 
 
-def test_the_marker_of_a_clean_stop_proves_nothing() -> None:
+def test_an_old_copy_with_a_clean_shutdown_marker_does_not_lead() -> None:
     @Incident(APART)
     async def _(c: Incident) -> None:
         await c.create([1, 2, 3], 1)
@@ -101,7 +101,7 @@ def test_an_old_copy_that_helps_to_elect_the_controller_loses_no_records(
 
 
 @pytest.mark.parametrize("min_isr", [1, 2])
-def test_two_of_three_go_on_after_a_power_cut(min_isr) -> None:
+def test_two_of_three_replicas_elect_a_leader_after_a_power_cut(min_isr) -> None:
     @Incident((BOTH,) * 3)
     async def _(c: Incident) -> None:
         await c.create([1, 2, 3], min_isr)
@@ -112,7 +112,7 @@ def test_two_of_three_go_on_after_a_power_cut(min_isr) -> None:
         await c.nothing_is_lost()
 
 
-def test_one_replica_and_one_that_fell_behind_wait_for_the_third(caplog) -> None:
+def test_an_old_copy_and_a_lagging_replica_wait_for_the_third_replica(caplog) -> None:
     @Incident(APART)
     async def _(c: Incident) -> None:
         await c.create([1, 2, 3])

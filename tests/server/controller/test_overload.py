@@ -48,7 +48,7 @@ def test_no_live_broker_is_fenced(number: int, caplog) -> None:
 
 
 @pytest.mark.soak
-def test_more_slowdowns(seed: int, caplog) -> None:
+def test_no_live_broker_is_fenced_with_many_seeds(seed: int, caplog) -> None:
     for number in range(100):
         check_slowdown(seed * 1000 + number, caplog)
 
@@ -70,7 +70,9 @@ def test_an_idle_controller_notices_that_its_brokers_are_slow_together(caplog) -
         ("power_loss", 0, 2_500 + MAX_GRACE_MS),
     ],
 )
-def test_a_death_after_a_slowdown(death: str, calm_ms: int, within_ms: int) -> None:
+def test_a_leader_that_dies_after_a_slowdown_is_replaced_in_time(
+    death: str, calm_ms: int, within_ms: int
+) -> None:
     @Incident(SHAPES[1])
     async def _(cluster: Incident) -> None:
         await cluster.create([1, 2, 3])
@@ -93,7 +95,7 @@ def test_a_stop_of_all_nodes_never_lists_no_brokers() -> None:
         assert sorted(each.node_id for each in answer.brokers) == [1, 2, 3]
 
 
-def test_many_truncations_are_one_line(caplog) -> None:
+def test_many_truncations_are_logged_in_one_line(caplog) -> None:
     world = SimWorld(1)
 
     async def main() -> None:

@@ -105,7 +105,7 @@ class Restorable(Incident):
 
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.slow
-def test_a_cluster_goes_on_from_a_backup_only_after_the_command(
+def test_a_cluster_starts_from_a_backup_only_after_recover_metadata(
     layout, monkeypatch, caplog
 ) -> None:
     @Restorable(layout, monkeypatch)
@@ -152,7 +152,7 @@ def test_ids_that_only_an_absent_broker_knows_are_skipped_too(monkeypatch) -> No
         await c.nothing_is_lost()
 
 
-def test_a_running_broker_takes_no_block_of_ids_twice(monkeypatch) -> None:
+def test_a_running_broker_takes_no_block_of_producer_ids_twice(monkeypatch) -> None:
     @Restorable("apart", monkeypatch)
     async def _(c: Restorable) -> None:
         await c.create([1], 1)
@@ -173,7 +173,7 @@ def test_a_running_broker_takes_no_block_of_ids_twice(monkeypatch) -> None:
 
 
 @pytest.mark.parametrize("restored", [False, True])
-def test_the_file_of_the_first_release_is_read(restored, monkeypatch, caplog) -> None:
+def test_the_synced_epoch_file_of_the_first_release_is_read(restored, monkeypatch, caplog) -> None:
     @Restorable("zookeeper", monkeypatch)
     async def _(c: Restorable) -> None:
         await c.create(c.replicas)

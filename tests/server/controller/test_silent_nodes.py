@@ -68,7 +68,7 @@ def test_slow_commits_cause_no_fencing() -> None:
         assert controller.timed_out_heartbeats == 0
 
 
-def test_a_controller_whose_syncs_hang_hands_over() -> None:
+def test_a_controller_whose_syncs_hang_gives_up_leadership() -> None:
     @Incident(ROLES)
     async def _(c: Incident) -> None:
         old = c.active

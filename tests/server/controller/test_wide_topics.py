@@ -39,7 +39,9 @@ def _few_are_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("stage", ["record", "from_record"])
-def test_it_is_made_in_turns_and_appears_whole(stage: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_wide_topic_is_created_over_many_loop_iterations_and_appears_atomically(
+    stage: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario(s: Session) -> None:
         seen, by_turn, sizes = Seen(monkeypatch), Counter[int](), set[int]()
         real = getattr(Partition, stage)
@@ -61,7 +63,7 @@ def test_it_is_made_in_turns_and_appears_whole(stage: str, monkeypatch: pytest.M
     calm(scenario)
 
 
-def test_a_decision_waits_for_the_one_that_is_being_worked_out() -> None:
+def test_a_second_create_waits_for_the_one_in_progress() -> None:
     async def scenario(s: Session) -> None:
         async def create(partitions: int) -> int:
             asked = CreateTopicsRequest([CreatableTopic("wide", partitions, 1)])

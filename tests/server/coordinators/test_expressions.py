@@ -48,6 +48,6 @@ def test_ordinary_expressions_are_accepted(regex: str, name: str) -> None:
     assert not any(whole_matcher(regex)(f"{name} "))
 
 
-def test_the_reason_is_text() -> None:
+def test_the_error_for_an_invalid_expression_is_readable_text() -> None:
     with pytest.raises(BadExpression, match=r"^missing \)"):
         check_expression("(")

@@ -83,7 +83,7 @@ AtDesk = Callable[..., None]
 
 @pytest.mark.parametrize("instance_id", [None, "static"])
 @pytest.mark.parametrize("version", range(5))
-def test_a_heartbeat_is_answered_the_same_both_ways(
+def test_a_heartbeat_gets_the_same_response_on_both_paths(
     with_runtime: AtDesk, version: int, instance_id: str | None
 ) -> None:
     async def scenario(driver: RequestDriver) -> None:
@@ -100,7 +100,7 @@ def test_a_heartbeat_is_answered_the_same_both_ways(
 
 @pytest.mark.parametrize("instance_id", [None, "static"])
 @pytest.mark.parametrize("version", range(6, 11))
-def test_a_commit_is_answered_and_written_the_same_both_ways(
+def test_a_commit_gets_the_same_response_and_record_on_both_paths(
     with_runtime: AtDesk, version: int, instance_id: str | None
 ) -> None:
     async def scenario(driver: RequestDriver) -> None:
@@ -135,7 +135,7 @@ def test_commits_of_old_versions_take_the_normal_path(with_runtime: AtDesk, vers
 
 
 @pytest.mark.parametrize("version", [7, 9, 10])
-def test_what_is_not_quite_the_same_takes_the_normal_path(
+def test_commits_that_differ_from_the_cached_one_take_the_normal_path(
     with_runtime: AtDesk, version: int
 ) -> None:
     async def scenario(driver: RequestDriver) -> None:
@@ -174,7 +174,7 @@ def test_what_is_not_quite_the_same_takes_the_normal_path(
     with_runtime(scenario)
 
 
-def test_heartbeats_with_unknown_tags_leave_nothing_behind(with_runtime: AtDesk) -> None:
+def test_heartbeats_with_unknown_tags_are_not_cached(with_runtime: AtDesk) -> None:
     async def scenario(driver: RequestDriver) -> None:
         await driver.join()
         for number in range(3):
@@ -186,7 +186,7 @@ def test_heartbeats_with_unknown_tags_leave_nothing_behind(with_runtime: AtDesk)
     with_runtime(scenario)
 
 
-def test_of_long_names_nothing_is_remembered() -> None:
+def test_oversized_keys_are_not_cached() -> None:
     known = fast_path.KnownRequests()
     table = known.table()
     for size in (fast_path.KEY_BYTES_MAX, fast_path.KEY_BYTES_MAX + 1):
@@ -277,7 +277,7 @@ def test_an_unauthorized_member_is_rejected(with_runtime: AtDesk) -> None:
     with_runtime(scenario, authorizer=switch)
 
 
-def test_a_topic_that_is_gone_or_another_one_is_noticed(with_runtime: AtDesk) -> None:
+def test_a_deleted_or_recreated_topic_is_noticed(with_runtime: AtDesk) -> None:
     async def scenario(driver: RequestDriver) -> None:
         await driver.join()
         await known(driver)
@@ -315,7 +315,7 @@ def test_a_commit_waits_until_it_is_durable(with_runtime: AtDesk) -> None:
 
 
 @pytest.mark.parametrize("sign", ["heartbeat", "committing"])
-def test_a_sign_of_life_begins_a_new_session(with_runtime: AtDesk, sign: str) -> None:
+def test_a_heartbeat_or_commit_restarts_the_session(with_runtime: AtDesk, sign: str) -> None:
     async def scenario(driver: RequestDriver) -> None:
         await driver.join()
         await known(driver)
@@ -329,7 +329,7 @@ def test_a_sign_of_life_begins_a_new_session(with_runtime: AtDesk, sign: str) ->
     with_runtime(scenario)
 
 
-def test_a_commit_that_waits_is_answered_when_its_time_is_over_or_its_shard_gone(
+def test_a_waiting_commit_fails_on_timeout_or_when_the_coordinator_stops(
     with_runtime: AtDesk,
 ) -> None:
     async def scenario(driver: RequestDriver) -> None:
@@ -355,7 +355,7 @@ def test_a_commit_that_waits_is_answered_when_its_time_is_over_or_its_shard_gone
     with_runtime(scenario)
 
 
-def test_what_the_log_refuses_gets_the_error_of_the_normal_path(with_runtime: AtDesk) -> None:
+def test_a_refused_write_gets_the_error_of_the_normal_path(with_runtime: AtDesk) -> None:
     async def scenario(driver: RequestDriver) -> None:
         await driver.join()
         await known(driver)
@@ -419,7 +419,7 @@ def test_a_compressed_topic_takes_the_normal_path(with_runtime: AtDesk) -> None:
     with_runtime(scenario, overrides={"offsets.topic.compression.codec": "1"})
 
 
-def test_what_is_remembered_is_bounded(
+def test_the_request_cache_is_bounded(
     with_runtime: AtDesk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fast_path, "KNOWN_MAX", 3)
@@ -436,7 +436,7 @@ def test_what_is_remembered_is_bounded(
     with_runtime(scenario)
 
 
-def test_answers_of_requests_that_overlap_keep_their_order(with_runtime: AtDesk) -> None:
+def test_responses_to_overlapping_requests_keep_their_order(with_runtime: AtDesk) -> None:
     async def scenario(driver: RequestDriver) -> None:
         await driver.join()
         await known(driver)

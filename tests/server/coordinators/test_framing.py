@@ -66,7 +66,7 @@ def test_a_damaged_record_raises(key: bytes | None, value: bytes | None) -> None
         decode_record(GROUP_RECORDS, key, value)
 
 
-def test_a_cut_value_is_damage() -> None:
+def test_a_truncated_value_raises() -> None:
     key, value = encode_record(CoordinatorRecord(KEY, VALUE, 3))
     assert value is not None
     with pytest.raises(DamagedRecord):

@@ -128,7 +128,7 @@ def load(
     )
 
 
-def test_a_turn_takes_few_records_even_when_time_stands_still() -> None:
+def test_a_load_slice_is_bounded_in_records_even_when_the_clock_stands_still() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         hosted, shard = await filled(driver), NumbersShard()
         turns = CountedScheduler(driver.broker.clock, shard)
@@ -152,7 +152,7 @@ def test_markers_are_replayed() -> None:
     with_runtime(scenario)
 
 
-def test_a_turn_ends_when_its_time_is_up() -> None:
+def test_a_load_slice_ends_when_its_time_is_up() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         hosted, shard = await filled(driver), NumbersShard()
         turns = CountedScheduler(SlowClock(driver.broker.clock, SLICE_NS // 3), shard)
@@ -182,7 +182,7 @@ def test_several_loads_hold_the_loop_no_longer_than_one_and_end_one_by_one() -> 
     with_runtime(scenario)
 
 
-def test_what_is_loaded_is_kept_out_of_collections() -> None:
+def test_loaded_state_is_excluded_from_garbage_collection() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         hosted, kept = await filled(driver), list[None]()
         turn = Scheduler(driver.broker.clock, call_soon).job(BACKGROUND, lambda: False)
@@ -192,7 +192,7 @@ def test_what_is_loaded_is_kept_out_of_collections() -> None:
     with_runtime(scenario)
 
 
-def test_a_load_that_is_cancelled_lets_others_go_on() -> None:
+def test_a_cancelled_load_does_not_block_other_loads() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         hosted, turns = await filled(driver), Scheduler(driver.broker.clock, call_soon)
         first = asyncio.ensure_future(load(driver, hosted, NumbersShard(), turns))

@@ -12,7 +12,7 @@ from barnabas.server.coordinators.response_handles import FutureHandle
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 
-def test_a_failure_leaves_no_cycle() -> None:
+def test_a_failure_leaves_no_reference_cycle() -> None:
     """Requests ask 90,000 times while the garbage collector rests."""
 
     async def ask() -> weakref.ref[KafkaError]:
@@ -32,7 +32,7 @@ def test_a_failure_leaves_no_cycle() -> None:
         gc.enable()
 
 
-def test_a_late_request_changes_nothing() -> None:
+def test_a_second_failure_of_a_handle_is_ignored() -> None:
     async def ask() -> None:
         ticket = FutureHandle()
         ticket.fail(ErrorCode.NOT_COORDINATOR)

@@ -52,7 +52,7 @@ def test_the_reply_waits_for_the_high_watermark() -> None:
     with_runtime(scenario)
 
 
-def test_what_was_answered_is_there_after_a_power_cut() -> None:
+def test_acknowledged_writes_survive_a_power_cut() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         # Several slices of the load.
         for ticket in [driver.put(f"n{number % 7}", number) for number in range(1200)]:
@@ -67,7 +67,7 @@ def test_what_was_answered_is_there_after_a_power_cut() -> None:
     with_runtime(scenario)
 
 
-def test_orders_wait_for_what_was_appended() -> None:
+def test_side_effects_wait_until_earlier_records_are_committed() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         assert await driver.number("a") == -1
         ticket = driver.put("a", 7, order="do it")
@@ -81,7 +81,7 @@ def test_orders_wait_for_what_was_appended() -> None:
     with_runtime(scenario)
 
 
-def test_orders_survive_a_time_out() -> None:
+def test_side_effects_run_even_after_the_request_timed_out() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         assert await driver.number("a") == -1
         ticket = driver.put("a", 7, order="do it")
@@ -94,7 +94,7 @@ def test_orders_survive_a_time_out() -> None:
     with_runtime(scenario)
 
 
-def test_timers_run_out_on_their_shard() -> None:
+def test_timers_fire_on_their_shard() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         await driver.number("a")
         await driver.s.sleep(200)
@@ -139,7 +139,7 @@ def many(ticket: RecordingTicket, padding: int) -> Callable[[NumbersShard, Now],
     return decide
 
 
-def test_what_is_divisible_becomes_as_many_batches_as_it_takes() -> None:
+def test_divisible_writes_are_split_into_several_batches() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         await driver.number("a")
         ticket = RecordingTicket()
@@ -162,7 +162,7 @@ def test_what_is_divisible_becomes_as_many_batches_as_it_takes() -> None:
     with_runtime(scenario)
 
 
-def test_a_divisible_record_that_is_too_large_alone_gets_in() -> None:
+def test_divisible_writes_may_exceed_max_message_bytes() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         await driver.number("a")
         hosted = driver.s.hosted(CONSUMER_OFFSETS, driver.runtime.partition_of("a"))
@@ -175,7 +175,7 @@ def test_a_divisible_record_that_is_too_large_alone_gets_in() -> None:
     with_runtime(scenario)
 
 
-def test_a_topic_that_is_deleted_takes_its_coordinators_along() -> None:
+def test_deleting_the_topic_unloads_its_coordinators() -> None:
     async def scenario(driver: RuntimeDriver) -> None:
         await driver.number("a")
         number = driver.runtime.partition_of("a")
@@ -258,7 +258,7 @@ def test_client_errors_for_a_refused_write(refused: ErrorCode, told: ErrorCode) 
     assert client_error(refused) == told
 
 
-def test_the_topic_of_groups_is_made_as_configured() -> None:
+def test_the_offsets_topic_is_created_as_configured() -> None:
     async def scenario(s: Session) -> None:
         broker = RuntimeDriver(s).broker
         await ensure_topic(broker.context, broker.controller, CONSUMER_OFFSETS)

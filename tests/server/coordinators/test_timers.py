@@ -31,7 +31,7 @@ class Watch:
         self.clock.now = to
 
 
-def test_a_timer_that_is_moved_back_runs_out_at_its_last_time_only() -> None:
+def test_a_postponed_timer_fires_only_at_its_new_deadline() -> None:
     w = Watch()
     w.timers.set((0, "a"), 100)
     w.timers.set((0, "a"), 300)
@@ -41,7 +41,7 @@ def test_a_timer_that_is_moved_back_runs_out_at_its_last_time_only() -> None:
     assert w.fired == [(300, 0, "a")]
 
 
-def test_a_timer_can_come_earlier() -> None:
+def test_a_timer_can_be_moved_to_an_earlier_deadline() -> None:
     w = Watch()
     w.timers.set((0, "a"), 300)
     w.timers.set((0, "a"), 100)
@@ -49,7 +49,7 @@ def test_a_timer_can_come_earlier() -> None:
     assert w.fired == [(100, 0, "a")]
 
 
-def test_what_is_cancelled_or_dropped_stays_silent() -> None:
+def test_cancelled_and_dropped_timers_do_not_fire() -> None:
     w = Watch()
     w.timers.set((0, "a"), 100)
     w.timers.set((1, "a"), 100)
@@ -62,7 +62,7 @@ def test_what_is_cancelled_or_dropped_stays_silent() -> None:
     assert len(w.timers) == 0
 
 
-def test_one_that_runs_out_may_cancel_the_next() -> None:
+def test_a_firing_timer_may_cancel_the_next() -> None:
     w = Watch()
     w.timers = Timers(w.clock, lambda partition, _: w.timers.cancel((partition, "b")))
     w.timers.set((0, "a"), 100)
@@ -71,7 +71,7 @@ def test_one_that_runs_out_may_cancel_the_next() -> None:
     assert len(w.timers) == 0
 
 
-def test_a_storm_is_spread_over_turns() -> None:
+def test_many_due_timers_fire_over_several_loop_iterations() -> None:
     w = Watch()
     for number in range(3 * FIRED_AT_ONCE):
         w.timers.set((0, number), 100)
@@ -84,7 +84,7 @@ def test_a_storm_is_spread_over_turns() -> None:
     assert len(w.fired) == 3 * FIRED_AT_ONCE
 
 
-def test_very_many_that_were_moved_are_looked_at_in_parts() -> None:
+def test_many_postponed_timers_are_rescheduled_over_several_loop_iterations() -> None:
     w = Watch()
     names = [(0, number) for number in range(3 * LOOKED_AT_ONCE)]
     for name in names:
@@ -105,7 +105,7 @@ def test_very_many_that_were_moved_are_looked_at_in_parts() -> None:
     assert len(w.fired) == len(names)
 
 
-def test_close_leaves_nothing() -> None:
+def test_no_timer_fires_after_close() -> None:
     w = Watch()
     w.timers.set((0, "a"), 100)
     w.timers.close()

@@ -17,5 +17,5 @@ QUICK = CrashLimits(images=8, contents=8, tears=1)
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_a_share_of_the_images(operation: str, seed: int) -> None:
+def test_recovery_from_a_sample_of_crash_images(operation: str, seed: int) -> None:
     assert crash_everywhere(operation, QUICK, seed, 0.05).images >= 4

@@ -16,12 +16,14 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("second_log", [False, True], ids=["alone", "second_log another"])
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_a_share_of_the_images(operation: str, second_log: bool, seed: int) -> None:
+def test_recovery_from_a_sample_of_crash_images(
+    operation: str, second_log: bool, seed: int
+) -> None:
     share = 0.08 if operation == "compaction" else 0.25
     tally = crash_everywhere(operation, QUICK, seed, share, second_log=second_log)
     assert tally.images >= 15
     assert {"lost", "torn", "zero-filled"} & set(tally.by_class)
 
 
-def test_a_share_of_crashes_during_recovery(seed: int) -> None:
+def test_a_sample_of_crashes_during_recovery(seed: int) -> None:
     assert crash_recovery(QUICK, seed, 0.015).images >= 10

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.simulated
 QUICK = CrashLimits(images=12, contents=8, tears=1)
 
 
-def test_a_share_of_the_images(seed: int) -> None:
+def test_recovery_from_a_sample_of_crash_images(seed: int) -> None:
     tally = crash_everywhere(QUICK, seed, 0.05)
     assert tally.images >= 25
     assert {"lost", "name lost"} <= set(tally.by_class)

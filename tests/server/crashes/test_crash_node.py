@@ -16,12 +16,12 @@ pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-def test_a_share_of_the_images(operation: str, seed: int) -> None:
+def test_recovery_from_a_sample_of_crash_images(operation: str, seed: int) -> None:
     share = 0.03 if operation == "compaction" else 0.1
     tally = crash_everywhere(operation, QUICK, seed, share)
     assert tally.images >= 8
     assert set(tally.by_class) & {"lost", "torn", "zero-filled", "name lost"}
 
 
-def test_a_share_of_crashes_during_recovery(seed: int) -> None:
+def test_a_sample_of_crashes_during_recovery(seed: int) -> None:
     assert crash_recovery(QUICK, seed, 0.02, 0.2).images >= 4

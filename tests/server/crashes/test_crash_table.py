@@ -75,7 +75,7 @@ def show(rows: dict[str, Counter[str]]) -> None:
 
 
 @pytest.mark.soak
-def test_every_operation_meets_every_fault(seed: int) -> None:
+def test_crash_images_cover_every_operation_and_fault_class(seed: int) -> None:
     with ProcessPoolExecutor(
         os.cpu_count(), mp_context=get_context("spawn"), initializer=quiet
     ) as pool:

@@ -45,7 +45,9 @@ def test_a_call_that_fails_stops_the_node(tmp_path: Path, kind: str, error: str,
 
 
 @pytest.mark.interop  # needs the right to mount
-def test_a_full_disk(tmp_path: Path, small_disk: Path) -> None:
+def test_a_full_disk_fails_produce_requests_without_stopping_the_node(
+    tmp_path: Path, small_disk: Path
+) -> None:
     settings = SETTINGS | {"metadata.log.dir": str(tmp_path / "metadata")}
     node = Target(tmp_path, settings)
     node.data = small_disk / "data"

@@ -145,7 +145,7 @@ class Reader:
 
 @pytest.mark.parametrize("mode", ["synced", "page-cache"])
 @pytest.mark.parametrize("kind", ["bare", "acks=1", "idempotent", "transactional", *CODECS])
-def test_a_produce_request_and_its_round(kind, mode):
+def test_producing_to_100_partitions_costs_as_many_calls_as_to_one(kind, mode):
     async def scenario(s):
         await s.create("t", MANY, barnabas_ack_mode=mode)
         if kind == "transactional":
@@ -164,7 +164,7 @@ def test_a_produce_request_and_its_round(kind, mode):
 @pytest.mark.parametrize("isolation", [0, 1])
 @pytest.mark.parametrize("session", [True, False])
 @pytest.mark.parametrize("waits", [True, False])
-def test_a_fetch_and_its_response(waits, session, isolation):
+def test_fetching_from_100_partitions_costs_as_many_calls_as_from_one(waits, session, isolation):
     async def scenario(s):
         await s.create("t", MANY)
         writer = Writer(s, **await s.identity())
@@ -185,7 +185,7 @@ def test_a_fetch_and_its_response(waits, session, isolation):
 
 
 @pytest.mark.parametrize("acks", [-1, 1])
-def test_a_leader_with_a_follower(acks):
+def test_leading_100_replicated_partitions_costs_as_many_calls_as_one(acks):
     async def scenario(s, other):
         await other.create([1, 2], MANY)
         writer = Writer(s, acks=acks, **await s.identity())
@@ -214,7 +214,7 @@ def test_a_leader_with_a_follower(acks):
 
 
 @pytest.mark.parametrize("transactional", [False, True])
-def test_a_follower(transactional):
+def test_following_100_partitions_costs_as_many_calls_as_one(transactional):
     async def scenario(s, other):
         await other.create([2, 1], MANY)
         writer = Writer(s, producer_id=7, producer_epoch=0, transactional=transactional)

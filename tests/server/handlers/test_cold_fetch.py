@@ -40,7 +40,7 @@ def test_records_appended_during_a_disk_read_reach_the_next_poll() -> None:
     calm(scenario)
 
 
-def test_readers_that_wait_for_the_disk_hold_up_no_reader_at_the_end() -> None:
+def test_slow_disk_reads_do_not_delay_reads_at_the_log_end() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await fill(s, "t", 3)

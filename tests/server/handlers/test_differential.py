@@ -90,7 +90,7 @@ def shows_a_difference(case: Case) -> bool:
     return any(row.example in str(case) for row in LISTED)
 
 
-def test_a_share_of_the_requests(duel: Duel, seed: int) -> None:
+def test_a_sample_of_requests_gets_the_same_responses_as_from_kafka(duel: Duel, seed: int) -> None:
     for key in plan.served():
         duel.run(plan.valid_cases(key))
     cases = list(broken())
@@ -120,7 +120,7 @@ def test_all_requests_and_the_state_afterwards(duel: Duel) -> None:
     judge(duel)
 
 
-def test_the_list_is_short_and_users_can_read_it() -> None:
+def test_known_differences_are_few_and_documented() -> None:
     assert len(LISTED) <= MOST_LISTED
     text = (REPOSITORY / "docs/compatibility.md").read_text()
     rows = {re.split(r" *\| *", line)[1] for line in text.splitlines() if line.startswith("| ")}

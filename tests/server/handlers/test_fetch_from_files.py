@@ -14,7 +14,9 @@ from barnabas.testing import Broker
 pytestmark = pytest.mark.slow
 
 
-def test_what_is_much_leaves_from_the_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_fetches_are_sent_directly_from_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     sizes: list[int] = []
     send = HostFileRegion.send
 

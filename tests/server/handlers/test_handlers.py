@@ -16,7 +16,7 @@ HANDLERS = REPOSITORY / "src" / "barnabas" / "server" / "handlers"
 
 
 @pytest.mark.parametrize(("key", "name"), SERVED)
-def test_the_head_of_a_handler_is_true(key: int, name: str) -> None:
+def test_a_handlers_docstring_matches_the_api_table(key: int, name: str) -> None:
     api = API[key]
     source = HANDLERS / f"{name.rpartition('.')[2]}.py"
     head = source.read_text().removeprefix('"""').splitlines()[0]
@@ -31,7 +31,7 @@ def test_the_head_of_a_handler_is_true(key: int, name: str) -> None:
     assert ("broker" in listeners or "forwarded" in listeners) == api.on_broker
 
 
-def test_the_documentation_lists_what_is_served() -> None:
+def test_the_documentation_lists_the_served_apis() -> None:
     rows = re.findall(
         r"^\| (\d+) \| (\w+) \| (\d+)(?:–(\d+))?\b.*\| (both|broker|controller).*\|$",
         DOCS.read_text(),

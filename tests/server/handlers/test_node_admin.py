@@ -77,7 +77,7 @@ async def count(s: Session, name: str) -> int:
     return len((await s.ask(request, MetadataResponse)).topics[0].partitions)
 
 
-def test_every_version_of_the_topic_apis_is_answered() -> None:
+def test_every_version_of_the_topic_apis_is_served() -> None:
     async def scenario(s: Session) -> None:
         for version in range(2, 8):
             name = f"t{version}"
@@ -105,7 +105,7 @@ def test_every_version_of_the_topic_apis_is_answered() -> None:
     calm(scenario)
 
 
-def test_every_version_of_the_descriptions_is_answered() -> None:
+def test_every_version_of_the_describe_apis_is_served() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         for version in range(14):
@@ -251,7 +251,7 @@ async def alter(s: Session, kind: int, name: str, *changes: Change) -> int:
 @pytest.mark.effect_of(
     "topic:retention.bytes", "topic:max.message.bytes", "topic:internal.segment.bytes"
 )
-def test_a_changed_config_acts_and_survives() -> None:
+def test_a_changed_topic_config_takes_effect_and_survives_a_restart() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", internal_segment_bytes="200", file_delete_delay_ms="0")
         for number in range(6):

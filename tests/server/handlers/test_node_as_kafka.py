@@ -95,7 +95,7 @@ async def filled(s: Session) -> None:
 
 
 @pytest.mark.parametrize("wrong", [{"isolation_level": 7}, {"session_id": 2**31 - 1}])
-def test_a_fetch_that_makes_no_sense_is_refused_as_a_whole(wrong: dict[str, int]) -> None:
+def test_an_invalid_fetch_is_refused_as_a_whole(wrong: dict[str, int]) -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         for version in (12, 18):
@@ -108,7 +108,7 @@ def test_a_fetch_that_makes_no_sense_is_refused_as_a_whole(wrong: dict[str, int]
     calm(scenario)
 
 
-def test_a_fetch_of_less_than_no_bytes() -> None:
+def test_a_fetch_with_negative_max_bytes() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         for sizes in ({"size": -1}, {"max_bytes": -1}):
@@ -122,7 +122,7 @@ def test_a_fetch_of_less_than_no_bytes() -> None:
     calm(scenario)
 
 
-def test_a_leader_epoch_below_zero_is_none() -> None:
+def test_a_negative_leader_epoch_is_not_checked() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         assert (await fetched(s, 18, epoch=-7)).error_code == 0
@@ -142,7 +142,7 @@ def test_the_leader_is_no_follower_of_itself() -> None:
     calm(scenario)
 
 
-def test_what_is_not_read_has_no_aborted_transactions() -> None:
+def test_aborted_transactions_are_empty_on_error_and_null_for_read_uncommitted() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         nobody = await fetched(s, 18, topic_id=bytes(16))
@@ -190,7 +190,7 @@ def test_metadata_of_a_topic_without_name_and_id() -> None:
     calm(scenario)
 
 
-def test_texts_of_find_coordinator() -> None:
+def test_error_messages_of_find_coordinator() -> None:
     async def scenario(s: Session) -> None:
         async def found(version: int, kind: int) -> FindCoordinatorResponse:
             request = FindCoordinatorRequest("g", kind, [])
@@ -206,7 +206,7 @@ def test_texts_of_find_coordinator() -> None:
     calm(scenario)
 
 
-def test_describe_cluster_does_not_repeat_a_kind_that_it_refuses() -> None:
+def test_describe_cluster_does_not_echo_a_refused_endpoint_type() -> None:
     async def scenario(s: Session) -> None:
         for kind, error in (
             (2, ErrorCode.MISMATCHED_ENDPOINT_TYPE),
@@ -219,7 +219,7 @@ def test_describe_cluster_does_not_repeat_a_kind_that_it_refuses() -> None:
     calm(scenario)
 
 
-def test_one_nameless_topic_spoils_describe_topic_partitions() -> None:
+def test_an_empty_topic_name_fails_all_of_describe_topic_partitions() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         request = DescribeTopicPartitionsRequest([TopicRequest("t"), TopicRequest("")], 10)
@@ -243,7 +243,7 @@ def test_names_are_checked_before_configs_are_replaced() -> None:
     calm(scenario)
 
 
-def test_partitions_of_a_topic_that_is_not_there_need_no_words() -> None:
+def test_create_partitions_for_an_unknown_topic_has_no_error_message() -> None:
     async def scenario(s: Session) -> None:
         request = CreatePartitionsRequest([CreatePartitionsTopic("absent", 3, None)], 5000)
         answer = await s.ask(request, CreatePartitionsResponse)
@@ -254,7 +254,7 @@ def test_partitions_of_a_topic_that_is_not_there_need_no_words() -> None:
     calm(scenario)
 
 
-def test_the_group_without_a_name_is_one_like_others() -> None:
+def test_the_empty_group_id_is_described_and_deleted_like_any_other() -> None:
     async def scenario(s: Session) -> None:
         await s.ask(FindCoordinatorRequest("", 0, ["g"]), FindCoordinatorResponse, 6)
         described = await s.ask(DescribeGroupsRequest([""]), DescribeGroupsResponse, 5)
@@ -332,7 +332,7 @@ def test_invalid_markers() -> None:
     calm(scenario)
 
 
-def test_verification_answers_each_partition_once() -> None:
+def test_verification_returns_each_partition_once() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         await s.ask(FindCoordinatorRequest("", 1, ["x"]), FindCoordinatorResponse, 6)
@@ -350,7 +350,7 @@ def test_verification_answers_each_partition_once() -> None:
     calm(scenario)
 
 
-def test_offsets_of_a_transaction_need_a_group() -> None:
+def test_txn_offset_commit_refuses_an_empty_group_id() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         topic = TxnOffsetCommitRequestTopic("t", partitions=[TxnOffsetCommitRequestPartition(0, 1)])
@@ -361,7 +361,7 @@ def test_offsets_of_a_transaction_need_a_group() -> None:
     calm(scenario)
 
 
-def test_there_are_no_members_without_a_coordinator() -> None:
+def test_join_group_without_a_coordinator_returns_an_empty_member_id() -> None:
     async def scenario(s: Session) -> None:
         request = JoinGroupRequest("g", 10_000, 10_000, "me", None, "consumer", [])
         answer = await s.ask(request, JoinGroupResponse, 5)

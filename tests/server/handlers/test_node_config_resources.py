@@ -148,7 +148,7 @@ def test_every_request_is_logged_at_debug_level(caplog: pytest.LogCaptureFixture
         (one(3, "x", "y", "z"), ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_changes_that_cannot_be(change: AlterConfigsResource, error: ErrorCode) -> None:
+def test_invalid_config_changes_are_refused(change: AlterConfigsResource, error: ErrorCode) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         before = (await describe(s, (LOGGER, "1")))[1]
@@ -165,7 +165,7 @@ def test_changes_that_cannot_be(change: AlterConfigsResource, error: ErrorCode) 
     calm(scenario)
 
 
-def test_what_a_controller_answers_otherwise() -> None:
+def test_config_errors_specific_to_the_controller_listener() -> None:
     async def scenario(s: Session) -> None:
         for change, error in (
             (one(3, "x", "y", "z"), ErrorCode.UNSUPPORTED_VERSION),
@@ -177,7 +177,7 @@ def test_what_a_controller_answers_otherwise() -> None:
     calm(scenario)
 
 
-def test_each_resource_of_a_request_has_its_own_answer() -> None:
+def test_each_resource_of_a_request_has_its_own_result() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         assert await alter(
@@ -202,7 +202,7 @@ def test_each_resource_of_a_request_has_its_own_answer() -> None:
     calm(scenario)
 
 
-def test_descriptions_that_cannot_be() -> None:
+def test_describing_an_invalid_resource_is_refused() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         invalid = ErrorCode.INVALID_REQUEST

@@ -40,7 +40,7 @@ from tests.server.handlers.fetching import fill, full, wanted
 pytestmark = pytest.mark.simulated
 
 
-def test_every_version_is_answered() -> None:
+def test_every_version_is_served() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await s.produce("t", s.batch(b"a"))
@@ -53,7 +53,7 @@ def test_every_version_is_answered() -> None:
     calm(scenario)
 
 
-def test_hundreds_of_partitions_are_asked_for_at_once() -> None:
+def test_one_fetch_reads_hundreds_of_partitions() -> None:
     many = LARGE_BYTES // 16  # each takes more
 
     async def scenario(s: Session) -> None:
@@ -119,7 +119,7 @@ def test_a_fetch_waits_only_while_less_than_min_bytes_are_there(seed: int) -> No
 
 
 @pytest.mark.parametrize("sessions", [False, True])
-def test_a_parked_poll_is_woken_by_what_it_waits_for(sessions: bool) -> None:
+def test_a_parked_fetch_is_woken_by_new_records(sessions: bool) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         reader = Session(s.world, s.node)
@@ -156,7 +156,7 @@ def test_small_batches_arrive_when_response_memory_is_exhausted() -> None:
     calm(scenario)
 
 
-def test_a_fetch_over_the_parking_limit_is_answered_at_once() -> None:
+def test_a_fetch_over_the_parking_limit_returns_at_once() -> None:
     async def scenario(s: Session) -> None:
         s.broker.sessions.partitions_max = 2
         await s.create("t", partitions=3)
@@ -171,7 +171,7 @@ def test_a_fetch_over_the_parking_limit_is_answered_at_once() -> None:
     calm(scenario)
 
 
-def test_a_lost_connection_does_not_take_the_next_poll_of_its_session_with_it() -> None:
+def test_a_lost_connection_does_not_cancel_the_next_fetch_of_its_session() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         lost, again = Session(s.world, s.node), Session(s.world, s.node)
@@ -201,7 +201,7 @@ def test_a_lost_connection_does_not_take_the_next_poll_of_its_session_with_it() 
     calm(scenario)
 
 
-def test_limits_and_the_first_batch() -> None:
+def test_only_the_first_batch_may_exceed_the_size_limits() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         await fill(s, "t", 5, size=1000)
@@ -220,7 +220,7 @@ def test_limits_and_the_first_batch() -> None:
     calm(scenario)
 
 
-def test_sessions_take_turns_between_partitions() -> None:
+def test_sessions_rotate_between_partitions() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 3)
         for index in range(3):
@@ -237,7 +237,7 @@ def test_sessions_take_turns_between_partitions() -> None:
     calm(scenario)
 
 
-def test_sessions_tell_only_news() -> None:
+def test_incremental_fetches_return_only_changed_partitions() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         first = await full(s, session_epoch=0, topics=[wanted(s, "t", 0, 1)])
@@ -262,7 +262,7 @@ def test_sessions_tell_only_news() -> None:
 
 
 @pytest.mark.effect_of("max.incremental.fetch.session.cache.slots")
-def test_a_full_cache_of_sessions_gives_none() -> None:
+def test_a_full_session_cache_creates_no_new_session() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         kept = await full(s, session_epoch=0, topics=[wanted(s, "t", 0)])
@@ -312,7 +312,7 @@ def test_damage_in_a_file_is_reported_and_the_rest_is_served() -> None:
     calm(scenario)
 
 
-def test_errors_of_the_target() -> None:
+def test_errors_for_bad_offsets_and_unknown_topics_or_partitions() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await s.produce("t", s.batch(b"a"))
@@ -451,7 +451,7 @@ def test_list_offsets_specials_and_times() -> None:
     calm(scenario)
 
 
-def test_times_of_append_are_what_is_looked_for() -> None:
+def test_list_offsets_searches_by_log_append_time() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", message_timestamp_type="LogAppendTime", index_interval_bytes="0")
         stamps = []

@@ -32,7 +32,7 @@ pytestmark = pytest.mark.simulated
 HOUR_MS = 3_600_000
 
 
-def test_every_version_is_answered() -> None:
+def test_every_version_is_served() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         for number, version in enumerate(range(3, 14)):
@@ -60,7 +60,7 @@ def test_the_second_request_needs_no_task_in_every_version(version, monkeypatch)
 
 
 @pytest.mark.parametrize("acks", [1, -1])
-def test_acknowledged_records_are_there(acks: int) -> None:
+def test_acknowledged_records_survive_a_kill(acks: int) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         assert (await s.produce("t", s.batch(b"a"), acks=acks)).base_offset == 0
@@ -72,7 +72,7 @@ def test_acknowledged_records_are_there(acks: int) -> None:
 
 
 @pytest.mark.parametrize("acks", [1, -1])
-def test_an_answer_comes_when_the_records_are_where_it_says(acks: int) -> None:
+def test_the_response_waits_for_the_write_or_sync_that_acks_requires(acks: int) -> None:
     """In the files for acks=1, synced for acks=all; on the first request and on later ones."""
 
     async def scenario(s: Session) -> None:
@@ -89,7 +89,7 @@ def test_an_answer_comes_when_the_records_are_where_it_says(acks: int) -> None:
     calm(scenario)
 
 
-def test_acks_none_has_no_answer_and_a_failure_closes_the_connection(
+def test_acks_none_has_no_response_and_a_failure_closes_the_connection(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -155,7 +155,7 @@ async def two_compressed(s: Session) -> ProduceResponse:
     return await s.ask(ProduceRequest(None, -1, 5000, topics), ProduceResponse)
 
 
-def test_a_partition_that_goes_while_others_are_checked_is_answered() -> None:
+def test_a_partition_deleted_while_others_are_validated_gets_an_error() -> None:
     """Nobody tells those who begin to wait at a partition that is gone."""
 
     async def scenario(s: Session) -> None:
@@ -231,7 +231,7 @@ def test_producers_wait_while_the_disk_does_not_keep_up(acks: int) -> None:
     calm(scenario)
 
 
-def test_errors_of_the_target() -> None:
+def test_errors_for_bad_acks_and_unknown_or_internal_topics() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         data = s.batch(b"a")
@@ -367,7 +367,7 @@ def test_batches_behind_a_refused_one_are_refused_with_a_retriable_error(stored,
     calm(scenario)
 
 
-def test_a_producer_that_gives_up_a_refused_batch_learns_of_the_gap(monkeypatch):
+def test_skipping_a_refused_batch_ends_in_an_out_of_order_sequence_error(monkeypatch):
     async def scenario(s):
         await s.create("t")
         me = await s.identity()
@@ -448,7 +448,7 @@ def test_a_topic_is_created_by_metadata_where_that_is_allowed() -> None:
     calm(refused, {"auto.create.topics.enable": "false"})
 
 
-def test_the_wait_for_an_impossible_topic_is_short(
+def test_metadata_waits_for_auto_creation_no_longer_than_configured(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -477,7 +477,7 @@ def test_the_wait_for_an_impossible_topic_is_short(
     calm(scenario, {"barnabas.auto.create.wait.ms": "1000"})
 
 
-def test_more_insync_replicas_than_replicas_are_not_asked_for() -> None:
+def test_min_insync_replicas_is_capped_at_the_replication_factor() -> None:
     """KIP-966: the effective minimum is at most the number of replicas."""
 
     async def scenario(s: Session) -> None:

@@ -32,7 +32,9 @@ def test_malformed_records_behind_a_good_checksum_are_refused() -> None:
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4])
 @pytest.mark.parametrize(("noise", "zeros"), [(9, 0), (20_000, 0), (9, 300_000), (9, 2_200_000)])
-def test_the_last_byte_counts_at_every_size(codec: Codec, noise: int, zeros: int) -> None:
+def test_a_corrupt_last_byte_is_detected_at_every_batch_size(
+    codec: Codec, noise: int, zeros: int
+) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", max_message_bytes="3000000")
         value = Random(0).randbytes(noise) + bytes(zeros)

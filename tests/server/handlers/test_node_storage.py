@@ -113,7 +113,7 @@ def test_internal_topics_keep_their_records() -> None:
     calm(scenario)
 
 
-def test_what_was_deleted_stays_deleted_whatever_happens() -> None:
+def test_deleted_records_stay_deleted_after_any_restart() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         for at, kind in enumerate(("power", "kill", "stop"), 1):
@@ -125,7 +125,7 @@ def test_what_was_deleted_stays_deleted_whatever_happens() -> None:
     calm(scenario)
 
 
-def test_a_log_start_is_not_reported_while_a_later_request_waits_for_it() -> None:
+def test_delete_records_does_not_report_a_later_requests_pending_log_start() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         log = s.hosted("t").log
@@ -138,7 +138,7 @@ def test_a_log_start_is_not_reported_while_a_later_request_waits_for_it() -> Non
     calm(scenario)
 
 
-def test_whole_segments_go_with_the_next_retention_run() -> None:
+def test_whole_segments_are_deleted_by_the_next_retention_run() -> None:
     async def scenario(s: Session) -> None:
         await filled(s, internal_segment_bytes="16384")
         big = b"x" * 9000
@@ -156,7 +156,7 @@ def test_whole_segments_go_with_the_next_retention_run() -> None:
     calm(scenario)
 
 
-def test_a_fetch_that_waits_below_the_new_start_learns_it() -> None:
+def test_a_parked_fetch_below_the_new_log_start_gets_offset_out_of_range() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         other = Session(s.world, s.node)
@@ -173,7 +173,7 @@ def test_a_fetch_that_waits_below_the_new_start_learns_it() -> None:
     calm(scenario)
 
 
-def test_a_deletion_is_answered_when_it_is_durable_or_its_time_is_over() -> None:
+def test_delete_records_returns_when_durable_or_timed_out() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         faults = s.node.host.disk.faults
@@ -206,7 +206,7 @@ def test_a_deletion_whose_directory_fails_is_no_success() -> None:
     calm(scenario, {"log.dirs": "/data,/more"})
 
 
-def test_every_version_of_describe_log_dirs_is_answered() -> None:
+def test_every_version_of_describe_log_dirs_is_served() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", partitions=2)
         data = s.batch(b"x" * 1000)

@@ -15,7 +15,7 @@ from tests.server.handlers.fetching import fill, full, wanted
 pytestmark = pytest.mark.simulated
 
 
-def test_a_fetch_for_its_maximum_does_not_wait_for_the_rest_of_a_batch() -> None:
+def test_min_bytes_equal_to_max_bytes_does_not_wait_for_a_partial_batch() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await fill(s, "t", 5, 40_000)
@@ -32,7 +32,7 @@ def test_a_fetch_for_its_maximum_does_not_wait_for_the_rest_of_a_batch() -> None
 
 
 @pytest.mark.parametrize("cold", [0.0, 1.0])
-def test_many_partitions_get_no_more_than_their_reader_asked_for(cold: float) -> None:
+def test_a_fetch_of_many_partitions_stays_within_the_requested_size(cold: float) -> None:
     """Nor does what is left of the room for one make the node read from all others."""
 
     async def scenario(s: Session) -> None:

@@ -113,7 +113,7 @@ def usual_requests(s: Story, target) -> list:
 
 
 @pytest.mark.parametrize("dynamic", [False, True])
-def test_absurd_values_are_answered_and_stop_nobody(dynamic) -> None:
+def test_absurd_values_get_a_response_and_stop_no_controller(dynamic) -> None:
     @Story(THREE, SNAPSHOTS, dynamic=dynamic)
     async def _(s: Story) -> None:
         await s.up()

@@ -102,7 +102,7 @@ def test_a_request_that_is_cut_off(target: Target, attacker: Attacker, key: int)
 
 
 @pytest.mark.parametrize("size", [-(2**31), -2, -1, 0, 7, INT32_MAX, 104_857_601])
-def test_frame_sizes_that_cannot_be(target: Target, size: int) -> None:
+def test_invalid_frame_sizes_close_the_connection(target: Target, size: int) -> None:
     with target.attack(lines=1), target.connect() as client:
         client.send(struct.pack(">i", size) + request(ApiVersionsRequest(), 0)[4:])
         assert client.closed_by_node()
@@ -145,7 +145,9 @@ def test_unknown_apis_and_versions(target: Target, attacker: Attacker) -> None:
 
 
 @pytest.mark.parametrize("version", [-1, 6, 17, 2**15 - 1])
-def test_unknown_version_of_api_versions_is_told_the_range(target: Target, version: int) -> None:
+def test_an_unknown_version_of_api_versions_gets_the_supported_range(
+    target: Target, version: int
+) -> None:
     with target.attack(lines=0), target.connect() as client:
         client.send(frame(API_VERSIONS, version, b"\0" * 40))
         answer = client.receive()
@@ -156,7 +158,7 @@ def test_unknown_version_of_api_versions_is_told_the_range(target: Target, versi
 
 
 @pytest.mark.parametrize("greeting", [CLIENT_HELLO, HTTP], ids=["tls", "http"])
-def test_other_protocols(target: Target, greeting: bytes) -> None:
+def test_non_kafka_protocols_close_the_connection(target: Target, greeting: bytes) -> None:
     with target.attack(lines=1), target.connect() as client:
         client.send(greeting)
         assert client.closed_by_node()

@@ -44,7 +44,9 @@ SERVED = sorted({key for key, _ in served()})
 
 
 @pytest.mark.parametrize("sent", [4, 4_000, 400_000])
-def test_half_frames_that_promise_much(target: Target, sent: int) -> None:
+def test_partial_frames_with_large_declared_sizes_use_bounded_memory(
+    target: Target, sent: int
+) -> None:
     start = struct.pack(">ihhih", PROMISED, 0, 9, 1, -1) + bytes(sent)
     growth = GROWTH_MAX + HALF_FRAMES * CONNECTION_BYTES
     with target.attack(growth=growth), ExitStack() as stack:
@@ -79,7 +81,7 @@ def test_floods_of_array_elements(target: Target, key: int) -> None:
 
 
 @pytest.mark.parametrize("api", ["OffsetFetch", "AddPartitionsToTxn"])
-def test_floods_for_coordinators_that_are_not_there(tmp_path: Path, api: str) -> None:
+def test_floods_of_requests_for_unavailable_coordinators(tmp_path: Path, api: str) -> None:
     """Each of 90,000 questions fails, and nothing of a failure stays."""
     (key,) = (key for key in SERVED if API[key].name == api)
     node = Target(tmp_path, {"barnabas.slow.request.ms": "-1"})
@@ -119,7 +121,7 @@ def large_topic(target: Target) -> str:
     return "large"
 
 
-def test_clients_that_never_read_their_answers(target: Target, large_topic: str) -> None:
+def test_clients_that_never_read_their_responses(target: Target, large_topic: str) -> None:
     """Cached pages are sent from the file, and take none of the node's memory."""
     for path in (target.data / f"{large_topic}-0").iterdir():
         path.read_bytes()
@@ -133,7 +135,7 @@ def test_clients_that_never_read_their_answers(target: Target, large_topic: str)
         target.honest()
 
 
-def test_clients_that_never_read_what_comes_from_the_disk(tmp_path: Path) -> None:
+def test_clients_that_never_read_responses_served_from_disk(tmp_path: Path) -> None:
     with Target(tmp_path, {"socket.listen.backlog.size": "1000"}) as node, ExitStack() as stack:
         node.make_topic("cold")
         clients = [stack.enter_context(node.connect(receive_buffer=4096)) for _ in range(250)]
@@ -156,7 +158,7 @@ def test_clients_that_never_read_what_comes_from_the_disk(tmp_path: Path) -> Non
         assert node.peak_bytes() - before <= 3 * GROWTH_MAX
 
 
-def test_small_questions_with_large_answers(tmp_path: Path) -> None:
+def test_small_requests_with_large_responses(tmp_path: Path) -> None:
     """Twenty bytes ask for 10,000 partitions; whether others ask the same or not, and read or not."""
     # The first retention check would open all partitions, in the middle of the measurement.
     node = Target(tmp_path, {"log.initial.task.delay.ms": "3600000"})
@@ -185,7 +187,7 @@ def test_small_questions_with_large_answers(tmp_path: Path) -> None:
                 assert client.receive(), "who asks what others did gets what they got"
 
 
-def test_a_connection_closed_inside_an_answer(target: Target, large_topic: str) -> None:
+def test_a_connection_closed_in_the_middle_of_a_response(target: Target, large_topic: str) -> None:
     with target.attack(lines=0):
         for _ in range(20):
             with target.connect(receive_buffer=4096) as client:
@@ -193,7 +195,7 @@ def test_a_connection_closed_inside_an_answer(target: Target, large_topic: str) 
                 assert client.socket.recv(100)
 
 
-def test_answers_arrive_whole_at_a_slow_reader(target: Target, large_topic: str) -> None:
+def test_responses_arrive_whole_at_a_slow_reader(target: Target, large_topic: str) -> None:
     with target.attack(lines=0), target.connect(receive_buffer=4096) as client:
         asked = request(fetch(large_topic, 0), NAMED_VERSION)
         client.send(asked)
@@ -240,7 +242,7 @@ def strict(tmp_path: Path) -> Iterator[Target]:
 
 
 @pytest.mark.effect_of("connections.max.idle.ms")
-def test_limits_of_the_configuration(strict: Target) -> None:
+def test_max_connections_and_the_idle_timeout_are_enforced(strict: Target) -> None:
     with ExitStack() as stack:
         clients = [stack.enter_context(strict.connect()) for _ in range(20)]
         with strict.connect() as one_too_many:

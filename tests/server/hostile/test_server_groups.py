@@ -224,7 +224,7 @@ def test_a_flood_of_joins_with_long_names(target: Target) -> None:
             assert join(client, group, early).error_code == ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_clients_that_join_say_much_and_go(target: Target) -> None:
+def test_clients_that_join_with_large_metadata_and_disconnect(target: Target) -> None:
     """Their members stay for minutes: what they hold is bounded, and an honest group is served."""
     group = f"much-{next(names)}"
     much = request(join_request(group, protocols={"range": bytes(1_000_000)}), 3)
@@ -235,7 +235,7 @@ def test_clients_that_join_say_much_and_go(target: Target) -> None:
         honest_member(target)
 
 
-def test_members_that_come_and_go_in_new_consumer_groups(target: Target) -> None:
+def test_members_that_join_and_leave_new_consumer_groups(target: Target) -> None:
     """What is left of a group without members and offsets goes soon when there are many."""
     number, count = next(names), 10_000
 
@@ -300,7 +300,7 @@ def test_metadata_of_commits_has_a_bound(target: Target) -> None:
                 assert commit(client, group, "", -1, "m" * length) == code
 
 
-def test_an_assignment_that_no_record_can_hold(target: Target) -> None:
+def test_an_assignment_too_large_for_the_log_fails_and_starts_a_rebalance(target: Target) -> None:
     """The log refuses the generation: an error, another rebalance, and nothing is kept."""
     with target.attack(), target.connect() as client:
         for _ in range(5):

@@ -66,7 +66,7 @@ def test_one_byte_a_second(target: Target) -> None:
             assert answer[:4] == struct.pack(">i", 5)
 
 
-def test_a_storm_of_connections_that_ask_something(target: Target) -> None:
+def test_a_storm_of_connections_that_send_requests(target: Target) -> None:
     asked = request(MetadataRequest(topics=[]), 4)
     failures: list[BaseException] = []
 
@@ -90,7 +90,9 @@ def test_a_storm_of_connections_that_ask_something(target: Target) -> None:
         assert not failures, failures[0]
 
 
-def test_everything_at_once(target: Target) -> None:
+def test_a_client_is_served_among_partial_frames_unread_responses_and_idle_clients(
+    target: Target,
+) -> None:
     """Half frames, clients that never read, idle ones: an honest client is served all the while."""
     half = struct.pack(">ihhih", PROMISED, 0, 9, 1, -1) + bytes(4_000)
     ask = request(fetch("honest", 0), 12)

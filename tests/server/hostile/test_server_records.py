@@ -197,7 +197,7 @@ def test_compression_bombs(target: Target, codec: Codec, configs: dict[str, str]
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.SNAPPY, Codec.LZ4, Codec.ZSTD])
 @pytest.mark.parametrize("records", [1, 250_000])
-def test_batches_that_inflate_to_all_that_is_allowed(
+def test_batches_that_inflate_to_the_limit_are_accepted(
     target: Target, codec: Codec, records: int
 ) -> None:
     topic = f"large-{codec}-{records}"

@@ -56,7 +56,7 @@ def test_a_checkpoint_makes_the_index_durable_by_name(crash: int) -> None:
 
 
 @pytest.mark.parametrize("crash", range(1, 12))
-def test_a_segment_that_is_being_deleted_comes_back_whole_or_not_at_all(crash: int) -> None:
+def test_a_segment_that_is_being_deleted_is_recovered_whole_or_not_at_all(crash: int) -> None:
     for seed in SEEDS:
         disk, w, log = aborted(seed)
         log.roll()

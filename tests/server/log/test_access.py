@@ -82,7 +82,7 @@ ATTEMPTS = {
 
 @pytest.mark.parametrize("running", UNDER_WAY)
 @pytest.mark.parametrize("work", Work)
-def test_each_pair(work, running):
+def test_each_operation_is_allowed_or_barred_while_another_runs(work, running):
     config = LogConfig(segment_bytes=500, retention_bytes=1, cleanup_policy=("compact", "delete"))
     world = World(SimDisk(), config)
     log = world.open()
@@ -98,7 +98,7 @@ def test_each_pair(work, running):
     assert not barred or attempt(world, log)
 
 
-def test_no_two_kinds_can_wait_for_each_other():
+def test_no_two_kinds_of_operation_can_deadlock():
     assert all(other.value < work.value for work in Work for other in BARRED_BY[work])
 
 

@@ -31,7 +31,7 @@ def test_the_newest_record_of_each_key_stays_where_it_was() -> None:
     assert run.reports[0].summary.bytes_written < run.reports[0].summary.bytes_read
 
 
-def test_the_files_are_what_a_rebuild_makes_of_them_and_a_restart_changes_nothing() -> None:
+def test_compacted_files_equal_a_rebuild_and_a_restart_changes_nothing() -> None:
     run = Compacted(replace(COMPACT, index_interval_bytes=100))
     filled(run)
     run.clean()
@@ -84,7 +84,7 @@ def test_segments_that_shrank_become_one() -> None:
     assert all(segment.size <= run.config.segment_bytes for segment in run.log.segments)
 
 
-def test_indexes_bound_a_group_too() -> None:
+def test_merged_segments_respect_the_index_size_limit() -> None:
     run = Compacted(replace(COMPACT, segment_index_bytes=36))
     filled(run, rounds=20)
     assert len(run.log.segments) > 4
@@ -95,7 +95,7 @@ def test_indexes_bound_a_group_too() -> None:
     assert all(max(one.offset_bytes, one.time_bytes) <= 36 for one in run.log.segments)
 
 
-def test_a_tombstone_stays_for_its_time() -> None:
+def test_a_tombstone_is_kept_for_delete_retention_ms() -> None:
     run = Compacted()
     run.append((b"a", b"1"), (b"b", b"1"))
     run.append((b"a", None), (b"c", None))
@@ -139,7 +139,7 @@ def test_a_record_without_key_is_removed() -> None:
 
 
 @pytest.mark.parametrize("codec", range(5))
-def test_every_codec_stays_what_it_is(codec: int) -> None:
+def test_compaction_keeps_each_batchs_codec(codec: int) -> None:
     run = Compacted(replace(COMPACT, segment_bytes=100_000))
     value = b"v" * 300
     run.append(*((b"k%d" % at, value) for at in range(40)), codec=codec)
@@ -154,7 +154,7 @@ def test_every_codec_stays_what_it_is(codec: int) -> None:
     assert second[1][2].value is None
 
 
-def test_append_times_stay() -> None:
+def test_compaction_keeps_log_append_times() -> None:
     run = Compacted()
     run.append((b"a", b"1"), (b"b", b"1"), log_append_time=NOW + 77)
     run.append((b"b", b"2"))
@@ -165,7 +165,7 @@ def test_append_times_stay() -> None:
     assert [record.timestamp for record in records] == [NOW + 77]
 
 
-def test_the_largest_timestamp_is_that_of_what_is_left() -> None:
+def test_max_timestamp_is_recomputed_from_the_remaining_records() -> None:
     run = Compacted()
     run.append((b"a", b"1"), (b"b", b"1"), (b"c", b"1"))
     run.append((b"b", b"2"), (b"c", b"2"))
@@ -177,7 +177,7 @@ def test_the_largest_timestamp_is_that_of_what_is_left() -> None:
 # -- transactions and producers -----------------------------------------------------------------
 
 
-def test_aborted_records_go_and_markers_after_them() -> None:
+def test_aborted_records_are_removed_first_and_their_markers_later() -> None:
     run = Compacted()
     run.send(7, (b"a", b"1"), transactional=True)
     run.send(8, (b"a", b"2"), transactional=True)
@@ -221,7 +221,7 @@ def test_an_old_abort_does_not_affect_the_next_transaction() -> None:
     assert run.records() == [(3, b"a", b"1")]
 
 
-def test_an_open_transaction_and_all_behind_it_wait() -> None:
+def test_compaction_stops_at_an_open_transaction() -> None:
     run = Compacted()
     run.append((b"a", b"1"))
     run.append((b"a", b"2"))
@@ -237,7 +237,7 @@ def test_an_open_transaction_and_all_behind_it_wait() -> None:
     assert [offset for offset, _, _ in run.records()] == [3]
 
 
-def test_a_read_committed_reader_is_never_misled() -> None:
+def test_aborted_records_are_still_reported_as_aborted_after_compaction() -> None:
     """Whatever was compacted, the aborted records that it gets are reported as aborted."""
     run = Compacted(replace(COMPACT, segment_bytes=300))
     for at in range(20):
@@ -288,7 +288,7 @@ def test_the_last_batch_of_a_producer_leaves_its_header() -> None:
     assert again.log.producers.producers[7].next_sequence == 4
 
 
-def test_a_producer_that_is_forgotten_leaves_nothing() -> None:
+def test_the_last_batch_of_an_expired_producer_is_removed() -> None:
     run = Compacted()
     run.send(7, (b"a", b"1"))
     run.append((b"a", b"3"))
@@ -298,7 +298,7 @@ def test_a_producer_that_is_forgotten_leaves_nothing() -> None:
     assert [header.base_offset for header, _ in run.batches()] == [1]
 
 
-def test_the_end_of_what_was_cleaned_stays_as_a_header() -> None:
+def test_the_last_batch_of_the_cleaned_range_is_kept_as_an_empty_header() -> None:
     run = Compacted()
     run.append((b"a", b"1"))
     run.append((b"b", b"1"), (None, b"1"))
@@ -375,7 +375,7 @@ def test_bit_rot_makes_a_log_uncleanable_and_changes_nothing() -> None:
     assert len(run.broken) == 1
 
 
-def test_what_it_knows_of_itself() -> None:
+def test_cleaner_statistics() -> None:
     config = replace(COMPACT, max_compaction_lag_ms=1000, min_cleanable_dirty_ratio=0.6)
     run = Compacted(config, settings=CleanerSettings(dedupe_buffer_bytes=1600))
     stats = run.cleaner.stats

@@ -109,7 +109,7 @@ def test_a_search_by_time_is_repeated_when_segments_were_replaced() -> None:
     assert found.offset == run.records()[0][0] > 0
 
 
-def test_retention_takes_a_source_meanwhile() -> None:
+def test_retention_deletes_a_segment_that_is_being_cleaned() -> None:
     run = Compacted(replace(COMPACT, cleanup_policy=frozenset({"compact", "delete"})))
     sent = filled(run)
     run.cleaner.look()
@@ -128,7 +128,7 @@ def test_retention_takes_a_source_meanwhile() -> None:
     assert run.records() == only_newest([one for one in sent if one[0] >= start], dirty_end)
 
 
-def test_a_cut_meanwhile_spoils_the_cleaning() -> None:
+def test_a_concurrent_truncation_aborts_the_cleaning() -> None:
     run = Compacted()
     sent = filled(run)
     run.cleaner.look()
@@ -141,7 +141,7 @@ def test_a_cut_meanwhile_spoils_the_cleaning() -> None:
     assert run.reports == []
 
 
-def test_a_cut_before_a_result_arrives_spoils_it() -> None:
+def test_a_truncation_before_the_result_arrives_discards_the_cleaning() -> None:
     """What was cleaned counts on newer records that are no more."""
     run = Compacted()
     sent = filled(run)
@@ -162,7 +162,7 @@ def test_a_cut_before_a_result_arrives_spoils_it() -> None:
     assert run.world.failures == []
 
 
-def test_a_cut_lowers_the_checkpoint_first() -> None:
+def test_a_truncation_lowers_the_cleaner_checkpoint_first() -> None:
     run = Compacted()
     filled(run)
     run.clean()
@@ -195,7 +195,7 @@ def test_a_deleted_partition_leaves_nothing_and_a_new_one_of_its_name_is_dirty()
     assert run.records() == only_newest(sent, dirty_end)
 
 
-def test_a_stop_ends_it_and_leaves_the_old_segments() -> None:
+def test_a_stop_aborts_the_cleaning_and_leaves_the_old_segments() -> None:
     for steps in range(14):
         run = Compacted()
         sent = filled(run)
@@ -266,7 +266,7 @@ def test_a_worker_that_is_lost_is_tried_again_after_growing_pauses() -> None:
     assert run.broken == []
 
 
-def test_the_filthiest_first_and_two_at_once_with_two_threads() -> None:
+def test_the_dirtiest_log_is_cleaned_first_and_two_threads_clean_two_at_once() -> None:
     for threads in (1, 2):
         run = Compacted(settings=CleanerSettings(threads=threads))
         logs: list[Log] = [run.log, run.open("u"), run.open("v")]
@@ -306,7 +306,7 @@ def test_unopened_logs_are_cleaned_too() -> None:
     assert [report.key for report in again.reports] == [("t", 0)]
 
 
-def test_start_looks_again_and_again() -> None:
+def test_the_cleaner_checks_again_after_each_backoff() -> None:
     run = Compacted(settings=CleanerSettings(backoff_ms=500))
     run.cleaner.start()
     filled(run)

@@ -42,12 +42,12 @@ def bounds(found: Candidate | None) -> tuple[int, int] | None:
     return None if found is None else (found.first_dirty, found.first_uncleanable)
 
 
-def test_everything_but_the_active_segment() -> None:
+def test_all_segments_but_the_active_one_are_cleanable() -> None:
     found = judge(facts(100, 100, 100), NOW)
     assert found == Candidate(0, 20, 1.0, 0, 200)
 
 
-def test_an_active_segment_alone_is_left() -> None:
+def test_a_log_with_only_an_active_segment_is_not_cleaned() -> None:
     assert judge(facts(100), NOW) is None
 
 
@@ -58,7 +58,7 @@ def test_a_segment_is_cleaned_only_when_all_of_it_is_stable(stable: int, unclean
     assert bounds(judge(facts(1, 1, 1, 1, stable=stable), NOW)) == (0, uncleanable)
 
 
-def test_nothing_is_stable() -> None:
+def test_a_log_without_a_stable_segment_is_not_cleaned() -> None:
     assert judge(facts(1, 1, 1, stable=9), NOW) is None
 
 
@@ -66,7 +66,9 @@ def test_nothing_is_stable() -> None:
     ("checkpoint", "start", "dirty"),
     [(None, 0, 0), (None, 7, 7), (10, 0, 10), (5, 7, 7), (30, 0, 30), (31, 0, 0), (31, 7, 7)],
 )
-def test_where_it_is_dirty(checkpoint: int | None, start: int, dirty: int) -> None:
+def test_the_first_dirty_offset_follows_checkpoint_and_log_start(
+    checkpoint: int | None, start: int, dirty: int
+) -> None:
     assert first_dirty(facts(1, 1, 1, checkpoint=checkpoint, start=start)) == dirty
 
 
@@ -77,14 +79,14 @@ def test_dirty_from_the_middle_of_a_segment() -> None:
 
 
 @pytest.mark.parametrize(("least", "chosen"), [(0.24, True), (0.25, False), (0.5, False)])
-def test_enough_has_to_be_dirty(least: float, chosen: bool) -> None:
+def test_a_log_is_cleaned_only_from_min_cleanable_dirty_ratio(least: float, chosen: bool) -> None:
     config = replace(ANY, min_cleanable_dirty_ratio=least)
     found = judge(facts(300, 100, 100, checkpoint=10, config=config), NOW)
     assert (found is not None) == chosen
     assert found is None or found.ratio == 0.25
 
 
-def test_young_records_wait_and_all_behind_them() -> None:
+def test_cleaning_stops_at_the_first_segment_within_min_compaction_lag() -> None:
     config = replace(ANY, min_compaction_lag_ms=1000)
     times = {0: NOW - 5000, 10: NOW - 999, 20: NOW - 5000, 30: 0}
     found = facts(1, 1, 1, 1, config=config, times=times)
@@ -107,7 +109,7 @@ def test_records_that_waited_for_too_long_are_due_whatever_the_ratio() -> None:
     assert judge(without, NOW) is None
 
 
-def test_the_filthiest() -> None:
+def test_the_log_with_the_highest_dirty_ratio_is_chosen() -> None:
     one, other, equal = (Candidate(at, 20, r, 0) for at, r in ((1, 0.5), (2, 0.7), (3, 0.7)))
     assert filthiest([one, other, equal]) is other
     assert filthiest([]) is None

@@ -42,7 +42,7 @@ def test_records_without_key_and_beyond_the_map() -> None:
     assert found.newest([b"a", None, b"a", None, b"a"], [0, 1, 2, 3, 4], 0) == [2, 3, 4]
 
 
-def test_only_what_is_dirty_counts() -> None:
+def test_records_below_the_first_dirty_offset_are_not_mapped() -> None:
     found = OffsetMap(10, 0.9, 11)
     assert found.put_all([b"a", b"b"], [0, 1], 10)
     found.latest = 11
@@ -61,7 +61,7 @@ def test_a_full_map_reports_its_last_offset(slots: int, factor: float, room: int
     assert found.newest(keys, [0] * 20, 0) == list(range(room, 20))
 
 
-def test_offsets_far_beyond_the_start_fill_it() -> None:
+def test_an_offset_too_far_beyond_the_start_makes_the_map_full() -> None:
     found = OffsetMap(10, 0.9, 5)
     assert not found.put_all([b"a", b"b", b"c"], [0, (1 << 40) - 1, 1 << 40], 5)
     assert found.latest == 5 + (1 << 40) - 1
@@ -88,7 +88,7 @@ def test_aborted_records_are_removed_before_their_marker() -> None:
     assert not found.on_control(header(8, 8), COMMIT)
 
 
-def test_a_marker_without_records_is_of_no_more_use() -> None:
+def test_a_marker_without_records_can_be_removed() -> None:
     found = CleanedTransactions([AbortedTxn(7, 2, 5, 6)])
     assert found.on_control(header(7, 5), ABORT)
     assert found.on_control(header(8, 6), COMMIT)

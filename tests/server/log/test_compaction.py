@@ -51,7 +51,7 @@ def gone(pid: int) -> bool:
         return True
 
 
-def test_a_node_compacts_and_goes_on_after_a_stop(tmp_path: Path) -> None:
+def test_a_node_compacts_and_resumes_after_a_restart(tmp_path: Path) -> None:
     node = Node(tmp_path / "data", *OFTEN)
     sh = Shell(node.address)
     fill(sh)

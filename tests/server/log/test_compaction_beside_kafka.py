@@ -210,7 +210,7 @@ def check_by_kafkas_tools(home: Path) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("turns", [1, *in_soak(3)])
-def test_both_keep_the_same(tmp_path: Path, turns: int) -> None:
+def test_kafka_and_barnabas_keep_the_same_records(tmp_path: Path, turns: int) -> None:
     theirs = Swap(tmp_path / "theirs", DYNAMIC, {})
     theirs.kafka.start()
     create_topics(theirs.kafka.address, [NewTopic(topic, 1, 1, SMALL) for topic in TOPICS])

@@ -320,7 +320,7 @@ def batches_of(data: bytes) -> list[tuple[BatchHeader, list[Record]]]:
 
 @pytest.mark.parametrize("number", range(SEEDS))
 @pytest.mark.slow
-def test_random_lives(number: int, seed: int) -> None:
+def test_random_histories(number: int, seed: int) -> None:
     Life(seed * 1000 + number).live(120)
 
 
@@ -331,5 +331,5 @@ def test_random_lives(number: int, seed: int) -> None:
         pytest.param(78014, id="a forgotten producer came back from the log with an old sequence"),
     ],
 )
-def test_lives_that_once_went_wrong(life: int) -> None:
+def test_histories_that_once_failed(life: int) -> None:
     Life(life).live(120)

@@ -24,7 +24,7 @@ def after_kill(disk):
     return world, world.open(create=False)
 
 
-def test_an_empty_epoch_that_was_dropped_does_not_come_back():
+def test_an_empty_epoch_that_was_dropped_is_not_restored():
     disk = SimDisk()
     world = World(disk)
     committed(world, 2).begin_epoch(5, 2)

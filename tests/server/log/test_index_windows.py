@@ -33,7 +33,7 @@ def made(disk: SimDisk, path: str, positions: list[int]) -> Counting:
     return Counting(file)
 
 
-def test_any_position_of_a_log_that_grows() -> None:
+def test_lookups_are_correct_at_any_position_of_a_growing_index() -> None:
     random_ = random.Random(7)
     positions = sorted(random_.sample(range(1, 50_000_000), 3 * WINDOW_BYTES // WIDTH))
     disk = SimDisk()
@@ -73,7 +73,7 @@ def test_a_replaced_index_file_is_read_again() -> None:
         assert found == 200 + shift
 
 
-def test_the_entry_itself_is_enough_to_have_in_memory() -> None:
+def test_lookups_work_when_only_part_of_the_window_is_in_the_page_cache() -> None:
     disk = SimDisk()
     disk.make_dirs("/t-0")
     positions = [4_200 * n for n in range(1, 2_000)]
@@ -85,7 +85,7 @@ def test_the_entry_itself_is_enough_to_have_in_memory() -> None:
         assert found == target // 4_200 * 4_200 or found == positions[-1]
 
 
-def test_there_are_few_however_many_logs_are_read() -> None:
+def test_the_number_of_cached_windows_is_bounded() -> None:
     disk = SimDisk()
     disk.make_dirs("/t-0")
     windows = IndexWindows()

@@ -84,7 +84,7 @@ def test_a_round_over_several_logs_syncs_one_file(pair: Pair) -> None:
     assert not list(read_frames(read_bytes(pair.disk, JOURNAL)))
 
 
-def test_a_round_over_one_log_syncs_that(pair: Pair) -> None:
+def test_a_round_over_one_log_syncs_its_segment_file(pair: Pair) -> None:
     pair.world.advance(SHARED_MS)
     append(pair.logs[0], [b"a"])
     pair.world.settle()
@@ -137,7 +137,7 @@ def test_a_failed_directory_keeps_its_journal(pair: Pair) -> None:
     assert [log.end_offset for log in pair.new_start()] == [2, 2]
 
 
-def test_a_log_that_is_set_aside_is_whole(pair: Pair) -> None:
+def test_a_stray_log_keeps_its_journaled_records(pair: Pair) -> None:
     before = read_all(pair.logs[0])
     pair.world.manager.stray("t", 0, lambda _: None)
     pair.world.settle()
@@ -153,7 +153,7 @@ def test_a_large_round_is_not_written_twice(pair: Pair) -> None:
     assert pair.synced == [names.JOURNALS[0]]
 
 
-def test_what_was_cut_off_does_not_come_back(pair: Pair) -> None:
+def test_truncated_records_are_not_restored_from_the_journal(pair: Pair) -> None:
     pair.both([b"a"])
     pair.both([b"b"])
     pair.world.manager.truncate(pair.logs[0], 2, lambda _: None)
@@ -171,7 +171,7 @@ def test_a_journal_is_cleared_while_a_round_is_written_to_it(pair: Pair) -> None
     assert [log.end_offset for log in pair.new_start()] == [2, 2]
 
 
-def test_a_cut_is_refused_when_the_journal_cannot_be_opened(pair: Pair) -> None:
+def test_a_truncation_is_refused_when_the_journal_cannot_be_opened(pair: Pair) -> None:
     pair.both([b"a"])
     writer = pair.world.manager.writer
     writer.flush(pair.logs[0], lambda _: None)
@@ -187,7 +187,7 @@ def test_a_cut_is_refused_when_the_journal_cannot_be_opened(pair: Pair) -> None:
     assert pair.logs[0].end_offset == 2
 
 
-def test_logs_that_are_deleted_meanwhile_do_not_confuse_it(pair: Pair) -> None:
+def test_the_journal_still_works_after_logs_are_deleted_during_a_round(pair: Pair) -> None:
     pair.begin_round()
     manager = pair.world.manager
     for topic in ("t", "u"):
@@ -203,7 +203,7 @@ def test_logs_that_are_deleted_meanwhile_do_not_confuse_it(pair: Pair) -> None:
     assert [pair.world.open(topic).end_offset for topic in ("v", "w")] == [2, 2]
 
 
-def test_a_later_topic_of_the_same_name_gets_nothing(pair: Pair) -> None:
+def test_a_recreated_topic_gets_no_journaled_records_of_the_old_one(pair: Pair) -> None:
     pair.both([b"a"])
     pair.lose_power()
     pair.disk.remove_tree(f"{DIRECTORY}/t-0")
@@ -222,7 +222,7 @@ def test_a_later_log_of_the_same_name_inherits_no_log_start(pair: Pair) -> None:
     assert read_all(pair.new_start()[0]) == batch(0, [b"new"])
 
 
-def test_what_a_kafka_wrote_meanwhile_stays(pair: Pair) -> None:
+def test_batches_that_kafka_wrote_after_the_crash_are_not_overwritten(pair: Pair) -> None:
     pair.both([b"a"])
     pair.both([b"b"])
     pair.lose_power()
@@ -239,7 +239,7 @@ def test_what_a_kafka_wrote_meanwhile_stays(pair: Pair) -> None:
     assert pair.world.open("u").end_offset == 3
 
 
-def test_a_batch_that_lacks_its_offset_alone_is_put_back(pair: Pair) -> None:
+def test_a_batch_with_only_its_base_offset_torn_is_restored(pair: Pair) -> None:
     """A torn write can leave that: the sector with the offset lost, the next one written. Its CRC
     does not cover the offset, so it looks like an unrelated batch.
     """
@@ -330,7 +330,7 @@ def test_damage_to_synced_frames_is_refused_and_kept(
 
 
 @pytest.mark.parametrize("rounds", range(3, 16, 2))
-def test_a_lost_sector_is_refused_or_takes_nothing_before_the_last_frames(rounds) -> None:
+def test_a_lost_sector_is_refused_or_loses_only_the_last_frames(rounds) -> None:
     for name, sector in product(names.JOURNALS, range(0, 2048, 64)):
         pair = Pair()
         for _ in range(rounds):
@@ -341,7 +341,7 @@ def test_a_lost_sector_is_refused_or_takes_nothing_before_the_last_frames(rounds
 
 
 @pytest.mark.parametrize("rounds", [0, 3, 9, 20])
-def test_a_copy_that_is_cut_short_is_refused_or_whole(rounds) -> None:
+def test_a_truncated_journal_is_refused_or_loses_no_records(rounds) -> None:
     for name, size in product(names.JOURNALS, [0, 20, 50, 512, 1024]):
         pair = Pair()
         for _ in range(rounds):
@@ -351,7 +351,7 @@ def test_a_copy_that_is_cut_short_is_refused_or_whole(rounds) -> None:
         assert refusal(pair.disk, DIRECTORY) or World(pair.disk).open("t").end_offset == rounds + 1
 
 
-def test_the_end_of_the_older_file_is_vouched_for_by_the_newer() -> None:
+def test_the_newer_journal_file_reveals_a_truncated_older_one() -> None:
     def file(generation, before):
         return b"".join(first_frame(generation) + encode_frame([], 50, generation, before, 0))
 
@@ -370,7 +370,7 @@ def test_a_missing_file_is_refused_until_it_is_back(pair: Pair, name) -> None:
     assert World(pair.disk).open("t").end_offset == 1
 
 
-def test_a_missing_file_can_be_given_up(pair: Pair) -> None:
+def test_a_missing_file_is_accepted_with_the_operators_consent(pair: Pair) -> None:
     pair.disk.kill()
     pair.disk.unlink(JOURNAL)
     refused_until_consent(pair, "lacks a file")

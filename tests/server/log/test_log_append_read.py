@@ -41,7 +41,7 @@ def world(**config: object) -> tuple[World, Log]:
     return made, made.open()
 
 
-def test_append_touches_no_file_until_the_loop_goes_on() -> None:
+def test_append_touches_no_file_until_the_next_loop_iteration() -> None:
     w, log = world()
     before = w.disk.op_count  # type: ignore[attr-defined]
     append(log, values(3))
@@ -211,7 +211,7 @@ def test_read_sizes() -> None:
     assert fetch(log, 0, 0, at_least_one=False).data == b""
 
 
-def test_what_leaves_from_a_file_ends_with_a_whole_batch_and_the_next_is_known() -> None:
+def test_a_file_span_ends_with_a_whole_batch_and_caches_the_next_position() -> None:
     w, log = world(segment_bytes=400_000, index_interval_bytes=4_096)
     sizes = {}
     for size in (9, 40, 2, 30, 1, 1, 90, 1, 3, 70, 120, 5, 60, 60, 1, 200, 3):
@@ -303,7 +303,7 @@ def test_cold_page_goes_to_the_executor() -> None:
     assert result.aborted == []
 
 
-def test_a_cold_read_of_a_segment_that_retention_takes_meanwhile() -> None:
+def test_a_cold_read_of_a_segment_that_retention_deletes_meanwhile() -> None:
     """With it goes what says which records were aborted: they must not pass for committed ones."""
     w, log = world(segment_bytes=350, retention_bytes=0)
     transaction(log, 1, 0, commit=False)
@@ -421,7 +421,7 @@ def test_offset_by_time_of_an_empty_log() -> None:
     assert by_max_timestamp(log)() is None
 
 
-def test_epochs_are_noted_when_they_rise() -> None:
+def test_epochs_are_recorded_when_they_rise() -> None:
     w, log = world()
     log.begin_epoch(2, 0)
     append(log, values(1), epoch=2)

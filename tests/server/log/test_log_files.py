@@ -102,7 +102,7 @@ def test_time_lookup_finds_the_greatest_entry_not_above(count: int) -> None:
         assert time_index.lookup(file, 12 * count, 70, target, pread_blocking) == want
 
 
-def test_index_prefix_that_can_be_believed() -> None:
+def test_valid_prefix_of_an_index() -> None:
     good = offset_index.ENTRY.pack(3, 100) + offset_index.ENTRY.pack(5, 200)
     assert offset_index.valid_prefix(good + bytes(80), 100, 1000) == 16
     assert offset_index.valid_prefix(good, 4, 1000) == 8
@@ -162,7 +162,7 @@ def test_meta_properties() -> None:
     assert not reserved_id(bytes(15) + b"\x64")
 
 
-def test_names() -> None:
+def test_file_and_directory_names_are_formatted_and_parsed() -> None:
     assert names.offset_name(42) == "00000000000000000042"
     assert names.parse_file("00000000000000000042.timeindex") == (42, ".timeindex")
     assert names.parse_file("0000000000000000042.log") is None
@@ -205,7 +205,7 @@ def test_directory_is_locked_once() -> None:
 @pytest.mark.parametrize(
     ("content", "epoch"), [(b"", -1), (b'{"version":0,"brokerEpoch":42}', 42), (b"{", -1)]
 )
-def test_clean_marker_is_noted_and_gone(content: bytes, epoch: int) -> None:
+def test_the_clean_shutdown_marker_is_read_and_durably_removed(content: bytes, epoch: int) -> None:
     disk = SimDisk()
     LogDirectory(disk, "/d").lock()
     replace_file(disk, "/d/.kafka_cleanshutdown", content)
@@ -255,7 +255,7 @@ def test_broken_checkpoints_of_a_directory() -> None:
         LogDirectory(disk, "/d").load()
 
 
-def test_pool_never_closes_what_an_operation_just_got() -> None:
+def test_pool_never_closes_the_files_it_just_returned() -> None:
     pool = FilePool(SimDisk(), MIN_LIMIT)
     for at in range(2 * MIN_LIMIT):
         pool.pin(f"/pinned{at}", create=True)
@@ -282,7 +282,7 @@ def test_pool_keeps_few_files_open_and_pinned_ones_alive() -> None:
         pinned.size()
 
 
-def test_a_closed_pool_leaves_a_job_its_files() -> None:
+def test_closing_the_pool_keeps_pinned_files_open() -> None:
     pool = FilePool(SimDisk(), MIN_LIMIT)
     other, pinned = pool.get("/other", create=True), pool.pin("/pinned", create=True)
     pool.close()

@@ -18,7 +18,7 @@ from tests.server.log.world import TOPIC_ID, World, append, fetch, read_all
 
 
 @pytest.mark.parametrize("offset", [0, 1, 2, 3, 4, 5])
-def test_truncation_cuts_everything_that_knows_of_offsets(offset: int) -> None:
+def test_truncation_cuts_segments_epochs_and_the_high_watermark(offset: int) -> None:
     w, log = world(index_interval_bytes=0)
     done: list[Exception | None] = []
     w.manager.truncate(log, offset, done.append)
@@ -38,7 +38,7 @@ def test_truncation_cuts_everything_that_knows_of_offsets(offset: int) -> None:
     assert World(w.disk, w.config).open(create=False).end_offset == offset + 1
 
 
-def test_no_remembered_position_outlives_a_cut() -> None:
+def test_no_cached_position_survives_a_truncation() -> None:
     w, log = world(segment_bytes=4000)
     w.manager.truncate(log, 4, ignore)
     w.settle()
@@ -47,7 +47,7 @@ def test_no_remembered_position_outlives_a_cut() -> None:
     assert fetch(log, 6).position == fetch(log, 4).position, "it is in the batch of 4 to 6"
 
 
-def test_full_truncation_restarts_elsewhere() -> None:
+def test_full_truncation_restarts_the_log_at_the_given_offset() -> None:
     w, log = world()
     done: list[Exception | None] = []
     w.manager.truncate(log, 50, done.append, full=True)
@@ -71,7 +71,7 @@ def test_created_partition_survives_a_power_cut() -> None:
     assert log.end_offset == 0
 
 
-def test_new_partitions_go_where_the_fewest_are() -> None:
+def test_new_partitions_go_to_the_directory_with_the_fewest_partitions() -> None:
     disk = SimDisk()
     w = World(disk)
     second = LogDirectory(disk, "/more")
@@ -90,7 +90,7 @@ def test_new_partitions_go_where_the_fewest_are() -> None:
         w.open("u", 0)
 
 
-def test_a_partition_deleted_while_its_directory_is_offline_may_come_again_elsewhere() -> None:
+def test_a_partition_deleted_while_its_directory_is_offline_can_be_recreated_elsewhere() -> None:
     disk = SimDisk()
     w = World(disk)
     old = w.open()
@@ -146,7 +146,7 @@ def test_deletion_renames_now_and_removes_later() -> None:
     assert not w.disk.exists(f"/logs/{left[0]}")
 
 
-def test_what_was_deleted_does_not_come_back_after_a_power_cut() -> None:
+def test_a_deleted_partition_stays_deleted_after_a_power_cut() -> None:
     disk = SimDisk()
     w = World(disk, LogConfig(segment_bytes=2 * SIZE))
     append(w.open(), [b"x"])
@@ -186,7 +186,7 @@ def test_deletion_of_a_log_that_is_just_being_opened() -> None:
     assert w.failures == []
 
 
-def test_deleted_directories_go_at_the_next_start() -> None:
+def test_deleted_directories_are_removed_at_the_next_start() -> None:
     w, _ = world()
     w.manager.delete("t", 0, ignore)
     w.settle()
@@ -209,7 +209,7 @@ def test_stray_partitions_are_set_aside_and_kept() -> None:
     assert again.directory.strays == [f"/logs/{left}"]
 
 
-def test_partitions_made_together_survive_a_power_cut_and_are_opened_without_a_look() -> None:
+def test_partitions_created_together_survive_a_power_cut_and_open_without_a_disk_read() -> None:
     disk = SimDisk()
     w = World(disk)
     topic_id = bytes(range(16))

@@ -368,12 +368,12 @@ class Life:
 
 
 @pytest.mark.parametrize("number", range(SEEDS))
-def test_random_lives(number: int, seed: int) -> None:
+def test_random_histories(number: int, seed: int) -> None:
     Life(seed * 1000 + number).run(150)
 
 
 @pytest.mark.soak
-def test_many_lives(seed: int) -> None:
+def test_many_histories(seed: int) -> None:
     """One in some thousands has met what no other test did."""
     for number in range(MANY):
         try:

@@ -113,7 +113,7 @@ def test_within_a_segment_checks_begin_at_the_last_trusted_index_entry() -> None
 
 
 @pytest.mark.parametrize("entry", [0, 2])
-def test_zeros_within_the_time_index_are_seen_through(entry: int) -> None:
+def test_a_time_index_with_a_zeroed_entry_is_rebuilt(entry: int) -> None:
     """The offset index may be whole: which timestamps stood there only the batches know."""
     config = LogConfig(index_interval_bytes=INTERVAL)
     disk, _ = filled(60, config)
@@ -163,7 +163,7 @@ def test_zeros_and_rubbish_at_the_end_are_cut_off(tail: bytes) -> None:
     assert read_bytes(disk, path(last)) == whole
 
 
-def test_zeros_in_a_segment_without_batches_are_none() -> None:
+def test_a_segment_of_only_zeros_is_recovered_as_empty() -> None:
     """Their length, magic and CRC agree, and offset 0 is what is due."""
     disk = SimDisk()
     World(disk, CONFIG).open()
@@ -180,7 +180,7 @@ def crashed_before_any_sync(disk: SimDisk) -> None:
     disk.unlink("/logs/replication-offset-checkpoint")
 
 
-def test_a_bad_batch_among_committed_ones_costs_no_other() -> None:
+def test_a_bad_batch_among_committed_ones_loses_no_other_batch() -> None:
     disk, _ = filled()
     crashed(disk, 0)
     disk.flip_bit(path(0), 100, 3)
@@ -199,7 +199,7 @@ def test_a_gap_that_a_power_cut_can_explain_ends_the_log(mode: str, cut: bool) -
     assert (log.end_offset, bool(log.damage)) == ((0, False) if cut else (40, True))
 
 
-def test_first_bad_batch_ends_the_log_and_later_segments_go() -> None:
+def test_first_bad_batch_ends_the_log_and_later_segments_are_deleted() -> None:
     disk, data = filled()
     crashed_before_any_sync(disk)
     second = sorted(int(name[:20]) for name in disk.list_dir(PATH) if name.endswith(".log"))[1]
@@ -214,7 +214,7 @@ def test_first_bad_batch_ends_the_log_and_later_segments_go() -> None:
     assert len(check_partition(disk, PATH, INTERVAL)) == log.end_offset // 2
 
 
-def test_later_segments_go_before_the_damage_is_cut_off() -> None:
+def test_later_segments_are_deleted_before_the_damage_is_truncated() -> None:
     """Else a crash in between leaves a log that looks whole, with a hole in it."""
     disk, _ = filled()
     crashed_before_any_sync(disk)
@@ -226,7 +226,7 @@ def test_later_segments_go_before_the_damage_is_cut_off() -> None:
     assert done.index(("unlink", second)) < done.index(("truncate", first))
 
 
-def test_index_entries_above_the_recovery_point_are_not_believed() -> None:
+def test_index_entries_above_the_recovery_point_are_not_trusted() -> None:
     config = LogConfig(index_interval_bytes=INTERVAL)
     disk, _ = filled(60, config)
     crashed(disk, 40)
@@ -238,7 +238,7 @@ def test_index_entries_above_the_recovery_point_are_not_believed() -> None:
     assert log.end_offset == 60
 
 
-def test_what_recovery_found_survives_a_power_cut() -> None:
+def test_recovered_records_survive_a_power_cut() -> None:
     """It was in the page cache only; after the recovery it counts as durable."""
     disk = SimDisk()
     config = LogConfig(ack_mode="page-cache")
@@ -254,7 +254,7 @@ def test_what_recovery_found_survives_a_power_cut() -> None:
     assert log.end_offset == 2
 
 
-def test_epochs_of_what_was_lost_are_forgotten() -> None:
+def test_epochs_of_lost_records_are_dropped() -> None:
     disk, _ = filled()
     crashed(disk, 40)
     put(disk, f"{PATH}/leader-epoch-checkpoint", b"0\n4\n0 0\n1 14\n2 28\n9 40\n")
@@ -322,7 +322,7 @@ def test_finished_swap_replaces_the_segments_it_covers(crash: int | None) -> Non
 @pytest.mark.parametrize("gone", [False, True])
 @pytest.mark.parametrize("crash", range(1, 24))
 @pytest.mark.slow
-def test_no_index_is_believed_whose_times_an_interrupted_recovery_has_lost(
+def test_a_damaged_time_index_is_rebuilt_even_after_an_interrupted_recovery(
     crash: int, gone: bool
 ) -> None:
     """Its largest timestamp came first, and the time index is torn, or all files but the log are
@@ -416,7 +416,7 @@ def test_producers_come_from_the_newest_usable_snapshot() -> None:
     assert log.snapshots[-1] == 13
 
 
-def test_recovery_twice_is_recovery_once() -> None:
+def test_recovery_is_idempotent() -> None:
     disk, _ = filled()
     crashed(disk, 16)
     opened(disk)
@@ -426,7 +426,7 @@ def test_recovery_twice_is_recovery_once() -> None:
     assert dump(disk, PATH) == once
 
 
-def test_old_messages_are_passed_over() -> None:
+def test_legacy_magic_1_messages_are_kept_and_skipped_by_recovery() -> None:
     """Magic 1 at the start of a log, as an upgraded cluster has them."""
     body = struct.pack(">bbq", 1, 0, 777) + struct.pack(">i", -1) + struct.pack(">i", 3) + b"abc"
     old = struct.pack(">qiI", 0, len(body) + 4, crc32(body)) + body

@@ -84,7 +84,7 @@ def test_slow_device_moves_writes_off_the_loop_for_a_while() -> None:
     assert log.written_offset == 4
 
 
-def test_one_slow_round_among_quick_ones_moves_nothing() -> None:
+def test_one_slow_round_among_quick_ones_keeps_writes_on_the_loop() -> None:
     w, log, disk = world()
     for slow in (True, False, True, False, True):
         disk.observer = (lambda *_: setattr(w.clock, "now", w.clock.now + 6)) if slow else None
@@ -146,7 +146,7 @@ def test_progress_is_reported_once_per_round() -> None:
     assert heard == [(2, 0), (2, 2)]
 
 
-def test_page_cache_mode_syncs_only_when_asked() -> None:
+def test_page_cache_mode_syncs_only_on_request() -> None:
     w, log, _ = world(ack_mode="page-cache")
     append(log, [b"a"])
     w.settle()
@@ -331,7 +331,7 @@ def test_a_log_that_rolled_often_at_once_holds_few_files_open(
     assert len(read_all(again)) >= 59 * 150
 
 
-def test_a_disk_that_does_not_keep_up_is_full() -> None:
+def test_a_slow_disk_makes_the_writer_apply_backpressure() -> None:
     w, log, _ = world()
     other = w.open("u")
     writer = w.manager.writer

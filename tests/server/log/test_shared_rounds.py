@@ -214,7 +214,7 @@ def test_a_round_is_one_write_and_one_sync_and_segments_get_larger_writes():
     assert calls.count(("write", "log")) == 100
 
 
-def test_the_end_is_read_from_memory_whatever_a_reader_far_behind_does():
+def test_the_log_end_is_read_from_memory_despite_a_lagging_reader():
     world, logs, _ = busy_world(2, 50, 1000)
     world.advance(2 * AGE_MS)
     assert world.manager.writer.cache.size == 0
@@ -228,7 +228,7 @@ def test_the_end_is_read_from_memory_whatever_a_reader_far_behind_does():
 
 
 @pytest.mark.parametrize("cold_rate", [0.0, 1.0])
-def test_a_reader_in_a_gap_at_the_end_of_the_files_goes_on_in_memory(cold_rate):
+def test_a_read_in_an_offset_gap_at_the_end_of_the_files_continues_in_memory(cold_rate):
     world, logs, _ = busy_world(2, 1, 10)
     logs[0].end_offset = 5  # as if compaction had taken the offsets between
     logs[0].roll()
@@ -241,7 +241,7 @@ def test_a_reader_in_a_gap_at_the_end_of_the_files_goes_on_in_memory(cold_rate):
 
 
 @pytest.mark.parametrize(("logs_in_a_round", "gentle"), [(2, True), (40, False)])
-def test_segments_are_synced_a_few_at_a_time_until_the_journal_needs_the_room(
+def test_segments_are_synced_a_few_at_a_time_until_the_journal_needs_space(
     logs_in_a_round, gentle, monkeypatch
 ):
     world = World(SimDisk(), max_open_files=512)

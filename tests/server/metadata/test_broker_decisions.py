@@ -85,7 +85,7 @@ def test_a_new_broker_is_fenced_and_its_epoch_is_the_offset_of_its_record() -> N
     assert registered.endpoints[0].port == 9092
 
 
-def test_the_same_process_keeps_epoch_and_state() -> None:
+def test_re_registering_the_same_incarnation_keeps_epoch_and_state() -> None:
     image = image_of(broker(1, shutdown=True))
     decision = register(image, request(incarnation_id=bytes([1] * 16)))
     (record,) = decision.records
@@ -125,7 +125,7 @@ def test_a_second_process_of_a_living_broker_is_refused_until_its_session_ends()
     assert register(image, request(), now=9_000).records
 
 
-def test_the_former_broker_of_this_very_process_has_no_session() -> None:
+def test_a_new_controller_starts_no_session_for_its_own_former_broker() -> None:
     image = image_of(broker(1), broker(2))
     sessions = BrokerSessions(9000)
     sessions.activate(image, 0, own_broker_id=1)
@@ -165,7 +165,7 @@ def test_the_only_replica_after_an_unclean_stop_is_elected_again_as_last_known_l
     assert partition(back).leader_recovery_state == RECOVERING
 
 
-def test_the_only_replica_after_a_clean_stop_comes_back_from_the_elr() -> None:
+def test_the_only_replica_after_a_clean_stop_is_elected_from_the_elr() -> None:
     image = image_of(broker(1), *topic("t", T1, [(1,)]))
     gone = replayed(image, replace_incarnation(image, settings(), 1, clean=True))
     assert (partition(gone).isr, partition(gone).elr, partition(gone).leader) == ((), (1,), -1)
@@ -181,7 +181,7 @@ def test_without_elr_the_last_of_an_isr_stays_in_it() -> None:
     assert (gone.isr, gone.leader, gone.elr) == ((1,), NO_LEADER, ())
 
 
-def test_fencing_hands_leadership_on() -> None:
+def test_fencing_moves_leadership() -> None:
     image = image_of(broker(1), broker(2), broker(3), *topic("t", T1, [(1, 2, 3), (3, 1)]))
     fenced = replayed(image, fence_broker(image, settings(), 1))
     assert fenced.cluster.brokers[1].fenced
@@ -199,7 +199,7 @@ def test_unclean_election_only_where_it_is_allowed() -> None:
     assert (moves.leader, moves.isr, moves.leader_recovery_state) == (2, (2,), RECOVERING)
 
 
-def test_a_failed_directory_takes_only_its_replicas() -> None:
+def test_a_failed_directory_takes_only_its_own_replicas_offline() -> None:
     many = broker(1)
     many.log_dirs = [directory(1), NEW]
     image = image_of(many, broker(2), *topic("t", T1, [(1, 2), (1, 2)]))
@@ -254,7 +254,7 @@ def test_a_broker_is_unfenced_when_it_wants_and_has_caught_up() -> None:
     assert not beats.image.cluster.brokers[1].fenced
 
 
-def test_a_broker_can_ask_for_its_fencing() -> None:
+def test_a_broker_can_request_its_own_fencing() -> None:
     beats = Beats(image_of(broker(1)))
     assert beats.beat(want_fence=True) == (True, True, False)
     assert beats.image.cluster.brokers[1].fenced
@@ -287,7 +287,7 @@ def test_heartbeats_of_another_epoch_are_stale() -> None:
         assert refused.value.code is ErrorCode.STALE_BROKER_EPOCH
 
 
-def test_cordoned_directories_are_noted_when_they_change() -> None:
+def test_cordoned_directories_are_recorded_when_they_change() -> None:
     beats = Beats(image_of(broker(1)))
     asked = BrokerHeartbeatRequest(1, 101, 1 << 40, cordoned_log_dirs=[directory(1)])
     for expected in (1, 0):
@@ -377,7 +377,7 @@ def merged(made: PartitionChange) -> Partition:
     return made.partition if record is None else made.partition.merge(record)
 
 
-def test_nothing_to_change_is_no_record() -> None:
+def test_an_unchanged_partition_writes_no_record() -> None:
     assert change(state()).build(T1, 0) is None
 
 
@@ -390,7 +390,7 @@ def test_the_preferred_leader_is_the_first_replica_where_it_can_be() -> None:
     assert made.build(T1, 0) is None
 
 
-def test_members_leave_to_the_elr_below_the_minimum_and_it_empties_above() -> None:
+def test_replicas_enter_the_elr_below_min_isr_and_it_is_cleared_at_min_isr() -> None:
     made = change(state(isr=(1, 2)))
     made.isr = [1]
     below = merged(made)
@@ -407,7 +407,7 @@ def test_an_empty_isr_elects_from_the_elr() -> None:
     assert after.leader_recovery_state == 0
 
 
-def test_several_last_known_members_are_no_last_known_leader() -> None:
+def test_the_last_known_leader_is_elected_only_if_it_is_the_only_last_known_member() -> None:
     assert change(state(isr=(), leader=-1, last=(1, 2))).elect() == (NO_LEADER, False)
     assert change(state(isr=(), leader=-1, last=(2,))).elect() == (2, True)
     assert change(state(isr=(), leader=-1, last=(2,)), elr=False).elect() == (NO_LEADER, False)
@@ -435,7 +435,7 @@ def test_a_reassignment_ends_when_the_added_replicas_are_in_sync() -> None:
     assert after.directories == tuple(directory(b) for b in (2, 3, 4))
 
 
-def test_a_net_shrink_waits_for_all_that_stay() -> None:
+def test_a_shrinking_reassignment_waits_until_all_remaining_replicas_are_in_sync() -> None:
     start = state((3, 1, 2), (3, 1, 2), leader=3, removing=(1,))
     waiting = change(start)
     waiting.isr = [3, 1]

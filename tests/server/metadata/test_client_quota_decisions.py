@@ -56,14 +56,14 @@ def test_quotas_are_set_changed_and_removed() -> None:
     assert (codes, quotas(image)) == ([OK], {})
 
 
-def test_what_does_not_change_writes_nothing() -> None:
+def test_an_unchanged_quota_writes_nothing() -> None:
     user: dict[str, str | None] = {"user": "u"}
     _, image = alter(image_of(), (user, {PRODUCE: 7}))
     request = AlterClientQuotasRequest([entry(user, {PRODUCE: 7, FETCH: None})])
     assert alter_client_quotas(image, request).records == []
 
 
-def test_a_check_alone_writes_nothing() -> None:
+def test_validate_only_writes_nothing() -> None:
     codes, image = alter(image_of(), ({"user": "u"}, {PRODUCE: 7}), validate_only=True)
     assert (codes, quotas(image)) == ([OK], {})
 
@@ -90,7 +90,7 @@ def test_a_check_alone_writes_nothing() -> None:
         ({"user": "u"}, {FETCH: 5, PRODUCE: 0}),
     ],
 )
-def test_what_is_refused_changes_nothing(
+def test_invalid_entries_are_refused_and_change_nothing(
     entity: dict[str, str | None], ops: dict[str, float | None]
 ) -> None:
     codes, image = alter(image_of(), (entity, ops), ({"user": "other"}, {PRODUCE: 1}))
@@ -109,13 +109,15 @@ def test_what_is_refused_changes_nothing(
         ({"user": "u"}, {PRODUCE: 1.0000001}),
     ],
 )
-def test_what_is_accepted(entity: dict[str, str | None], ops: dict[str, float | None]) -> None:
+def test_valid_entries_are_stored(
+    entity: dict[str, str | None], ops: dict[str, float | None]
+) -> None:
     codes, image = alter(image_of(), (entity, ops))
     assert codes == [OK]
     assert quotas(image) == {tuple(sorted(entity.items())): ops}
 
 
-def test_an_entity_that_is_named_twice_is_answered_once() -> None:
+def test_an_entity_that_is_named_twice_gets_one_result() -> None:
     user: dict[str, str | None] = {"user": "u"}
     codes, image = alter(image_of(), (user, {PRODUCE: 1}), (user, {FETCH: 2}))
     assert codes == [INVALID]

@@ -142,7 +142,7 @@ def test_groups_and_client_metrics_need_not_exist() -> None:
         (on_broker(("min.insync.replicas", SET, "2")), ""),
     ],
 )
-def test_a_new_minimum_clears_eligible_leaders(
+def test_a_new_min_insync_replicas_clears_eligible_leaders(
     resource: AlterConfigsResource, cleared: str
 ) -> None:
     request = IncrementalAlterConfigsRequest([resource])
@@ -152,7 +152,7 @@ def test_a_new_minimum_clears_eligible_leaders(
     assert [x.NAME for x in without] == ["ConfigRecord"]
 
 
-def test_without_elr_the_minimum_is_free() -> None:
+def test_without_elr_min_insync_replicas_may_be_set_per_broker() -> None:
     codes, _ = alter(base(elr=False), on_broker(("min.insync.replicas", SET, "2"), name="1"))
     assert codes == [ErrorCode.NONE]
 
@@ -231,7 +231,9 @@ def test_a_fenced_broker_never_leads_and_comes_last() -> None:
     ("usable", "factor"),
     [(brokers("ab"), 3), (brokers("ab"), 0), ([], 1), (brokers("ab", fenced="01"), 1)],
 )
-def test_what_cannot_be_placed(usable: list[UsableBroker], factor: int) -> None:
+def test_an_impossible_replication_factor_is_refused(
+    usable: list[UsableBroker], factor: int
+) -> None:
     with pytest.raises(KafkaError) as refused:
         place(usable, 1, factor, lambda _: 0)
     assert refused.value.code is ErrorCode.INVALID_REPLICATION_FACTOR

@@ -63,7 +63,7 @@ def test_the_preferred_leader_takes_over(three: MetadataImage) -> None:
     assert elected.isr == (1, 2, 3)
 
 
-def test_each_partition_has_its_own_answer(three: MetadataImage) -> None:
+def test_each_partition_has_its_own_result(three: MetadataImage) -> None:
     image = led_by(led_by(three, 2), 3, 1)
     image = replayed(image, [broker(2, fenced=True)])
     wanted = request(PREFERRED, ("t", [0, 1, 9]), ("u", [0]), ("none", [0]))
@@ -86,7 +86,9 @@ def test_of_all_partitions_only_those_that_change_are_listed(three: MetadataImag
     assert codes(decided.response) == {"t": [(0, ErrorCode.NONE)], "u": []}
 
 
-def test_of_no_partitions_nothing_is_elected_whatever_the_kind(three: MetadataImage) -> None:
+def test_an_empty_partition_list_elects_nothing_whatever_the_election_type(
+    three: MetadataImage,
+) -> None:
     decided = elect_leaders(three, settings(), ElectLeadersRequest(77, []))
     assert decided.records == ()
     assert decided.response == ElectLeadersResponse()

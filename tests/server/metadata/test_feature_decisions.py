@@ -59,7 +59,7 @@ def refused(image: MetadataImage, *updates: Update, quorum: Quorum = STATIC) -> 
     return error.value.message or ""
 
 
-def test_down_and_up_again(image: MetadataImage) -> None:
+def test_a_feature_can_be_downgraded_and_upgraded_again(image: MetadataImage) -> None:
     decision = decide(image, (GROUP, 0, SAFE))
     assert levels(decision.records) == [(GROUP, 0)]
     lowered = after(image, decision)
@@ -101,11 +101,11 @@ def test_validation_alone_writes_nothing(image: MetadataImage) -> None:
         ("nothing", 1, UP),
     ],
 )
-def test_what_is_refused(image: MetadataImage, update: Update) -> None:
+def test_invalid_updates_are_refused(image: MetadataImage, update: Update) -> None:
     assert update[0] in refused(image, update)
 
 
-def test_one_fault_and_nothing_is_changed(image: MetadataImage) -> None:
+def test_one_invalid_update_fails_the_whole_request(image: MetadataImage) -> None:
     assert "nothing" in refused(image, (GROUP, 0, SAFE), ("nothing", 1, UP))
 
 
@@ -140,7 +140,7 @@ def test_eligible_leaders_need_a_metadata_version() -> None:
     assert levels(together.records) == [(ELR, 1), (MV, 23)]
 
 
-def test_eligible_leaders_bring_one_min_insync_replicas_for_all() -> None:
+def test_enabling_elr_makes_min_insync_replicas_cluster_wide() -> None:
     own = ConfigRecord(
         resource_type=BROKER, resource_name="1", name="min.insync.replicas", value="7"
     )
@@ -182,7 +182,9 @@ def test_kraft_version_is_raised_by_control_records(image: MetadataImage) -> Non
     assert [type(r) for r in decision.records] == [NoOpRecord]
 
 
-def test_kraft_version_stays_where_it_is(image: MetadataImage) -> None:
+def test_setting_the_current_kraft_version_is_a_no_op_and_lowering_it_is_refused(
+    image: MetadataImage,
+) -> None:
     for quorum, update in ((DYNAMIC, (KRAFT, 1, UP)), (STATIC, (KRAFT, 0, UP))):
         decision = decide(image, update, quorum=quorum)
         assert not decision.control
@@ -196,5 +198,5 @@ def test_the_last_update_of_a_feature_counts(image: MetadataImage) -> None:
     assert levels(decide(image, (GROUP, 9, UP), (GROUP, 0, SAFE)).records) == [(GROUP, 0)]
 
 
-def test_nothing_asked_nothing_done(image: MetadataImage) -> None:
+def test_an_empty_request_writes_nothing(image: MetadataImage) -> None:
     assert decide(image).records == []

@@ -92,7 +92,7 @@ def test_a_change_sets_only_its_fields_and_bumps_epochs() -> None:
     assert (partition(image).leader, partition(image).leader_epoch) == (NO_LEADER, 2)
 
 
-def test_removing_a_topic_takes_its_configs_along() -> None:
+def test_removing_a_topic_removes_its_configs() -> None:
     image = replayed(image_of(*everything()), [r.RemoveTopicRecord(T1)])
     assert "t" not in image.topics.by_name
     assert T1 not in image.topics.by_id
@@ -139,7 +139,7 @@ def test_fencing_records_old_and_new() -> None:
     assert not image.cluster.active(1)
 
 
-def test_a_registration_change_of_directories_keeps_what_it_does_not_name() -> None:
+def test_a_registration_change_of_directories_keeps_the_other_fields() -> None:
     change = r.BrokerRegistrationChangeRecord(1, 101, log_dirs=[T3], cordoned_log_dirs=[])
     image = replayed(image_of(broker(1)), [change])
     registered = image.cluster.brokers[1]

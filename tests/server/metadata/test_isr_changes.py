@@ -51,7 +51,7 @@ def alter(*proposals, image=IMAGE, sender=1, topic_id=ID, minimum="1"):
     return after(image, decision), decision.response.topics[0].partitions
 
 
-def test_an_expansion_is_answered_with_the_new_state():
+def test_an_expansion_returns_the_new_state():
     image, (answer,) = alter(proposal([1, 2, 3]))
     assert partition(image).isr == (1, 2, 3)
     assert (answer.error_code, answer.isr, answer.leader_epoch, answer.partition_epoch) == (
@@ -59,7 +59,7 @@ def test_an_expansion_is_answered_with_the_new_state():
     )  # fmt: skip
 
 
-def test_version_2_names_no_epochs():
+def test_version_2_works_without_broker_epochs():
     image, _ = alter(PartitionData(0, 1, [1, 3], [], 0, 1))
     assert partition(image).isr == (1, 3)
 
@@ -89,13 +89,13 @@ def test_a_shrink_below_the_minimum_makes_eligible_leaders():
         (proposal([1, 2, 3], stale=3), {}, ErrorCode.INELIGIBLE_REPLICA),
     ],
 )
-def test_what_is_refused_changes_nothing(asked, options, code):
+def test_an_invalid_isr_change_is_refused_and_changes_nothing(asked, options, code):
     image, (answer,) = alter(asked, **options)
     assert answer.error_code == code
     assert partition(image) == partition(IMAGE)
 
 
-def test_a_former_process_is_refused_as_a_whole():
+def test_a_stale_broker_epoch_fails_the_whole_request():
     with pytest.raises(KafkaError) as raised:
         alter_partition(IMAGE, settings(), AlterPartitionRequest(1, 7))
     assert raised.value.code == ErrorCode.STALE_BROKER_EPOCH

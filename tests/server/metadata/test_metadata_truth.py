@@ -97,7 +97,9 @@ def dumped(path: Path) -> list[dict[str, Any]]:
 
 
 @pytest.mark.timeout(300)
-def test_a_directory_of_kafka_opens_goes_on_and_goes_back(tmp_path: Path) -> None:
+def test_a_kafka_metadata_directory_opens_here_is_changed_and_opens_in_kafka_again(
+    tmp_path: Path,
+) -> None:
     node = KafkaProcess(tmp_path)
     node.prepare()
     (first,) = node.data.glob("__cluster_metadata-0/*.checkpoint")

@@ -86,7 +86,7 @@ def test_the_same_replicas_are_no_change(image: MetadataImage) -> None:
     assert [p.error_code for p in decided.response.responses[0].partitions] == [0, 0]
 
 
-def test_another_order_is_reached_at_once(image: MetadataImage) -> None:
+def test_reordering_replicas_completes_at_once(image: MetadataImage) -> None:
     changed = reassigned(image, {0: [2, 1]})
     assert partition(changed).replicas == (2, 1)
     assert partition(changed).leader == 1
@@ -111,14 +111,14 @@ def test_removing_replicas_needs_no_catch_up(image: MetadataImage) -> None:
     assert (done.adding_replicas, done.removing_replicas) == ((), ())
 
 
-def test_a_reassignment_is_taken_back(image: MetadataImage) -> None:
+def test_cancelling_a_reassignment_restores_the_old_replicas(image: MetadataImage) -> None:
     going = reassigned(image, {0: [3, 4]})
     back = partition(reassigned(going, {0: None}))
     assert (back.replicas, back.isr, back.leader) == ((1, 2), (1, 2), 1)
     assert (back.adding_replicas, back.removing_replicas) == ((), ())
 
 
-def test_going_back_needs_an_old_replica_in_sync(image: MetadataImage) -> None:
+def test_a_clean_cancellation_needs_an_old_replica_in_sync(image: MetadataImage) -> None:
     going = reassigned(image, {0: [3, 4]})
     moved = PartitionChangeRecord(partition_id=0, topic_id=T, isr=[3], leader=3)
     going = replayed(going, [moved])
@@ -129,7 +129,7 @@ def test_going_back_needs_an_old_replica_in_sync(image: MetadataImage) -> None:
     assert (back.replicas, back.isr, back.leader) == ((1, 2), (1,), 1)
 
 
-def test_a_new_target_keeps_what_it_does_not_change(image: MetadataImage) -> None:
+def test_a_reordered_target_keeps_the_adding_replicas(image: MetadataImage) -> None:
     """Kafka's rule: an empty difference leaves the list of the reassignment before."""
     going = reassigned(image, {1: [3, 4]})
     assert partition(going, number=1).adding_replicas == (4,)
@@ -137,7 +137,7 @@ def test_a_new_target_keeps_what_it_does_not_change(image: MetadataImage) -> Non
     assert (more.replicas, more.adding_replicas) == ((4, 3), (4,))
 
 
-def test_what_cannot_be_reassigned(image: MetadataImage) -> None:
+def test_invalid_reassignments_are_refused(image: MetadataImage) -> None:
     invalid = ErrorCode.INVALID_REPLICA_ASSIGNMENT
     unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     idle = ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
@@ -160,7 +160,7 @@ def test_one_bad_partition_does_not_stop_the_others(image: MetadataImage) -> Non
     assert partition(after(image, decided)).replicas == (2, 1)
 
 
-def test_the_replication_factor_may_be_held(image: MetadataImage) -> None:
+def test_a_request_can_forbid_changing_the_replication_factor(image: MetadataImage) -> None:
     refused = [ErrorCode.INVALID_REPLICATION_FACTOR]
     assert refusals(image, request({0: [1]}, factor_may_change=False)) == refused
     assert refusals(image, request({0: [1, 2, 3]}, factor_may_change=False)) == refused
@@ -170,7 +170,7 @@ def test_the_replication_factor_may_be_held(image: MetadataImage) -> None:
     assert set(partition(again).replicas) == {1, 2, 3, 4}
 
 
-def test_only_what_is_asked_for_is_listed(image: MetadataImage) -> None:
+def test_only_requested_partitions_are_listed(image: MetadataImage) -> None:
     going = reassigned(image, {0: [3, 4], 1: [4]})
     assert listed(going) == {"t": [0, 1]}
     assert listed(going, ("t", [1, 8]), ("u", [0]), ("none", [0])) == {"t": [1]}
@@ -178,7 +178,7 @@ def test_only_what_is_asked_for_is_listed(image: MetadataImage) -> None:
     assert nothing.topics == []
 
 
-def test_an_empty_request_is_answered_with_the_defaults(image: MetadataImage) -> None:
+def test_an_empty_request_gets_the_default_response(image: MetadataImage) -> None:
     empty = AlterPartitionReassignmentsRequest(allow_replication_factor_change=False)
     response = alter_reassignments(image, settings(), empty).response
     assert response.allow_replication_factor_change

@@ -35,7 +35,7 @@ def two_directories() -> MetadataImage:
     return image_of(many, broker(2), broker(3), *topic("t", T1, [(1, 2), (1,)]))
 
 
-def test_the_directory_of_a_replica_is_noted_and_nothing_else_changes() -> None:
+def test_the_directory_of_a_replica_is_recorded_and_nothing_else_changes() -> None:
     image = two_directories()
     before = image.topics.by_id[T1].partitions
     decision = assign_replicas(image, settings(), request(NEW, (T1, 0), (T1, 1)))

@@ -105,7 +105,7 @@ def test_a_snapshot_has_the_timestamp_of_its_last_record() -> None:
     assert read_snapshot(snapshot(), lambda _: None).last_contained_timestamp_ms == 9
 
 
-def test_every_cut_of_a_snapshot_is_noticed() -> None:
+def test_every_truncation_of_a_snapshot_is_detected() -> None:
     data = snapshot()
     for end in range(len(data)):
         with pytest.raises(MetadataError):
@@ -181,7 +181,7 @@ def test_an_old_level_has_no_transactions_and_without_elr_no_minimum() -> None:
     assert batch == bootstrap
 
 
-def test_later_activations_write_nothing_or_abort_what_is_open() -> None:
+def test_later_activations_write_nothing_or_abort_an_open_transaction() -> None:
     image = image_of()
     common = {"default_min_isr": 1}
     assert activation_records(image, [], open_transaction=False, **common) == []

@@ -39,7 +39,7 @@ def change(decide, image, principal, period_ms, now_ms, secret=SECRET):
 @pytest.mark.parametrize(
     ("lifetime_ms", "expiry", "last"), [(-1, 5100, 6000), (50, 5050, 5050), (2**63 - 1, 5100, 6000)]
 )
-def test_a_lifetime_is_cut_to_the_configs(lifetime_ms, expiry, last):
+def test_a_token_lifetime_is_capped_by_the_configs(lifetime_ms, expiry, last):
     made = token(lifetime_ms=lifetime_ms)
     assert (made.expiration_timestamp, made.max_timestamp) == (expiry, last)
 

@@ -94,7 +94,7 @@ def test_minus_one_selects_the_defaults() -> None:
     assert len(image.topics.by_name["t"].partitions) == 2
 
 
-def test_validate_only_answers_the_same_and_writes_nothing() -> None:
+def test_validate_only_returns_the_same_result_and_writes_nothing() -> None:
     image = three()
     (result,), new = create(image, CreatableTopic("t", 1, 1), validate_only=True)
     assert result.error_code == 0
@@ -146,7 +146,7 @@ def test_manual_assignment_fenced_brokers_do_not_join_the_isr() -> None:
         (manual("t", (0, [3])), ErrorCode.INVALID_REPLICA_ASSIGNMENT),
     ],
 )
-def test_refusals(wanted: CreatableTopic, code: ErrorCode) -> None:
+def test_invalid_topics_are_refused(wanted: CreatableTopic, code: ErrorCode) -> None:
     image = three(*topic("x.y", T1, [(1,)]))
     (result,), new = create(image, wanted)
     assert ErrorCode(result.error_code) is code
@@ -167,7 +167,7 @@ def test_a_name_twice_in_a_request_is_created_not_even_once() -> None:
     assert not image.topics.by_name
 
 
-def test_no_broker_no_topic() -> None:
+def test_creation_fails_without_an_unfenced_broker() -> None:
     (result,), _ = create(image_of(broker(3, fenced=True)), CreatableTopic("t", 1, 1))
     assert result.error_code == ErrorCode.INVALID_REPLICATION_FACTOR
 
@@ -255,7 +255,7 @@ def test_partitions_are_added_as_assigned() -> None:
     assert partition(image, number=0).replicas == (1,)
 
 
-def test_growing_only_for_validation() -> None:
+def test_create_partitions_with_validate_only_changes_nothing() -> None:
     image = three(*topic("t", T1, [(1,)]))
     codes, new = grow(image, CreatePartitionsTopic("t", 2, None), validate_only=True)
     assert codes == [ErrorCode.NONE]
@@ -281,7 +281,9 @@ def test_growing_only_for_validation() -> None:
         ),
     ],
 )
-def test_growth_that_is_refused(wanted: CreatePartitionsTopic, code: ErrorCode) -> None:
+def test_invalid_create_partitions_requests_are_refused(
+    wanted: CreatePartitionsTopic, code: ErrorCode
+) -> None:
     image = three(*topic("t", T1, [(1,), (1,)]))
     codes, new = grow(image, wanted)
     assert codes == [code]

@@ -37,7 +37,7 @@ async def lose_all_but(c: Incident, whole: Machine) -> bytes:
 
 @pytest.mark.effect_of("barnabas.metadata.rollback.enable")
 @pytest.mark.parametrize("survivor", [1, 2, 3])
-def test_the_last_voter_with_metadata_keeps_it_and_says_how_to_go_on(survivor) -> None:
+def test_the_last_voter_with_metadata_keeps_it_and_reports_how_to_recover(survivor) -> None:
     @Incident((BOTH,) * 3, {ROLLBACK: "false", BOOTSTRAP: "majority"})
     async def _(c: Incident) -> None:
         whole = c[survivor]

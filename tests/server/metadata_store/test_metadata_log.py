@@ -81,7 +81,7 @@ def test_a_reply_comes_after_the_commit_and_the_publishers() -> None:
     run(test)
 
 
-def test_decisions_queue_on_what_was_appended_and_are_answered_in_order() -> None:
+def test_decisions_build_on_uncommitted_records_and_reply_in_order() -> None:
     async def test(world: SimWorld) -> None:
         running = await started(world.host("a").ports)
         done: list[int] = []

@@ -58,7 +58,7 @@ def test_a_new_quorum_elects_at_once_and_observers_follow(dynamic) -> None:
 @pytest.mark.parametrize(
     ("end", "within_ms"), [("kill", 200), ("stop", 200), ("power_loss", 2_000)]
 )
-def test_how_soon_a_leader_is_replaced(end, within_ms) -> None:
+def test_a_leader_is_replaced_within_the_expected_time(end, within_ms) -> None:
     """Only a silent end takes the fetch timeout."""
 
     @Story((*THREE, BROKER))
@@ -285,7 +285,7 @@ def test_static_voters_become_dynamic_once_all_have_reported() -> None:
         await s.other_leader(old)
 
 
-def test_changes_of_voters_that_are_refused_say_why() -> None:
+def test_refused_voter_changes_report_the_reason() -> None:
     @Story((BOTH, CONTROLLER, CONTROLLER, CONTROLLER), dynamic=True, voters=3)
     async def _(s: Story) -> None:
         await s.up()
@@ -322,7 +322,9 @@ def test_a_voter_that_moves_to_another_port_is_found_there() -> None:
         assert await s.until(lambda: s.active.store.voters.endpoints(mover.id)[0].port == 9999)
 
 
-def test_a_node_of_another_cluster_stops_with_a_sentence_and_the_others_go_on(monkeypatch) -> None:
+def test_a_node_of_another_cluster_stops_with_an_error_and_the_others_keep_running(
+    monkeypatch,
+) -> None:
     @Story(THREE, {"barnabas.quorum.bootstrap": "majority"})
     async def _(s: Story) -> None:
         s[1].format()

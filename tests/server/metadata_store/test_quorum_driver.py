@@ -87,7 +87,7 @@ def driver(script: Any) -> QuorumDriver:
 LEADER = BecameLeader(2, (1,), (1,))
 
 
-def test_what_follows_a_persist_waits_until_it_is_durable_and_so_do_events() -> None:
+def test_effects_and_events_after_a_persist_wait_until_it_is_durable() -> None:
     script = Script(ResignRequested=[Persist(ElectionState(2)), LEADER])
     running = driver(script)
     running.feed(ResignRequested())
@@ -98,7 +98,7 @@ def test_what_follows_a_persist_waits_until_it_is_durable_and_so_do_events() -> 
     assert script.heard == ["ResignRequested", LEADER, "TimerExpired"]
 
 
-def test_a_failed_persist_ends_everything() -> None:
+def test_a_failed_persist_stops_the_driver() -> None:
     script = Script(ResignRequested=[Persist(ElectionState(2)), LEADER])
     running = driver(script)
     running.feed(ResignRequested())
@@ -108,7 +108,7 @@ def test_a_failed_persist_ends_everything() -> None:
     assert script.heard == ["ResignRequested", failure]
 
 
-def test_only_the_last_persist_of_a_step_is_written_when_nothing_left_in_between() -> None:
+def test_persists_of_a_step_are_merged_unless_an_effect_between_them_needs_durability() -> None:
     changed = LeaderChanged(-1, 1, ())
     steps: list[Effect] = [
         Persist(ElectionState(1)),
@@ -139,7 +139,7 @@ def test_timers_run_for_a_random_time_within_their_bounds_and_restart() -> None:
     assert script.cancelled == 1
 
 
-def test_answers_find_their_askers() -> None:
+def test_each_response_reaches_the_caller_of_its_request() -> None:
     script = Script()
     running = driver(script)
     answers: list[Any] = []

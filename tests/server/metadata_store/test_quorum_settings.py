@@ -48,7 +48,7 @@ def test_fetch_timeout() -> None:
 
 
 @pytest.mark.effect_of("controller.quorum.election.backoff.max.ms")
-def test_wait_of_the_second_successor() -> None:
+def test_election_backoff_max_delays_the_second_successor() -> None:
     async def failover_ms(s: Story) -> int:
         await s.up()
         await asyncio.sleep(0.1)
@@ -76,7 +76,7 @@ def test_how_long_an_observer_waits_for_a_silent_leader() -> None:
 
 
 @pytest.mark.effect_of("controller.quorum.retry.backoff.ms")
-def test_how_often_a_dead_voter_is_asked() -> None:
+def test_retry_backoff_limits_requests_to_a_dead_voter() -> None:
     async def requests(s: Story) -> int:
         s.format()
         s[1].start()

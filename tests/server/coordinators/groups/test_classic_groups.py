@@ -11,7 +11,7 @@ from tests.server.coordinators.groups.harness import Harness, codes
 # -- joining -------------------------------------------------------------------------------------
 
 
-def test_a_dynamic_member_comes_back_with_the_id_that_it_is_given() -> None:
+def test_a_dynamic_member_rejoins_with_its_assigned_id() -> None:
     d = Harness()
     first = d.join(client="app").response
     assert first.error_code == ErrorCode.MEMBER_ID_REQUIRED
@@ -55,7 +55,7 @@ def test_a_member_of_an_unknown_group_is_unknown() -> None:
     assert d.leave(("somebody", None)) == [ErrorCode.UNKNOWN_MEMBER_ID]
 
 
-def test_protocols_have_to_fit() -> None:
+def test_inconsistent_group_protocols_are_refused() -> None:
     d = Harness()
     assert (
         codes(d.join(protocols={}), d.join(kind="")) == [ErrorCode.INCONSISTENT_GROUP_PROTOCOL] * 2
@@ -140,7 +140,7 @@ def test_a_member_that_does_not_rejoin_in_time_is_removed() -> None:
     assert d.heartbeat(other, 2) == ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_a_leader_that_does_not_come_back_is_replaced() -> None:
+def test_a_leader_that_does_not_rejoin_is_replaced() -> None:
     d = Harness()
     leader, other = d.stable(2, session_ms=60_000)
     d.new_member(session_ms=60_000)
@@ -190,7 +190,7 @@ def test_a_repeated_join_returns_the_current_generation() -> None:
     assert d.group().state is ClassicGroupState.COMPLETING
 
 
-def test_a_leader_that_joins_again_asks_for_a_rebalance() -> None:
+def test_a_rejoining_leader_triggers_a_rebalance() -> None:
     d = Harness()
     (leader,) = d.stable()
     assert d.join(leader).response.generation_id == 2
@@ -249,7 +249,7 @@ def test_heartbeats_keep_a_session() -> None:
     assert d.heartbeat(leader, 1) == ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_when_the_last_member_is_gone_the_group_is_empty_and_the_log_says_so() -> None:
+def test_a_group_is_empty_after_its_last_member_leaves_and_after_a_reload() -> None:
     d = Harness()
     (leader,) = d.stable()
     assert d.leave((leader, None)) == [ErrorCode.NONE]
@@ -316,7 +316,7 @@ def static_pair(d: Harness) -> tuple[str, str]:
     return leader, other
 
 
-def test_a_static_member_that_comes_back_takes_its_place_without_a_rebalance() -> None:
+def test_a_rejoining_static_member_keeps_its_assignment_without_a_rebalance() -> None:
     d = Harness()
     leader, other = static_pair(d)
     generation = d.group().generation
@@ -330,7 +330,7 @@ def test_a_static_member_that_comes_back_takes_its_place_without_a_rebalance() -
     assert d.heartbeat(back.member_id, generation, instance="b") == ErrorCode.NONE
 
 
-def test_a_static_member_is_the_old_one_when_the_log_refuses_its_new_id() -> None:
+def test_a_static_member_keeps_its_old_id_when_writing_the_new_one_fails() -> None:
     d = Harness()
     leader, other = static_pair(d)
     generation = d.group().generation
@@ -352,7 +352,7 @@ def test_a_static_member_is_the_old_one_when_the_log_refuses_its_new_id() -> Non
     assert set(d.group().members) == {leader, back.response.member_id}
 
 
-def test_a_static_leader_that_comes_back_need_not_assign() -> None:
+def test_a_rejoining_static_leader_need_not_assign() -> None:
     d = Harness()
     leader, _ = static_pair(d)
     back = d.join(instance="a").response

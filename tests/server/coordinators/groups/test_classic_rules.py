@@ -24,7 +24,7 @@ def test_during_a_rebalance_rejoined_members_count_against_the_maximum() -> None
     assert codes(d.join()) == [ErrorCode.GROUP_MAX_SIZE_REACHED]
 
 
-def test_an_empty_group_knows_no_member() -> None:
+def test_an_empty_group_rejects_its_former_member() -> None:
     d = Harness()
     (member,) = d.stable()
     d.leave((member, None))

@@ -27,7 +27,9 @@ def test_a_new_member_gets_its_assignment(back_ms: int, monkeypatch: pytest.Monk
     assert harness.consumers().assignment_epoch == 3
 
 
-def test_an_expression_finds_a_new_topic(back_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_regex_subscription_finds_a_new_topic(
+    back_ms: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     harness = harness_with("t-.*")
     harness.answer_regexes()
     harness.topic("t-c", 1)

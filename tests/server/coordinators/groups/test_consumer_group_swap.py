@@ -120,7 +120,7 @@ def prepare(node: Node) -> None:
         pytest.param(False, "classic", id="killed-classic", marks=pytest.mark.soak),
     ],
 )
-def test_members_live_on_while_their_node_changes(
+def test_members_stay_in_the_group_while_their_node_is_swapped(
     tmp_path: Path, *, protocol: str, clean: bool
 ) -> None:
     """Nobody has to join again: epochs, assignments and members are those of the records."""

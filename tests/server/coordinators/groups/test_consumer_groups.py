@@ -57,7 +57,7 @@ def grouping(
 
 
 @pytest.mark.parametrize("case", CASES, ids=str)
-def test_members_come_and_go(grouping: Node, case: Case) -> None:
+def test_members_join_and_leave(grouping: Node, case: Case) -> None:
     """Join, leave, crash under load: every event once, no partition owned twice in an epoch."""
     program = NAMED[case.program]
     with Group(grouping, f"new-{case}") as group:
@@ -92,7 +92,7 @@ def test_both_clients_in_one_group(grouping: Node) -> None:
         group.check()
 
 
-def test_a_static_member_leaves_for_a_while(grouping: Node, tmp_path: Path) -> None:
+def test_a_static_member_leaves_temporarily(grouping: Node, tmp_path: Path) -> None:
     """Its partitions wait for it: the others stay in their epoch."""
     patient = QUICK | {"group.consumer.session.timeout.ms": "45000"}
     with type(grouping)(tmp_path, patient) as node, Group(node, "static-new") as group:
@@ -222,7 +222,7 @@ def test_regular_expressions_of_java(grouping: Node) -> None:
 
 
 @pytest.mark.usefixtures("java")
-def test_a_bad_regular_expression_is_told(grouping: Node) -> None:
+def test_a_bad_regular_expression_is_reported(grouping: Node) -> None:
     """What java.util.regex would take and RE2 does not."""
     done = java_tool("PatternMember", grouping.address, "java-bad", "a(?=b)", "1", check=False)
     assert done.returncode != 0

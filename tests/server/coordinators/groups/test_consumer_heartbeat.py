@@ -57,7 +57,7 @@ def test_version_0_gives_an_id_to_a_member_without_one() -> None:
     assert harness.beat("", 0, version=0, **FIRST).member_id == "id0"
 
 
-def test_the_first_member_gets_everything_in_epoch_2() -> None:
+def test_the_first_member_gets_all_partitions_in_epoch_2() -> None:
     """A new group starts at epoch 1: its first bump, and so the first member epoch, is 2."""
     harness = ConsumerHarness()
     answer = harness.start("a")
@@ -130,7 +130,7 @@ def test_an_epoch_that_is_not_the_member_s_is_fenced(epoch: int, owned: Any) -> 
     assert harness.error("a", epoch, owned=owned) == ErrorCode.FENCED_MEMBER_EPOCH
 
 
-def test_the_previous_epoch_is_taken_while_nothing_more_is_owned() -> None:
+def test_the_previous_epoch_is_accepted_if_no_extra_partitions_are_owned() -> None:
     """The member lost a response."""
     harness = ConsumerHarness()
     harness.settle("a", "b")
@@ -180,7 +180,7 @@ def test_a_full_group_accepts_only_its_members() -> None:
 # -- static members ------------------------------------------------------------------------------
 
 
-def test_a_static_member_that_left_for_a_while_keeps_its_place() -> None:
+def test_a_static_member_that_left_temporarily_keeps_its_assignment() -> None:
     """Epoch -2: the assignment is kept; its epochs are 0 (4.3); a new id takes it over."""
     harness = ConsumerHarness()
     harness.settle("a", instance_id="i")
@@ -206,7 +206,7 @@ def test_a_static_member_that_left_for_a_while_keeps_its_place() -> None:
     assert harness.error("a", 3, instance_id="i") == ErrorCode.FENCED_INSTANCE_ID
 
 
-def test_an_instance_in_use_is_not_released() -> None:
+def test_joining_with_an_instance_id_in_use_fails_as_unreleased() -> None:
     harness = ConsumerHarness()
     harness.settle("a", instance_id="i")
     assert harness.start("a2", instance_id="i").error_code == ErrorCode.UNRELEASED_INSTANCE_ID
@@ -218,7 +218,7 @@ def test_an_unknown_instance_is_refused() -> None:
     assert harness.error("a", 2, instance_id="i") == ErrorCode.UNKNOWN_MEMBER_ID
 
 
-def test_a_static_member_that_does_not_come_back_is_fenced() -> None:
+def test_a_static_member_that_does_not_rejoin_is_fenced() -> None:
     harness = ConsumerHarness()
     harness.settle("a", instance_id="i")
     harness.beat("a", LEFT_TEMPORARILY, instance_id="i")
@@ -356,7 +356,7 @@ def test_an_assignment_is_kept_for_its_interval() -> None:
     assert harness.consumers().assignment_epoch == 3
 
 
-def test_the_assignment_interval_of_a_group_wins() -> None:
+def test_the_group_config_overrides_the_assignment_interval() -> None:
     harness = ConsumerHarness(consumer=ConsumerGroupSettings())
     harness.configs["g"] = {"consumer.assignment.interval.ms": 0}
     harness.start("a")
@@ -364,7 +364,7 @@ def test_the_assignment_interval_of_a_group_wins() -> None:
     assert harness.consumers().assignment_epoch == 3
 
 
-def test_session_and_heartbeat_of_a_group_win() -> None:
+def test_the_group_config_overrides_session_timeout_and_heartbeat_interval() -> None:
     harness = ConsumerHarness()
     harness.configs["g"] = {
         "consumer.session.timeout.ms": 50_000,
@@ -386,7 +386,7 @@ def test_the_assignor_that_most_members_prefer() -> None:
     assert [harness.held(m, "u") for m in "abc"] == [[0], [1], [2]]
 
 
-def test_a_restarted_member_joins_again_with_what_it_had() -> None:
+def test_a_restarted_member_rejoins_with_its_former_assignment() -> None:
     """Epoch 0 of a known member is a rejoin."""
     harness = ConsumerHarness()
     harness.settle("a", "b")
@@ -394,7 +394,7 @@ def test_a_restarted_member_joins_again_with_what_it_had() -> None:
     assert (answer.member_epoch, harness.named(answer)) == (3, {"t": [0, 1, 2]})
 
 
-def test_a_state_of_a_later_release_makes_the_member_start_over() -> None:
+def test_an_unknown_member_state_fences_the_member_until_it_rejoins() -> None:
     harness = ConsumerHarness()
     harness.settle("a")
     group = harness.consumers()

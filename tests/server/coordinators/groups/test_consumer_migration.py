@@ -75,7 +75,7 @@ def test_the_first_member_of_the_new_protocol_converts_the_group() -> None:
     assert harness.consumers().classics == 2
 
 
-def test_a_join_of_version_0_has_its_session_to_ask_for_its_assignment() -> None:
+def test_a_version_0_join_uses_its_session_timeout_as_the_sync_deadline() -> None:
     harness = MigrationHarness()
     harness.start("new")
     joined = harness.join(protocols={"range": subscription(["t"])}, version=0, rebalance_ms=-1)
@@ -126,7 +126,7 @@ def test_a_refused_upgrade_leaves_requests_waiting() -> None:
     ],
     ids=["policy", "size", "malformed", "custom"],
 )
-def test_a_group_that_cannot_be_upgraded_is_no_consumer_group(
+def test_a_group_that_cannot_be_upgraded_returns_group_id_not_found(
     consumer: ConsumerGroupSettings, options: dict[str, Any]
 ) -> None:
     harness = MigrationHarness(consumer=consumer)
@@ -158,7 +158,7 @@ def test_classic_members_are_reconciled_through_joins() -> None:
     assert len(harness.held("new")) == 2
 
 
-def test_a_classic_member_waits_for_what_others_still_have() -> None:
+def test_a_classic_member_waits_for_partitions_that_others_still_own() -> None:
     harness = MigrationHarness()
     harness.classic()
     harness.start("new")
@@ -251,7 +251,7 @@ def test_a_classic_member_becomes_one_of_the_new_protocol() -> None:
 # -- online, down --------------------------------------------------------------------------------
 
 
-def test_the_last_member_of_the_new_protocol_leaves_a_classic_group() -> None:
+def test_the_group_downgrades_when_its_last_kip_848_member_leaves() -> None:
     harness = mixed()
     epoch = harness.consumers().epoch
     before = len(harness.log)
@@ -340,7 +340,7 @@ def test_a_refused_downgrade_leaves_the_consumer_group_there() -> None:
     assert harness.group().state is ClassicGroupState.PREPARING
 
 
-def test_a_fenced_last_member_leaves_a_classic_group() -> None:
+def test_the_group_downgrades_when_its_last_kip_848_member_is_fenced() -> None:
     harness = mixed()
     for _ in range(5):
         harness.advance(9_500)
@@ -391,7 +391,7 @@ def test_a_downgrade_with_a_stale_assignment_rebalances() -> None:
     assert harness.group().state is ClassicGroupState.PREPARING
 
 
-def test_a_static_member_that_downgrades_the_group_reads_nothing_that_another_has() -> None:
+def test_a_static_member_that_downgrades_the_group_gets_no_unreleased_partition() -> None:
     """Its predecessor was still waiting for a revocation, so all members must rejoin."""
     harness = MigrationHarness()
     harness.classic()

@@ -472,7 +472,7 @@ class AgainstModel(RuleBasedStateMachine):
             assert each.member_epoch == row["epoch"]
 
 
-def test_an_expression_that_a_refused_change_left_out_is_looked_up_again() -> None:
+def test_a_regex_omitted_by_a_failed_write_is_resolved_again() -> None:
     """It is older than the other one, and its age counts."""
     life = AgainstModel()
     life.begin(interval=0, most=UNLIMITED, there=("a", "b"), regexes=["[tv]", "t|u"])

@@ -91,7 +91,7 @@ def test_commits_from_invalid_members_are_refused(
     assert commit(harness, member, epoch, version=version) == code
 
 
-def test_a_late_commit_counts_for_a_partition_that_was_held_since() -> None:
+def test_an_old_epoch_may_commit_for_a_partition_owned_since_that_epoch() -> None:
     """KIP-1251: the epoch of the partition, not of the member, decides."""
     harness = ConsumerHarness()
     harness.settle("a", "b")
@@ -102,7 +102,7 @@ def test_a_late_commit_counts_for_a_partition_that_was_held_since() -> None:
     assert commit(harness, "b", 2, 5) == ErrorCode.STALE_MEMBER_EPOCH
 
 
-def test_a_partition_that_is_being_revoked_still_counts() -> None:
+def test_a_member_may_commit_for_a_partition_that_is_being_revoked() -> None:
     harness = ConsumerHarness()
     harness.settle("a", "b")
     harness.start("c")
@@ -113,7 +113,7 @@ def test_a_partition_that_is_being_revoked_still_counts() -> None:
     assert commit(harness, "a", 1, revoking) == ErrorCode.STALE_MEMBER_EPOCH
 
 
-def test_one_partition_that_is_not_held_fails_the_whole() -> None:
+def test_one_unowned_partition_fails_the_whole_stale_commit() -> None:
     harness = ConsumerHarness()
     harness.settle("a", "b")
     parts = [OffsetCommitRequestPartition(number, 1) for number in (0, 5)]
@@ -246,7 +246,7 @@ def test_describe_reports_the_protocol_of_each_member() -> None:
     assert types == {harness.owner: 0, harness.idle: 0, "new": 1}
 
 
-def test_describe_knows_no_groups_of_other_types() -> None:
+def test_describe_does_not_find_groups_of_other_types() -> None:
     harness = ConsumerHarness()
     harness.new_member(group="old")
     for group_id, what in (("old", "is not a consumer group."), ("none", "not found.")):

@@ -37,7 +37,7 @@ def test_a_whole_name_has_to_match() -> None:
     assert not harness.consumers().resolved["t-"].topics
 
 
-def test_only_topics_that_the_member_may_describe_count() -> None:
+def test_a_regex_matches_only_topics_that_the_member_may_describe() -> None:
     harness = ConsumerHarness(TOPICS)
     harness.start("m", None, subscribed_topic_regex=".*", may_describe=lambda name: name != "x")
     harness.answer_regexes()
@@ -178,13 +178,13 @@ def test_many_topics_are_matched_in_slices() -> None:
     assert len(found["t1.*"]) == 1_111
 
 
-def test_few_names_at_a_time_for_an_expression_that_may_take_long() -> None:
+def test_an_expensive_regex_is_matched_one_topic_name_per_step() -> None:
     found: dict[str, set[str]] = {}
     names = [f"{'ab' * 120}{n}" for n in range(100)]
     assert len(list(resolve_in_steps(["(?:a?b?){1000}c"], names, found))) == 1 + len(names)
 
 
-def test_an_expression_that_another_release_has_accepted_still_counts() -> None:
+def test_a_stored_regex_over_the_size_limit_still_resolves() -> None:
     found: dict[str, set[str]] = {}
     large = r"(?:\pL?){20}"
     with pytest.raises(KafkaError):

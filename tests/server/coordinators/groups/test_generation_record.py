@@ -74,7 +74,7 @@ def test_the_bytes_are_those_of_the_message(
     assert record == message
 
 
-def test_a_text_that_no_record_can_hold() -> None:
+def test_a_member_id_over_32767_bytes_cannot_be_encoded() -> None:
     member = ClassicMember("m" * 32_768, None, "", "", 1, 1, ())
     with pytest.raises(ValueError, match="longer than 32767"):
         _ = member.identity

@@ -99,7 +99,7 @@ def grouping(
 
 
 @pytest.mark.parametrize("case", CASES, ids=str)
-def test_members_come_and_go(grouping: Node, case: Case) -> None:
+def test_members_join_and_leave(grouping: Node, case: Case) -> None:
     program = NAMED[case.program]
     with Group(grouping, str(case)) as group:
 
@@ -121,7 +121,9 @@ def test_members_come_and_go(grouping: Node, case: Case) -> None:
 
 
 @pytest.mark.parametrize("case", HALTED, ids=str)
-def test_members_that_are_halted(grouping: Node, case: Case, seed: int) -> None:
+def test_paused_members_are_evicted_stop_committing_and_rejoin(
+    grouping: Node, case: Case, seed: int
+) -> None:
     """Who was put out learns it, commits nothing any more, and comes again."""
     drawn = random.Random(f"{seed}-{case}")
     with Group(grouping, f"halted-{case}") as group:
@@ -162,9 +164,7 @@ def test_members_that_are_halted(grouping: Node, case: Case, seed: int) -> None:
 
 
 @pytest.mark.parametrize("case", STATIC, ids=str)
-def test_static_members_crash_and_come_again_without_a_rebalance(
-    grouping: Node, case: Case
-) -> None:
+def test_static_members_crash_and_rejoin_without_a_rebalance(grouping: Node, case: Case) -> None:
     program = NAMED[case.program]
     with Group(grouping, str(case)) as group:
 
@@ -226,7 +226,7 @@ def test_a_group_moves_to_the_new_protocol_online_and_back(grouping: Node) -> No
 
 
 @pytest.mark.parametrize("assignor", [*in_soak("sticky"), "cooperative-sticky"])
-def test_our_members_beside_javas(grouping: Node, assignor: str) -> None:
+def test_our_members_share_a_group_with_java_members(grouping: Node, assignor: str) -> None:
     """Either leads in turn, and reads what the other's assignor wrote."""
     with Group(grouping, f"beside-{assignor}") as group:
         members = [group.join(NAMED["barnabas"], assignor, session_ms=LASTING_SESSION_MS)]
@@ -243,7 +243,7 @@ def test_our_members_beside_javas(grouping: Node, assignor: str) -> None:
         group.check()
 
 
-def test_our_members_under_kip_848_beside_javas(grouping: Node) -> None:
+def test_our_members_share_a_kip_848_group_with_java_members(grouping: Node) -> None:
     with Group(grouping, "beside-kip-848") as group:
         members = [
             group.join(NAMED[name], "uniform", protocol="consumer")

@@ -82,7 +82,7 @@ def test_a_member_stops_counting_when_it_leaves_or_is_replaced() -> None:
     assert joining.held == 0
 
 
-def test_names_of_protocols_go_with_their_members() -> None:
+def test_protocol_names_are_freed_when_their_members_leave() -> None:
     d = harness(1 << 20)
     for number in range(10):
         ticket = d.join(protocols={f"p{number}": b"", "range": b""}, version=OLD)

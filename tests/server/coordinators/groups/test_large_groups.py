@@ -70,7 +70,7 @@ async def gather(s: Session) -> list[Connection]:
     return [await connect(s.host.ports, address, PORT, timeout_ms=60_000) for _ in range(MEMBERS)]
 
 
-def test_a_rebalance_goes_on_in_many_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_rebalance_is_spread_over_many_loop_iterations(monkeypatch: pytest.MonkeyPatch) -> None:
     decisions = PerTurn(monkeypatch, (GroupShard, "join_group"), (GroupShard, "sync_group"))
     answers = PerTurn(monkeypatch, (RequestHandle, "answer"))
 
@@ -109,7 +109,9 @@ def test_a_rebalance_goes_on_in_many_turns(monkeypatch: pytest.MonkeyPatch) -> N
     assert (decisions.outside, answers.outside) == (0, 0)
 
 
-def test_heartbeats_of_consumer_groups_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_consumer_group_heartbeats_are_spread_over_many_loop_iterations(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     decisions = PerTurn(monkeypatch, (GroupShard, "consumer_group_heartbeat"))
 
     async def scenario(s: Session) -> None:

@@ -302,7 +302,7 @@ def test_many_histories() -> None:
 
 
 @pytest.mark.parametrize("kind", [Old, New])
-def test_a_generation_that_was_never_finished_may_come_again(kind: type[Client]) -> None:
+def test_an_unfinished_generation_may_be_reused_after_a_crash(kind: type[Client]) -> None:
     """A scenario that the state machine rarely finds: two generations start, the leader assigns in
     neither, and the node crashes. Their numbers are reused, but nothing was assigned in them."""
     life = MixedGroups()

@@ -47,7 +47,7 @@ async def prepare(s: Session) -> None:
 
 
 @pytest.mark.parametrize("crash", [False, True])
-def test_each_of_many_offsets_has_its_own_answer(crash: bool) -> None:
+def test_each_of_many_offsets_has_its_own_result(crash: bool) -> None:
     async def scenario(s: Session) -> None:
         await prepare(s)
         answer = await s.ask(commit(), OffsetCommitResponse, VERSION)
@@ -76,7 +76,7 @@ def test_each_of_many_offsets_has_its_own_answer(crash: bool) -> None:
     calm(scenario)
 
 
-def test_a_stranger_commits_none_of_many_offsets() -> None:
+def test_an_unknown_member_commits_none_of_many_offsets() -> None:
     async def scenario(s: Session) -> None:
         await prepare(s)
         answer = await s.ask(commit(3, "who"), OffsetCommitResponse, VERSION)

@@ -82,7 +82,7 @@ def test_an_offset_that_is_to_be_kept_for_ever_is_kept() -> None:
     assert fetched(d) == (7, 0)
 
 
-def test_an_unknown_group_with_a_generation() -> None:
+def test_a_commit_with_a_generation_to_an_unknown_group_is_refused() -> None:
     d = Harness()
     assert commit(d, 7, generation=1, member="m") == ErrorCode.GROUP_ID_NOT_FOUND
     assert commit(d, 7, generation=1, member="m", version=8) == ErrorCode.ILLEGAL_GENERATION
@@ -130,14 +130,14 @@ def test_metadata_has_a_bound() -> None:
     assert fetched(d) == (4, 0)
 
 
-def test_another_topic_of_that_name_has_no_offset() -> None:
+def test_an_offset_is_not_returned_for_another_topic_id() -> None:
     d = Harness()
     commit(d, 7)
     assert fetched(d, topic_id=OTHER_ID) == (-1, 0)
     assert fetched(d, topic_id=bytes(16)) == (7, 0)
 
 
-def test_all_topics_of_a_group() -> None:
+def test_a_fetch_without_topics_returns_all_offsets_of_the_group() -> None:
     d = Harness()
     for partition in (2, 0):
         commit(d, partition, partition=partition)
@@ -300,7 +300,7 @@ def test_pending_offsets_do_not_expire() -> None:
     assert fetched(d) == (1, 0)
 
 
-def test_very_many_offsets_expire_a_little_at_a_time() -> None:
+def test_very_many_offsets_expire_incrementally() -> None:
     d = Harness(offsets_retention_ms=1_000_000)
     for number in range(2_500):
         commit(d, 1, group=f"g{number}")
@@ -327,7 +327,7 @@ def test_a_scan_of_very_many_offsets_pauses() -> None:
     assert waits == [1, 1, 600_000, 1]
 
 
-def test_a_group_of_very_many_offsets_expires_a_little_at_a_time() -> None:
+def test_a_group_of_very_many_offsets_expires_incrementally() -> None:
     d = Harness(offsets_retention_ms=100_000)
     for topic in ("old", "new", "older"):
         for first in range(0, 1_500, 500):
@@ -365,7 +365,7 @@ def commit_many(d: Harness, topic: str, partitions: range) -> None:
     d.run(lambda ticket: d.shard.commit_offsets(context, request, ticket, d.now))
 
 
-def test_expiry_goes_on_after_the_log_refused_its_tombstones() -> None:
+def test_expiry_continues_after_the_log_refused_its_tombstones() -> None:
     d = Harness(offsets_retention_ms=600_000)
     commit(d, 1)
     d.refuse = ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -375,7 +375,7 @@ def test_expiry_goes_on_after_the_log_refused_its_tombstones() -> None:
     assert fetched(d) == (-1, 0)
 
 
-def test_a_topic_that_is_deleted_takes_very_many_offsets_along_a_little_at_a_time() -> None:
+def test_deleting_a_topic_deletes_very_many_offsets_incrementally() -> None:
     d = Harness()
     for group in range(5):
         for partition in range(50):
@@ -402,7 +402,7 @@ def delete_large(d: Harness) -> FakeTicket:
     return ticket
 
 
-def test_a_group_of_very_many_offsets_is_deleted_a_little_at_a_time() -> None:
+def test_a_group_of_very_many_offsets_is_deleted_incrementally() -> None:
     d = Harness()
     ticket = delete_large(d)
     assert max(d.continue_deletions()) <= 100
@@ -444,7 +444,7 @@ def test_unload_returns_a_waiting_group_deletion() -> None:
     assert not d.shard.deletions_pending
 
 
-def test_a_topic_that_is_deleted_takes_its_offsets_along() -> None:
+def test_deleting_a_topic_deletes_its_offsets() -> None:
     d = Harness()
     commit(d, 1)
     commit(d, 1, topic="other")

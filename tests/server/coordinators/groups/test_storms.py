@@ -45,7 +45,7 @@ def node_settings() -> Mapping[str, str]:
     ],
     indirect=["broker"],
 )
-def test_nothing_is_lost_or_owned_twice_in_a_storm(
+def test_no_record_is_lost_and_no_partition_owned_twice_in_a_rebalance_storm(
     broker: Node, size: int, seconds: int, protocol: str, assignor: str, seed: int
 ) -> None:
     chance = random.Random(f"{seed}-{protocol}")

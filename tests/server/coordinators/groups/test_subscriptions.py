@@ -35,7 +35,7 @@ def test_names_of_topics_that_do_not_exist_cost_other_members_nothing() -> None:
     assert set(asked) == {"t"}
 
 
-def test_a_topic_that_is_made_later_is_found_among_them() -> None:
+def test_a_topic_created_later_is_found_among_many_subscribed_names() -> None:
     harness = ConsumerHarness()
     harness.settle("a", topics=["t", *NOWHERE])
     harness.topic(NOWHERE[7], 2)
@@ -55,7 +55,7 @@ def test_at_the_memory_limit_only_known_subscriptions_are_accepted() -> None:
     assert set(harness.consumers().members) == {"a", "c", "d"}
 
 
-def test_members_that_read_the_same_share_the_names_after_a_load_too() -> None:
+def test_equal_subscriptions_share_their_memory_even_after_a_load() -> None:
     harness = ConsumerHarness()
     harness.settle("a", topics=NOWHERE)
     once = harness.shard.state.subscribed_bytes
@@ -102,7 +102,7 @@ def test_former_instance_ids_of_a_member_are_not_kept() -> None:
     assert harness.consumers().static_ids == {"z": "a"}
 
 
-def test_the_topics_of_a_classic_group_take_no_more_than_was_sent() -> None:
+def test_a_classic_groups_subscriptions_take_less_memory_than_their_metadata() -> None:
     harness, response = MigrationHarness(), subscription(NOWHERE)
     harness.classic(metadata=response)
     group = harness.group()

@@ -41,7 +41,9 @@ def in_state(state: TxnState, version: int) -> tuple[Harness, Who]:
 
 @VERSIONS
 @OUTCOMES
-def test_an_unknown_id_or_another_producer_id(version: int, commit: bool) -> None:
+def test_an_unknown_transactional_id_or_wrong_producer_id_is_refused(
+    version: int, commit: bool
+) -> None:
     d = Harness()
     unknown = ErrorCode.INVALID_PRODUCER_ID_MAPPING
     assert d.end(Who(1, 0), commit=commit, version=version).error_code == unknown
@@ -62,7 +64,9 @@ PLAIN_TABLE = {
 
 
 @pytest.mark.parametrize("state", list(PLAIN_TABLE))
-def test_below_v5_what_is_not_ongoing_is_answered_by_its_outcome(state: TxnState) -> None:
+def test_below_v5_the_result_without_an_ongoing_transaction_depends_on_its_state(
+    state: TxnState,
+) -> None:
     for commit, code in zip((True, False), PLAIN_TABLE[state], strict=True):
         d, who = in_state(state, PLAIN)
         written = len(d.log)
@@ -110,7 +114,9 @@ BUMPING_TABLE = {
 
 
 @pytest.mark.parametrize("state", list(BUMPING_TABLE))
-def test_from_v5_on_what_is_not_ongoing_is_answered_by_outcome_and_epoch(state: TxnState) -> None:
+def test_from_v5_the_result_without_an_ongoing_transaction_depends_on_state_and_epoch(
+    state: TxnState,
+) -> None:
     asked = [(False, -1), (False, 0), (True, -1), (True, 0)]
     for (commit, back), expected in zip(asked, BUMPING_TABLE[state], strict=True):
         d, who = in_state(state, BUMPING)
@@ -148,7 +154,7 @@ def test_an_exhausted_epoch_gives_a_new_producer_id_once_complete(commit: bool) 
     assert d.add(Who(FIRST_ID + 1, 0)) == [NONE]
 
 
-def test_a_repeated_end_of_an_exhausted_epoch_is_answered_by_the_new_producer() -> None:
+def test_a_repeated_end_at_an_exhausted_epoch_returns_the_new_producer_id() -> None:
     d = Harness()
     who = d.at_epoch(32766)
     d.add(who)
@@ -167,7 +173,7 @@ def test_the_coordinator_itself_aborts_at_an_exhausted_epoch_with_a_new_producer
     assert d.begin() == (FIRST_ID + 1, 1)
 
 
-def test_at_the_highest_epoch_of_all_fencing_and_abort_keep_it() -> None:
+def test_fencing_at_epoch_32767_aborts_without_bumping_it() -> None:
     for version in (PLAIN, BUMPING):
         d = Harness(version)
         d.add(d.at_epoch(32767), version=version)
@@ -183,7 +189,7 @@ def test_at_the_highest_epoch_of_all_fencing_and_abort_keep_it() -> None:
 
 @VERSIONS
 @OUTCOMES
-def test_a_load_goes_on_with_the_markers_of_what_is_prepared(version: int, commit: bool) -> None:
+def test_a_load_resends_the_markers_of_prepared_transactions(version: int, commit: bool) -> None:
     d = Harness(version)
     who = d.begin()
     d.add(who, ("t", 0), ("u", 1), version=version)
@@ -294,7 +300,7 @@ def test_the_timeout_scan_repeats_and_aborts_many() -> None:
     assert [order.transactional_id for order in d.orders] == ["y"]
 
 
-def test_a_late_transaction_that_the_log_refuses_to_end_holds_up_no_other() -> None:
+def test_a_failed_abort_of_one_timed_out_transaction_does_not_block_others() -> None:
     d = Harness()
     for name in "xyz":
         d.add(d.begin(name), name=name)
@@ -305,7 +311,7 @@ def test_a_late_transaction_that_the_log_refuses_to_end_holds_up_no_other() -> N
     assert [order.transactional_id for order in d.orders] == ["y", "z", "x"]
 
 
-def test_a_late_transaction_that_ends_before_its_turn_is_left_alone() -> None:
+def test_a_timed_out_transaction_that_ends_before_the_abort_runs_is_not_aborted() -> None:
     d = Harness()
     who = d.begin()
     d.add(who)
@@ -341,7 +347,7 @@ def test_an_unused_transactional_id_expires() -> None:
     assert list(d.shard.state.transactions) == ["busy"]
 
 
-def test_very_many_transactional_ids_are_forgotten_in_pieces() -> None:
+def test_very_many_transactional_ids_expire_incrementally() -> None:
     d = Harness(id_expiration_ms=1_000, expire_interval_ms=2_000)
     for number in range(2_500):
         d.begin(f"x{number}")
@@ -349,7 +355,7 @@ def test_very_many_transactional_ids_are_forgotten_in_pieces() -> None:
     assert not d.shard.state.transactions
 
 
-def test_use_keeps_a_transactional_id() -> None:
+def test_a_transactional_id_in_use_does_not_expire() -> None:
     d = Harness(id_expiration_ms=5_000_000)
     d.begin()
     d.advance(3_000_000)

@@ -16,7 +16,7 @@ def test_an_empty_transactional_id_is_refused() -> None:
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1, 900_001])
-def test_a_time_out_that_is_none_or_beyond_the_maximum_is_refused(timeout_ms: int) -> None:
+def test_a_non_positive_or_too_large_timeout_is_refused(timeout_ms: int) -> None:
     answer = Harness().init(timeout_ms=timeout_ms)
     assert answer.error_code == ErrorCode.INVALID_TRANSACTION_TIMEOUT
     assert (answer.producer_id, answer.producer_epoch) == (-1, -1)
@@ -26,7 +26,7 @@ def test_the_largest_time_out_is_allowed() -> None:
     assert Harness().init(timeout_ms=900_000).error_code == ErrorCode.NONE
 
 
-def test_two_phase_commit_has_to_be_enabled_and_then_knows_no_time_out() -> None:
+def test_two_phase_commit_must_be_enabled_and_has_no_timeout() -> None:
     denied = Harness().init(enable2_pc=True)
     assert denied.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
     d = Harness(two_phase_commit=True)
@@ -153,7 +153,7 @@ def test_another_producer_is_fenced(of: Who) -> None:
     assert d.transaction().epoch == 0
 
 
-def test_a_fenced_caller_learns_it_once_the_markers_are_written() -> None:
+def test_a_wrong_producer_is_fenced_only_after_the_markers_are_written() -> None:
     d = Harness()
     who = d.begin()
     d.add(who)
@@ -182,7 +182,7 @@ def test_the_bump_to_the_last_epoch_cannot_be_repeated() -> None:
     assert d.begin() == (FIRST_ID + 1, 0)
 
 
-def test_the_producer_before_a_new_producer_id_may_repeat_itself() -> None:
+def test_a_retry_with_the_exhausted_producer_id_gets_the_same_new_id() -> None:
     d = Harness()
     old = d.at_epoch(32766)
     assert d.begin(of=old) == (FIRST_ID + 1, 0)

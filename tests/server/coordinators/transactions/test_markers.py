@@ -21,7 +21,7 @@ AT_MOST = markers.AT_ONCE
 """Markers in one turn of the loop, where the clock stands still."""
 
 
-def test_the_end_of_a_transaction_in_many_partitions_takes_many_turns_of_the_loop(
+def test_ending_a_transaction_in_many_partitions_takes_many_loop_iterations(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     turn = 0

@@ -45,7 +45,7 @@ def home(s: Session, x: Transactor) -> int:
 
 
 @pytest.mark.parametrize("late", [True, False])
-def test_what_was_begun_ends_however_small_the_coordinators_batches_have_become(
+def test_an_open_transaction_ends_even_after_the_state_topics_batch_limit_shrinks(
     late: bool,
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -84,7 +84,7 @@ def test_a_newly_elected_coordinator_loads_without_a_request() -> None:
     calm(scenario, OFTEN)
 
 
-def test_a_late_transaction_whose_epoch_is_used_up_ends_after_a_restart() -> None:
+def test_a_timed_out_transaction_with_an_exhausted_epoch_ends_after_a_restart() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         x = Transactor(s)

@@ -111,7 +111,9 @@ def test_producers_before_epochs_per_transaction_add_their_partitions_first() ->
     "transaction.partition.verification.enable", "runtime:transaction.partition.verification.enable"
 )
 @pytest.mark.parametrize("at_run_time", [False, True])
-def test_without_verification_an_old_producer_is_believed(at_run_time: bool) -> None:
+def test_without_verification_an_old_producer_may_write_without_adding_partitions(
+    at_run_time: bool,
+) -> None:
     name = "transaction.partition.verification.enable"
 
     async def scenario(s: Session) -> None:
@@ -158,7 +160,7 @@ def test_records_of_a_transaction_need_its_id_in_the_request() -> None:
     calm(scenario)
 
 
-def test_one_request_is_of_one_producer() -> None:
+def test_a_produce_request_with_two_transactional_producers_is_refused() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         x, y = Transactor(s, "x"), Transactor(s, "y")
@@ -264,7 +266,7 @@ def test_old_bug_a_delayed_produce_of_a_plain_transaction_opens_no_hanging_one(
     calm(scenario)
 
 
-def test_old_bug_a_batch_sent_again_after_later_ones_is_known_and_not_out_of_order() -> None:
+def test_old_bug_a_batch_resent_after_later_ones_is_a_duplicate_not_out_of_order() -> None:
     """Redpanda #3039: OUT_OF_ORDER_SEQUENCE without de-duplication makes clients write twice."""
 
     async def scenario(s: Session) -> None:
@@ -402,7 +404,7 @@ def test_a_transaction_that_takes_too_long_is_aborted() -> None:
 
 
 @pytest.mark.effect_of("transaction.max.timeout.ms")
-def test_the_longest_transaction() -> None:
+def test_transaction_max_timeout_ms_is_enforced() -> None:
     async def scenario(s: Session) -> None:
         x = Transactor(s)
         await x.find()
@@ -415,7 +417,7 @@ def test_the_longest_transaction() -> None:
 @pytest.mark.effect_of(
     "transactional.id.expiration.ms", "transaction.remove.expired.transaction.cleanup.interval.ms"
 )
-def test_an_unused_transactional_id_is_forgotten() -> None:
+def test_an_unused_transactional_id_expires() -> None:
     async def scenario(s: Session) -> None:
         x = Transactor(s)
         await x.init()

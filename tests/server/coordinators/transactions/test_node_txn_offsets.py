@@ -295,7 +295,7 @@ def test_the_coordinator_of_the_last_marker_is_described() -> None:
 # -- requests of brokers and admins ---------------------------------------------------------------
 
 
-def test_brokers_ask_for_several_transactions_at_once() -> None:
+def test_one_add_partitions_request_may_carry_several_transactions() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         x, y = Transactor(s, "x"), Transactor(s, "y")
@@ -329,7 +329,7 @@ def test_brokers_ask_for_several_transactions_at_once() -> None:
     calm(scenario)
 
 
-def test_when_one_partition_is_not_there_none_is_added() -> None:
+def test_one_unknown_partition_prevents_adding_the_others() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         x = Transactor(s)
@@ -454,7 +454,7 @@ def test_long_transactional_ids_are_matched_off_the_loop(monkeypatch: pytest.Mon
     "transaction.state.log.segment.bytes",
     "transaction.state.log.min.isr",
 )
-def test_the_topic_of_transactions_is_made_as_configured() -> None:
+def test_the_transaction_state_topic_is_created_as_configured() -> None:
     async def scenario(s: Session) -> None:
         await Transactor(s).init()
         answer = await s.ask(MetadataRequest(None), MetadataResponse)

@@ -13,7 +13,7 @@ BOTH = pytest.mark.parametrize("verify", [False, True])
 
 
 @BOTH
-def test_an_unknown_id_or_another_producer_id(verify: bool) -> None:
+def test_an_unknown_transactional_id_or_wrong_producer_id_is_refused(verify: bool) -> None:
     d = Harness()
     assert d.add(Who(1, 0), verify=verify) == [ErrorCode.INVALID_PRODUCER_ID_MAPPING]
     who = d.begin()
@@ -22,7 +22,7 @@ def test_an_unknown_id_or_another_producer_id(verify: bool) -> None:
 
 
 @BOTH
-def test_an_empty_transactional_id(verify: bool) -> None:
+def test_an_empty_transactional_id_is_refused(verify: bool) -> None:
     assert Harness().add(Who(1, 0), name="", verify=verify) == [ErrorCode.INVALID_REQUEST]
 
 
@@ -66,7 +66,7 @@ def test_the_first_partition_begins_the_transaction() -> None:
     assert list(d.transaction().partitions) == [("t", 1), ("t", 2), ("u", 0)]
 
 
-def test_what_is_in_the_transaction_already_is_not_written_again() -> None:
+def test_partitions_already_in_the_transaction_are_not_written_again() -> None:
     d = Harness()
     who = d.begin()
     d.add(who, ("t", 0), ("t", 1))
@@ -100,7 +100,7 @@ def test_verification_outside_of_a_transaction_finds_nothing() -> None:
 
 
 @pytest.mark.parametrize("version", [PLAIN, BUMPING])
-def test_the_record_says_which_version_the_client_uses(version: int) -> None:
+def test_the_record_stores_the_clients_transaction_version(version: int) -> None:
     d = Harness()
     d.add(d.begin(), version=version)
     assert d.transaction().client_version == version

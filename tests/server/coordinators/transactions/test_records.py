@@ -53,7 +53,7 @@ def test_the_version_of_the_value_follows_the_transaction_version(
     assert last(d)[0] == written
 
 
-def test_an_empty_transaction_has_null_partitions_and_a_complete_one_none() -> None:
+def test_partitions_are_null_in_an_empty_transaction_and_empty_in_a_complete_one() -> None:
     d = Harness()
     who = d.begin()
     assert last(d)[1].transaction_partitions is None
@@ -87,7 +87,7 @@ def test_an_unknown_state_is_damage_and_leaves_the_others() -> None:
     assert list(d.shard.state.transactions) == ["x"]
 
 
-def test_the_times_of_a_transaction() -> None:
+def test_the_record_stores_start_time_update_time_and_timeout() -> None:
     d = Harness()
     who = d.begin(timeout_ms=1234)
     assert last(d)[1].transaction_start_timestamp_ms == -1

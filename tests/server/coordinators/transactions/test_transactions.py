@@ -238,7 +238,7 @@ def decided_offsets_of_travellers(node: Node) -> set[tuple[int, int]]:
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("java")
 @pytest.mark.parametrize("clean", [*in_soak(True), False], ids=["stopped", "killed"])
-def test_the_topic_of_transactions_changes_hands(tmp_path: Path, clean: bool) -> None:
+def test_kafka_and_barnabas_load_each_others_transaction_state(tmp_path: Path, clean: bool) -> None:
     """`__transaction_state` that Kafka wrote is loaded by our node, and the other way round.
 
     So are offsets that an open transaction holds: it is ended on the node that comes next.

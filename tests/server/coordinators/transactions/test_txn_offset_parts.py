@@ -61,7 +61,7 @@ async def begin(s: Session) -> Transactor:
 
 
 @pytest.mark.parametrize("version", [3, 5])
-def test_all_parts_count_with_the_transaction(
+def test_all_chunks_take_effect_when_the_transaction_commits(
     version: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sizes: list[int] = []
@@ -92,7 +92,7 @@ def test_all_parts_count_with_the_transaction(
     calm(scenario)
 
 
-def test_what_comes_behind_the_marker_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chunks_after_the_end_marker_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """It would open a transaction that nobody ends."""
     decided = 0
     plain = GroupShard.commit_in_transaction

@@ -26,7 +26,7 @@ def test_an_empty_cache() -> None:
     assert epochs.encode() == "0\n0\n"
 
 
-def test_an_epoch_is_noted_once() -> None:
+def test_an_epoch_is_recorded_once() -> None:
     epochs = LeaderEpochs()
     assert epochs.assign(2, 10)
     assert not epochs.assign(2, 10)
@@ -48,7 +48,7 @@ def test_an_epoch_is_noted_once() -> None:
         ((9, 0), [(9, 0)]),
     ],
 )
-def test_a_new_entry_replaces_what_contradicts_it(
+def test_a_new_entry_replaces_conflicting_entries(
     entry: tuple[int, int], kept: list[tuple[int, int]]
 ) -> None:
     epochs = cache((2, 10), (4, 20))
@@ -57,7 +57,7 @@ def test_a_new_entry_replaces_what_contradicts_it(
 
 
 @pytest.mark.parametrize("entry", [(-1, 5), (5, -1)])
-def test_negative_entries_are_a_bug(entry: tuple[int, int]) -> None:
+def test_negative_entries_raise(entry: tuple[int, int]) -> None:
     with pytest.raises(ValueError, match="leader epoch"):
         LeaderEpochs().assign(*entry)
 
@@ -76,7 +76,7 @@ def test_negative_entries_are_a_bug(entry: tuple[int, int]) -> None:
         (8, (-1, -1)),
     ],
 )
-def test_where_epochs_end(epoch: int, answer: tuple[int, int]) -> None:
+def test_end_offset_for_an_epoch(epoch: int, answer: tuple[int, int]) -> None:
     assert cache((2, 10), (4, 20), (7, 35)).end_offset_for(epoch, 99) == answer
 
 
@@ -86,7 +86,7 @@ def test_the_epoch_of_an_offset() -> None:
     assert answers == {0: -1, 9: -1, 10: 2, 19: 2, 20: 4, 500: 4}
 
 
-def test_the_epoch_before() -> None:
+def test_previous_epoch() -> None:
     epochs = cache((2, 10), (4, 20))
     assert [epochs.previous(epoch) for epoch in (1, 2, 3, 4, 5)] == [-1, -1, 2, 2, 4]
 
@@ -103,7 +103,7 @@ def test_the_epoch_before() -> None:
         (99, True, [(7, 99)]),
     ],
 )
-def test_the_log_start_moves(start: int, changed: bool, kept: list[tuple[int, int]]) -> None:
+def test_truncate_from_start(start: int, changed: bool, kept: list[tuple[int, int]]) -> None:
     epochs = cache((2, 10), (4, 20), (7, 35))
     assert epochs.truncate_from_start(start) is changed
     assert epochs.entries() == kept
@@ -121,13 +121,13 @@ def test_the_log_start_moves(start: int, changed: bool, kept: list[tuple[int, in
         (0, True, []),
     ],
 )
-def test_the_log_end_moves_back(end: int, changed: bool, kept: list[tuple[int, int]]) -> None:
+def test_truncate_from_end(end: int, changed: bool, kept: list[tuple[int, int]]) -> None:
     epochs = cache((2, 10), (4, 20), (7, 35))
     assert epochs.truncate_from_end(end) is changed
     assert epochs.entries() == kept
 
 
-def test_forgetting() -> None:
+def test_clear_removes_all_entries() -> None:
     epochs = cache((2, 10))
     assert epochs.clear()
     assert epochs.entries() == []

@@ -36,7 +36,7 @@ def test_the_bytes_are_kafkas() -> None:
     assert encode_snapshot(entries()) == KAFKA_SNAPSHOT
 
 
-def test_reading() -> None:
+def test_a_kafka_snapshot_round_trips() -> None:
     read = decode_snapshot(memoryview(KAFKA_SNAPSHOT))
     assert encode_snapshot(read) == KAFKA_SNAPSHOT
     assert [entry.next_sequence for entry in read] == [8, -1]
@@ -72,7 +72,7 @@ def test_only_recent_producers_keep_their_earlier_batches() -> None:
     assert kept == [1] * 5 + [2] * RECENT_PRODUCERS
 
 
-def test_every_change_is_noticed() -> None:
+def test_any_flipped_truncated_or_extra_byte_is_detected() -> None:
     for at in range(len(KAFKA_SNAPSHOT)):
         broken = bytearray(KAFKA_SNAPSHOT)
         broken[at] ^= 1

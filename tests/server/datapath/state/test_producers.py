@@ -76,7 +76,7 @@ def test_sequences_must_continue() -> None:
     assert states.check(batch(0, 6)) == OUT_OF_ORDER
 
 
-def test_each_producer_counts_for_itself() -> None:
+def test_sequences_are_tracked_per_producer() -> None:
     states = wrote(ProducerStates(), batch(0, 5), batch(9, pid=1))
     assert states.check(batch(10, pid=1)) == OK
     assert states.check(batch(5, pid=1)) == OUT_OF_ORDER
@@ -104,7 +104,7 @@ def test_five_batches_are_remembered() -> None:
         assert states.check(batch(first, 2)) == OUT_OF_ORDER
 
 
-def test_a_new_epoch_starts_at_zero_and_forgets() -> None:
+def test_a_new_epoch_starts_at_sequence_zero_and_fences_the_old_one() -> None:
     states = wrote(ProducerStates(), batch(0, 5, epoch=3))
     assert states.check(batch(5, epoch=2)) == FENCED
     assert states.check(batch(0, 5, epoch=2)) == FENCED
@@ -156,7 +156,7 @@ def test_an_old_guard_does_not_open_a_new_transaction() -> None:
     assert states.check(batch(0, txn=True), second) == OK
 
 
-def test_a_marker_leaves_the_verification_of_the_next_transaction() -> None:
+def test_a_marker_keeps_the_verification_guard_of_the_next_transaction() -> None:
     states = ProducerStates()
     wrote(states, batch(0, txn=True))
     _, guard = states.start_verification(PID, 0, 1, True, 5)
@@ -176,7 +176,7 @@ def test_verification_is_shared_by_waiting_batches() -> None:
     assert states.check(batch(9, epoch=1, txn=True), guard) == OK
 
 
-def test_version_2_producers_start_at_zero_where_nothing_is_known() -> None:
+def test_unknown_transaction_v2_producers_must_start_at_sequence_zero() -> None:
     states = ProducerStates()
     _, guard = states.start_verification(PID, 4, 0, True, 1)
     assert states.check(batch(4, txn=True), guard) == OUT_OF_ORDER
@@ -193,7 +193,7 @@ def test_verification_may_be_off() -> None:
     assert ProducerStates().check(batch(7, txn=True), verify=False) == OK
 
 
-def test_markers() -> None:
+def test_markers_with_stale_producer_or_coordinator_epochs_are_refused() -> None:
     states = wrote(ProducerStates(), batch(0, epoch=3, txn=True))
     assert states.check_marker(PID, 2, 0, 0) == ErrorCode.INVALID_PRODUCER_EPOCH
     assert states.check_marker(PID, 3, 0, 0) == 0
@@ -226,7 +226,7 @@ def test_a_marker_of_the_same_epoch_keeps_the_sequence() -> None:
     assert states.check(batch(0)) == OUT_OF_ORDER
 
 
-def test_replicas_believe_the_log() -> None:
+def test_replicas_apply_batches_without_validation() -> None:
     states = wrote(ProducerStates(), batch(0, epoch=5), batch(9, epoch=5), batch(3, epoch=4))
     entry = states.producers[PID]
     assert (entry.epoch, entry.last_sequence, len(entry.batches)) == (4, 3, 1)
@@ -288,7 +288,7 @@ def test_truncation_and_reload() -> None:
     assert len(states.producers) == 0
 
 
-def test_the_log_start_passes_decided_transactions() -> None:
+def test_advancing_the_log_start_drops_decided_transactions() -> None:
     states = ProducerStates()
     wrote(states, batch(0, txn=True))
     mark(states)

@@ -83,7 +83,7 @@ def test_a_sole_voter_that_had_voted_for_itself_takes_that_epoch() -> None:
     assert persisted(effects) == ElectionState(4, 1)
 
 
-def test_quorum_state_behind_the_log_is_overtaken() -> None:
+def test_a_quorum_state_behind_the_log_is_replaced_by_the_logs_epoch() -> None:
     member, _ = node(1, 2, 3, log=FakeLog(9, [(7, 0)]), election=ElectionState(4, -1, key(2)))
     assert member.role == Unattached(7)
 
@@ -97,14 +97,14 @@ def test_a_former_leader_starts_resigned_and_waits() -> None:
     assert persisted(effects) == ElectionState(5)
 
 
-def test_a_former_candidate_goes_on_in_its_epoch() -> None:
+def test_a_former_candidate_resumes_in_its_epoch() -> None:
     member, effects = node(1, 2, 3, election=ElectionState(4, -1, key(1)))
     assert isinstance(member.role, Candidate)
     assert member.epoch == 4
     assert sent_to(effects) == [2, 3]
 
 
-def test_a_vote_of_version_0_without_directory_is_its_own() -> None:
+def test_a_stored_vote_without_a_directory_id_counts_as_the_nodes_own() -> None:
     own = key(1)._replace(directory_id=bytes(16))
     member, _ = node(1, 2, 3, election=ElectionState(4, -1, own))
     assert isinstance(member.role, Candidate)
@@ -219,14 +219,14 @@ def test_a_granted_vote_cannot_be_taken_back_and_counts_once() -> None:
     assert member.role.votes.granting == (1, 2)
 
 
-def test_answers_of_another_round_are_ignored() -> None:
+def test_vote_responses_of_another_round_are_ignored() -> None:
     member, _ = node(1, 2, 3)
     expire(member, Timer.ELECTION)
     answer_vote(member, 2, granted=True, pre_vote=False)
     assert isinstance(member.role, Prospective)
 
 
-def test_unanswered_votes_are_asked_again_answered_ones_not() -> None:
+def test_only_vote_requests_without_a_response_are_retried() -> None:
     member, _ = node(1, 2, 3, 4, 5)
     expire(member, Timer.ELECTION)
     answer_vote(member, 2, granted=True, pre_vote=True)
@@ -344,7 +344,7 @@ def begin(member: object, leader: int, epoch: int) -> BeginEpochRequested:
     )
 
 
-def test_an_announcement_makes_a_follower() -> None:
+def test_begin_quorum_epoch_makes_a_follower() -> None:
     member, _ = node(1, 2, 3)
     effects = member.step(begin(member, 2, 3))
     assert member.role == Follower(3, 2, H2)
@@ -352,7 +352,7 @@ def test_an_announcement_makes_a_follower() -> None:
     assert partition_of(only(effects, Respond)[0].response).error_code == ErrorCode.NONE
 
 
-def test_announcements_of_old_epochs_are_fenced_with_the_current_leader() -> None:
+def test_begin_quorum_epoch_of_an_old_epoch_is_fenced_with_the_current_leader() -> None:
     member, _ = node(1, 2, 3, election=ElectionState(4, 3))
     (answer,) = only(member.step(begin(member, 2, 3)), Respond)
     partition = partition_of(answer.response)
@@ -398,7 +398,7 @@ def test_begin_epoch_is_resent_to_silent_voters() -> None:
     assert sent_to(effects) == [3]
 
 
-def test_followers_of_a_resigned_leader_hold_elections_in_turn() -> None:
+def test_the_first_successor_of_a_resigned_leader_starts_an_election_at_once() -> None:
     member, _ = node(1, 2, 3, election=ElectionState(4, 2))
     request = build_end_epoch_request(CLUSTER, 2, 4, [key(1), key(3)], H2)
     effects = member.step(EndEpochRequested(7, 1, request))
@@ -414,14 +414,14 @@ def test_backoff_after_end_quorum_epoch(own: int, successors: list[int], delay: 
     assert election_backoff(own, successors, 1000) == delay
 
 
-def test_a_fetch_timeout_of_a_voting_follower_asks_for_pre_votes() -> None:
+def test_a_fetch_timeout_of_a_voting_follower_starts_a_pre_vote() -> None:
     member, _ = node(1, 2, 3, election=ElectionState(4, 2))
     expire(member, Timer.FETCH)
     assert isinstance(member.role, Prospective)
     assert (member.role.epoch, member.role.leader_id) == (4, 2)
 
 
-def test_a_sole_voter_is_not_unseated_by_a_stranger() -> None:
+def test_a_sole_voter_is_not_unseated_by_a_non_voter() -> None:
     member, _ = node(1)
     member.step(begin(member, 9, 50))
     error, granted, _ = ask_vote(member, 9, 50, OffsetAndEpoch(100, 49))

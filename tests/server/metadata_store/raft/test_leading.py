@@ -53,7 +53,7 @@ def leading(log: FakeLog, *ids: int) -> QuorumNode:
     return member
 
 
-def test_a_sole_voter_commits_what_is_durable() -> None:
+def test_a_sole_voter_commits_durable_records() -> None:
     member = leading(FakeLog(), 1)
     assert member.high_watermark == -1
     assert only(member.step(LogDurable(1, 0)), HighWatermark) == [HighWatermark(1)]
@@ -132,7 +132,7 @@ def test_made_up_observers_do_not_fill_the_memory() -> None:
     assert len(member.role.state.observers) == MAX_OBSERVERS
 
 
-def test_consumers_are_answered_and_not_listed() -> None:
+def test_consumers_are_served_and_not_listed() -> None:
     member = leading(FakeLog(), 1)
     assert fetch(member, ReplicaKey(-1), 0).readable
     assert isinstance(member.role, Leader)

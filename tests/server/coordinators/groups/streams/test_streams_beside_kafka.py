@@ -256,7 +256,7 @@ def settle(peer: Peer, threads: dict[str, tuple[int, Tasks]]) -> None:
     assert sum(len(tasks.active) for _, tasks in threads.values()) == 4
 
 
-def test_a_group_lives_on_while_kafka_and_ours_take_turns_with_its_directory(
+def test_a_group_survives_swapping_its_directory_between_kafka_and_barnabas(
     tmp_path: Path,
 ) -> None:
     """Each node is killed in the middle of a rebalance, and the next one completes it."""

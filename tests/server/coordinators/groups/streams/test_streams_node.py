@@ -124,7 +124,7 @@ def test_a_group_gets_tasks_once_its_topics_exist() -> None:
     calm(scenario, AT_ONCE)
 
 
-def test_a_status_says_why_a_topic_cannot_be_created() -> None:
+def test_a_status_reports_why_a_topic_cannot_be_created() -> None:
     async def scenario(s: Session) -> None:
         await s.create("in", 2)
         await find(s)
@@ -322,7 +322,7 @@ def test_topologies_count_against_the_memory_limit() -> None:
     "group.streams.acceptable.recovery.lag",
     "group.streams.max.size",
 )
-def test_the_settings_of_members() -> None:
+def test_interval_lag_size_and_session_settings_apply_to_members() -> None:
     async def scenario(s: Session) -> None:
         await prepared(s)
         a = await beat(s, "a")
