@@ -1,7 +1,8 @@
-"""Checks the store and finds the previous backup before a run. Everything here blocks.
+"""Checks the store and finds the previous backup before a run. Every function here blocks.
 
-A location is marked with its cluster's id. Writing the mark also tries each kind of request that a
-backup depends on, so an unsuitable store is refused at once.
+Each location has a *mark*, an object that holds the id of the cluster that it belongs to. Writing
+the mark also tries each kind of request that a backup depends on, so an unsuitable store is refused
+before anything is copied.
 """
 
 from __future__ import annotations
@@ -32,7 +33,12 @@ _COPY: Final = (
 
 
 class Basis(NamedTuple):
-    """The starting point of backup `number`. It may reuse the `intact` partitions of `last`."""
+    """The starting point of the run that takes backup `number`.
+
+    `existing` has the numbers of the stored backups, and `last` is the newest readable one.
+    `intact` has the partitions of `last` that the run may reuse. `resumed` is what an unfinished
+    run for the same number has already stored.
+    """
 
     number: int
     existing: set[int]
@@ -48,9 +54,12 @@ def find_basis(
     full: bool,
     warn: Callable[[str], None],
 ) -> Basis:
-    """Raises `BackupError` unless the store is suitable and this cluster's, and `OSError`.
+    """Check the store, and return the starting point of the next backup.
 
-    `copies` are the cluster's `Manifest.copy_ids`.
+    `copies` has the cluster's copy ids (see `Manifest.copy_ids`). With `full`, an unfinished run is
+    resumed only if it was a full one too.
+
+    Raises `BackupError` if the store is unsuitable or belongs to another cluster, and `OSError`.
     """
     numbers, last = repository.numbers(), None
     number = max(numbers, default=0) + 1
@@ -77,7 +86,8 @@ def find_basis(
         return not any(repository.problems(partition.entries(), inventory))
 
     intact = {}
-    if last is not None and last.number + 1 == number:  # pruning protects only the very last one
+    # Reuse only the highest-numbered backup. A concurrent run may prune the segments of any other.
+    if last is not None and last.number + 1 == number:
         intact = {key: each for t in last.topics for key, each in t.copies() if is_intact(each)}
     if archived := _archived(repository.store, intact.values()):
         warn(
@@ -93,10 +103,10 @@ def find_basis(
 
 
 def _archived(store: ObjectStore, partitions: Iterable[PartitionBackup]) -> str | None:
-    """The key of an old object that is listed but can't be read, as in Glacier or Azure's archive.
+    """Return the key of an object that is listed but archived, as in Glacier, or None.
 
-    Rules go by age, and often spare small objects. So the oldest and the largest of the partitions'
-    first segments are tried.
+    An archived object cannot be read. Lifecycle rules select objects by age, and often spare small
+    ones. So this tries to read the oldest and the largest of the partitions' first segments.
     """
     firsts: list[StoredSegment] = []
     for partition in partitions:
@@ -115,9 +125,9 @@ def _archived(store: ObjectStore, partitions: Iterable[PartitionBackup]) -> str 
 
 
 def _claim(store: ObjectStore, cluster_id: str, *, proven: bool) -> bool:
-    """Mark the location. False if the store lets `create` replace an object.
+    """Mark the location as this cluster's. Return whether the store honours conditional writes.
 
-    The mark has no checksum, so it counts only until a manifest has `proven` the owner.
+    The mark has no checksum, so it is checked only if no manifest has already `proven` the owner.
     """
     mark = f"{cluster_id}\n".encode()
     try:
@@ -129,7 +139,8 @@ def _claim(store: ObjectStore, cluster_id: str, *, proven: bool) -> bool:
                 store.create(MARK, mark)
         if not proven:
             _check_owner(store, store.get(MARK).decode(errors="replace").strip()[:80], cluster_id)
-        # Without the right to delete, some stores refuse this before they look at the condition.
+        # Creating the mark again must fail. If the user may not delete objects, some stores refuse
+        # the request before they check its condition.
         with suppress(FileExistsError, PermissionError):
             store.create(MARK, mark)
             return False

@@ -1,9 +1,33 @@
-"""One run of a backup.
+"""Takes one backup of a running cluster.
 
-It first copies all partitions until it has nearly caught up. Then it observes the windows from which
-`cut` picks the moment, and copies the short tail that was written meanwhile. If retention, compaction
-or an election touches that tail, or the set of topics changes, it catches up and tries again. A topic
-that cannot be read is left out of the next attempt, and keeps its copy from the previous backup.
+A run makes *attempts* until one succeeds, and then commits the manifest. Each attempt has these
+steps (`_Backup.attempt`):
+
+1. Read the settings, and copy every partition until little is left to copy.
+2. Read the groups' offsets. They are read before the end offsets of step 3, so that no group is
+   ahead of the records in the backup.
+3. Read the end offsets of all partitions (`first`), observe some *windows*, and read all end
+   offsets again (`last`). A window shows which producers were committing a transaction between two
+   readings of the end offsets. See `cut.py`.
+4. Copy each partition's *tail*, the short rest up to `last`. Note the *pieces* of transactions in
+   it, each of which is what one transaction wrote to one partition.
+5. Let `cut.split` choose the transactions that the backup contains. Their offset commits are added
+   to those of step 2. The others are *late*, and a restore aborts them.
+
+A failed attempt keeps what it has copied, so the next one is short. What happens next depends on
+the error (`_attempts`):
+
+- `ClusterChanged`: Retention, compaction or an election touched a tail, the set of topics changed,
+  or no window was usable. The next attempt observes twice as many windows, up to `MAX_WINDOWS`.
+  After `ATTEMPTS` attempts the topics at fault are left out. If there are none, the run fails.
+- `Unreadable`: The next attempt leaves out the topics that could not be read.
+- `DamagedObject`: A stored object that the run wanted to reuse is damaged or missing. The run tries
+  again, unless another run has finished first.
+
+A backup that has left topics out like this is *partial*. It keeps the previous backup's copies of
+them, so that pruning loses nothing.
+
+A run regularly stores a *progress note*, from which the next run resumes if this one fails.
 """
 
 from __future__ import annotations
@@ -45,24 +69,38 @@ from barnabas.wire.lineage import LINEAGE_TOPIC, Lineage
 from barnabas.wire.partitions import TopicPartition
 
 ATTEMPTS: Final = 12
+"""The failed attempts after which a run leaves out the topics at fault, or gives up."""
 MAX_WINDOWS: Final = 64
 CATCH_UP_PASSES: Final = 4
 CAUGHT_UP_BYTES: Final = 32 << 20
+"""An attempt has caught up once a pass over all partitions copies fewer bytes than this."""
 PARTITIONS_AT_ONCE: Final = 3
 PROGRESS_BYTES: Final = 16 << 20
-"""A note of progress follows this many bytes, or 200 times the size of the last note."""
+"""The bytes to copy between two progress notes, or 200 times the last note's size if that is more.
+"""
 ACCEPTED_LOSSES: Final = 200
-"""A manifest repeats this many. Without pruning they would pile up."""
+"""How many earlier losses a manifest carries over, in addition to those whose backups are held.
+
+Without pruning, the list would otherwise grow for ever.
+"""
 FULL_STORE: Final = (errno.ENOSPC, errno.EDQUOT)
 
 Ends = dict[TopicPartition, int]
 
 
 class Options(NamedTuple):
-    """`topics` are shell patterns (none: all). `full` reuses nothing of earlier backups.
+    """The options of one run.
 
-    `warn` gets a sentence for each thing that the previous backup has and the new one lacks.
-    `will_prune` says that older backups are deleted afterwards. `secrets_key` adds the logins.
+    Attributes:
+        topics: Shell patterns of the topics to take. If there are none, all topics are taken.
+        bytes_per_second: The limit on the rate of reading from the cluster.
+        full: Copy everything again, and reuse nothing of earlier backups.
+        progress: Called with the size of each chunk that was copied.
+        schemas_topic: The schema registry's topic.
+        warn: Called with each warning, such as about records that only the previous backup has.
+        will_prune: Whether older backups will be deleted after this run.
+        exclude: Shell patterns of the topics to leave out.
+        secrets_key: If given, the backup includes the logins, encrypted with this key.
     """
 
     topics: Sequence[str] = ()
@@ -104,7 +142,8 @@ async def create_backup(cluster: Cluster, repository: Repository, options: Optio
     run, last = _Backup(cluster, repository, options, basis), basis.last
     if key is not None and last is not None and has_other_key(last, key):
         options.warn(f"The key of the logins has changed since backup {last.number}. Keep both.")
-    if copies and last is not None:  # a broker may be down
+    # Keep the earlier copy ids too, because a broker that is down does not report its id.
+    if copies and last is not None:
         copies.update(last.copy_ids)
     try:
         manifest = await _attempts(cluster, repository, run, basis.number)
@@ -121,7 +160,8 @@ async def create_backup(cluster: Cluster, repository: Repository, options: Optio
         raise
     if last is not None:
         found = await executor.run(lambda: list(losses(repository, last, manifest, run.truncated)))
-        # A run that does not prune is how an operator accepts a loss.
+        # Losses are held only if this run prunes. An operator accepts a loss by running once
+        # without pruning.
         found = [loss._replace(held=loss.held and options.will_prune) for loss in found]
         earlier = [loss for loss in last.losses if loss.backup in basis.existing]
         earlier[:-ACCEPTED_LOSSES] = [loss for loss in earlier[:-ACCEPTED_LOSSES] if loss.held]
@@ -177,7 +217,11 @@ def _with_earlier_copies(new: Manifest, last: Manifest, basis: Basis) -> Manifes
 
 
 def _check_same_data(last: Manifest, new: Manifest) -> None:
-    """A cluster that lost its disks and was formatted with its former id has only new topics."""
+    """Raise `BackupError` if no topic of `last` is still in `new`.
+
+    That happens when a cluster has lost its disks and was formatted with its former id. Pruning
+    would then delete the only copies of its data.
+    """
     ids = {topic.id for topic in new.topics} | {each.parent for each in new.departures}
     if last.topics and ids.isdisjoint(topic.id for topic in last.topics):
         raise BackupError(
@@ -190,11 +234,12 @@ def _check_same_data(last: Manifest, new: Manifest) -> None:
 async def _attempts(
     cluster: Cluster, repository: Repository, run: _Backup, number: int
 ) -> Manifest:
+    """Make attempts until one succeeds, and return its manifest. The module lists the errors."""
     attempt = 0
     while True:
         try:
             return await run.attempt(min(2 << attempt, MAX_WINDOWS))
-        except DamagedObject:  # a run that overtook this one may have pruned the object
+        except DamagedObject:  # a run that finished first may have pruned the object
             await cluster.ports.executor.run(lambda: repository.check_free(number))
             if (attempt := attempt + 1) >= ATTEMPTS:
                 raise
@@ -213,6 +258,7 @@ async def _attempts(
 
 
 def _split(windows: Sequence[Window], pieces: Sequence[Piece]) -> tuple[list[Piece], list[Piece]]:
+    """Call `cut.split`, and turn its `Unsettled` into a `ClusterChanged` that names the topics."""
     try:
         return cut.split(windows, pieces)
     except cut.Unsettled as error:
@@ -224,7 +270,7 @@ def _split(windows: Sequence[Window], pieces: Sequence[Piece]) -> tuple[list[Pie
 
 
 class _Backup:
-    """The state of one run. Its copies outlive a failed attempt."""
+    """The state of one run. The partition copies are kept from one attempt to the next."""
 
     def __init__(
         self, cluster: Cluster, repository: Repository, options: Options, basis: Basis
@@ -253,7 +299,11 @@ class _Backup:
         self.copied_bytes = 0
 
     async def abandon(self, error: Exception) -> None:
-        """Let the next run resume. In a full store, delete what no other run can know of."""
+        """Clean up after the run has failed with `error`.
+
+        Normally this stores a progress note, so that the next run can resume. If the store is full
+        and no note was stored, no other run can know of this run's objects, so they are deleted.
+        """
         run = self._run
         if isinstance(error, OSError) and error.errno in FULL_STORE and not self._progress_saved:
             await self._cluster.ports.executor.run(lambda: run.repository.discard(run.stored))
@@ -273,7 +323,7 @@ class _Backup:
         self._progress_due = max(self._progress_due, self.copied_bytes + 200 * size)
 
     async def _catch_up(self, configs: Mapping[str, settings.TopicSettings]) -> None:
-        """Copy until little is left, and rank the topics for `ends_in_order`."""
+        """Copy all partitions until little is left. Then rank the topics for `ends_in_order`."""
         source = self._source
         for name, copy in self._copies.items():
             copy.delete_retention_ms = configs[name[0]].delete_retention_ms
@@ -288,12 +338,14 @@ class _Backup:
             for name, copy in self._copies.items()
             if "compact" in configs[name[0]].configs.get("cleanup.policy", "")
         }
-        self._ranks = {topic: -1 for topic, _ in compacted}  # an empty one shows no key
+        # Read the ends of all compacted topics early. An empty one may be a Connect offsets topic,
+        # which has no key yet to be recognised by.
+        self._ranks = {topic: -1 for topic, _ in compacted}
         self._ranks |= dict.fromkeys(await offset_topics(source, compacted), -2)
         self._ranks[self._options.schemas_topic] = 1
 
     async def _service(self) -> Manifest:
-        """A manifest with the cluster-wide settings, which do not depend on the consistent cut."""
+        """Return a manifest with only the cluster-wide settings, which need no consistent cut."""
         cluster, with_logins = self._cluster, self._options.secrets_key is not None
         acls, quotas, omissions = await settings.access_rules(self._admin, with_logins)
         configs = await settings.dynamic_configs(cluster, omissions)
@@ -317,7 +369,10 @@ class _Backup:
         )
 
     async def attempt(self, window_count: int) -> Manifest:
-        """Raises `ClusterChanged`, `Unreadable` and `DamagedObject` if another attempt is needed."""
+        """Make one attempt with `window_count` windows, and return the backup's manifest.
+
+        Raises `ClusterChanged`, `Unreadable` or `DamagedObject` if another attempt is needed.
+        """
         source, admin, service = self._source, self._admin, await self._service()
         lineage, pauses = (
             (Lineage(), {}) if LINEAGE_TOPIC in self.failures else await settings.restores(admin)
@@ -334,7 +389,8 @@ class _Backup:
         first, windows, last = await self._observe(window_count)
         if await self._shapes() != shapes or self._partitions(shapes) != last.keys():
             raise ClusterChanged("topics were created or deleted")
-        if self._coordinator_epochs() != coordinators:  # no broker lists a group while it moves
+        # No broker lists a group while its coordinator moves, so its offsets may have been missed.
+        if self._coordinator_epochs() != coordinators:
             raise ClusterChanged("a group coordinator moved")
         pieces = await self._copy_tails(first, last)
         transactional = any(copy.transactional for copy in self._copies.values())
@@ -388,7 +444,7 @@ class _Backup:
                 )
 
     async def _shapes(self) -> dict[str, _Shape]:
-        """The selected topics, and `__consumer_offsets`, as they are now."""
+        """Fetch the id and partition count of each selected topic, and of `__consumer_offsets`."""
         metadata = await self._cluster.retrying(lambda: self._cluster.refresh(None))
         return {
             name: _Shape(topic.topic_id, len(topic.partitions))
@@ -402,7 +458,7 @@ class _Backup:
         return {(name, n) for name, shape in shapes.items() for n in range(shape.partitions)}
 
     async def _follow_topics(self) -> set[str]:
-        """Give each selected partition a copy, and return the topics."""
+        """Give each selected partition a `PartitionCopy`, and return the names of the topics."""
         shapes, known_ids = await self._shapes(), self._source.topic_ids
         topics = shapes.keys() - {CONSUMER_OFFSETS}
         named = {*topics, *self.failures}
@@ -430,6 +486,7 @@ class _Backup:
         return topics
 
     async def _advance(self, starts: Ends, targets: Ends, *, track: bool = False) -> None:
+        """Copy every partition up to its offset in `targets`, `PARTITIONS_AT_ONCE` at a time."""
         waiting = deque(self._copies.items())
 
         async def work() -> None:
@@ -438,7 +495,7 @@ class _Backup:
                 try:
                     await copy.advance(starts[name], targets[name], track=track)
                 except BaseException:
-                    del self._copies[name]  # it stopped in the middle of a segment
+                    del self._copies[name]  # the copy stopped in the middle of a segment
                     waiting.clear()
                     raise
 
@@ -455,10 +512,11 @@ class _Backup:
             await self._clock.sleep(int(self._throttled_until_ms - now_ms))
 
     async def _observe(self, count: int) -> tuple[Ends, list[Window], Ends]:
-        """The ends of all partitions, `count` windows, and all ends again.
+        """Read all end offsets, observe `count` windows, and read all end offsets again.
 
-        To keep windows short they cover only partitions with transactions. For the others, each
-        window lasts from the first ends to the last.
+        To keep the windows short, they read only `__consumer_offsets` and the partitions that have
+        had transactions. For any other partition, every window lasts from the first reading to the
+        last.
         """
         source = self._source
         everything = [*self._copies, *self._offsets_log]
@@ -480,7 +538,11 @@ class _Backup:
         return first, windows, last
 
     async def _copy_tails(self, first: Ends, last: Ends) -> list[Piece]:
-        """Copy up to `last`. The log starts stay: a later one may rest on a late transaction."""
+        """Copy each partition up to `last`, and return the transactions' pieces in these tails.
+
+        The log start offsets are not updated. Records may have been deleted since because of a
+        transaction that the backup will leave out.
+        """
         if any(not copy.end <= first[name] <= last[name] for name, copy in self._copies.items()):
             raise ClusterChanged("a partition was truncated")
         starts = {name: copy.start for name, copy in self._copies.items()}
@@ -495,7 +557,11 @@ class _Backup:
     async def _read_offsets_log(
         self, positions: dict[OffsetKey, Position], stable: Ends, first: Ends, last: Ends
     ) -> list[Piece]:
-        """Bring `positions` up to `first`, and return the transactions that end later."""
+        """Apply to `positions` the offset commits that took effect before `first`.
+
+        This reads `__consumer_offsets` from `stable` to `last`. It returns the pieces of the
+        transactions that had not ended by `first`.
+        """
         if positions and not self._offsets_log and CONSUMER_OFFSETS not in self.failures:
             raise BackupError(
                 f"This cluster has transactions, so a backup needs Read on {CONSUMER_OFFSETS}."

@@ -1,14 +1,42 @@
-"""Decides which transactions a backup contains. Pure.
+"""The consistent cut: decides which transactions a backup contains. Pure.
 
-The ends of the partitions cannot be read at one instant, and a commit reaches them one by one. A
-marker does not say which transaction it ends, either. So the backup observes *windows*: it reads the
-ends, asks the coordinators which producers are committing, and reads the ends again. A producer is
-*settled* in a window if it was not committing and none of its commit markers falls inside. Each of its
-transactions then has all commit markers before the window, or none.
+A backup must have all of a transaction or none of it, including the offsets that it commits. That
+is hard for three reasons. The end offsets of all partitions cannot be read at one instant. A commit
+writes its markers to the partitions one by one. And a marker names only its producer, not its
+transaction. So the backup sees only *pieces*, each of which is what one transaction wrote to one
+partition.
 
-A window in which all producers are settled is a true instant. On a busy cluster there may be none.
-Then each producer gets its own window, and goes back to an earlier one for as long as it keeps a
-transaction that depends on one left out.
+The backup therefore observes several *windows*. In each it reads the end offsets (`before`), lists
+the producers that are committing, and reads the end offsets again (`after`). A window treats each
+piece in one of four ways:
+
+| the piece                        | included | unsettles its producer                   |
+|----------------------------------|----------|------------------------------------------|
+| was committed before the window  | yes      | no                                       |
+| has its commit marker inside it  | no       | yes                                      |
+| is still open at its end         | no       | if the producer was or may be committing |
+| begins after it                  | no       | no                                       |
+
+A producer is *settled* in a window if none of its pieces unsettles it. The window then includes all
+pieces of each of its transactions, or none. To see why, suppose that one marker of a transaction
+came before the window and another did not. When the coordinator was queried, either the commit was
+still in progress, or the other marker had been written and so lies inside the window. Both cases
+unsettle the producer.
+
+`split` chooses a window for each producer:
+
+1. If all producers are settled in some window, that window acts as a single instant. The last such
+   window is used for all of them.
+2. A busy cluster may have no such window. Each producer then starts with the last window in which
+   it is settled.
+3. Different windows may keep a transaction that depends on one that is left out. It may have
+   consumed the other's records, or continued from its committed offsets. After a restore, an
+   exactly-once application would then lose or repeat records. So the dependent producer goes back
+   to an earlier window, and this repeats until no such dependency is left.
+4. If a producer has no window left, `Unsettled` is raised, and the caller tries again.
+
+The pieces that are left out are called *late*. Their records are still copied, but a restore aborts
+them (see `restored_log.py`).
 """
 
 from __future__ import annotations
@@ -19,15 +47,18 @@ from typing import NamedTuple
 from barnabas.wire.partitions import TopicPartition
 
 OffsetKey = tuple[str, str, int]
-"""Group, topic and partition."""
+"""Identifies a committed offset by its group, topic and partition."""
 
 
 class Position(NamedTuple):
-    """An offset commit. Of two for one key, the one with the higher `log_offset` is in force."""
+    """One offset commit. `log_offset` is the offset of its record in `__consumer_offsets`.
+
+    Of two commits for the same key, the one with the higher `log_offset` is in force.
+    """
 
     log_offset: int
     offset: int
-    """-1 if the commit deletes the offset."""
+    """The committed offset, or -1 if the commit deletes it."""
     metadata: str
 
 
@@ -38,18 +69,19 @@ class Piece(NamedTuple):
     partition: TopicPartition
     first_offset: int
     commit_offset: int | None
-    """Where its commit marker is. None if it is open."""
+    """The offset of the commit marker, or None if the transaction is still open."""
     positions: Mapping[OffsetKey, Position] = {}
-    """The group offsets that it commits, in `__consumer_offsets`."""
+    """For a piece in `__consumer_offsets`, the group offsets that the transaction commits."""
 
 
 class Window(NamedTuple):
-    """The ends of all partitions before and after the coordinators were asked."""
+    """The end offsets `before` and `after` one query of the transaction coordinators."""
 
     before: Mapping[TopicPartition, int]
     after: Mapping[TopicPartition, int]
     committing: Mapping[int, bool]
-    """By producer id. A producer that no coordinator listed may be committing."""
+    """Whether each producer was committing, by id. A producer that is not listed is assumed to be.
+    """
 
     def includes(self, piece: Piece) -> bool:
         """Whether the piece was committed before the window."""
@@ -67,7 +99,7 @@ class Window(NamedTuple):
 
 
 class Unsettled(Exception):
-    """No window suits this producer. More windows may."""
+    """No window is usable for this producer. An attempt with more windows may find one."""
 
     def __init__(self, producer_id: int) -> None:
         super().__init__(f"producer {producer_id} was never seen between two commits")
@@ -75,9 +107,10 @@ class Unsettled(Exception):
 
 
 def split(windows: Sequence[Window], pieces: Sequence[Piece]) -> tuple[list[Piece], list[Piece]]:
-    """The pieces that the backup contains, and the others. Raises `Unsettled`.
+    """Split `pieces` into those that the backup contains, and the late ones. Raises `Unsettled`.
 
-    `pieces` has every piece that was not ended before the first window, except aborted ones.
+    `windows` are in order of time. `pieces` must have every piece that had not ended before the
+    first window, except aborted ones.
     """
     unsettled = [{p.producer_id for p in pieces if window.unsettles(p)} for window in windows]
     instants = [at for at, producers in enumerate(unsettled) if not producers]
@@ -100,17 +133,21 @@ def split(windows: Sequence[Window], pieces: Sequence[Piece]) -> tuple[list[Piec
 
 
 def without_registry(pieces: Sequence[Piece], schemas_topic: str) -> list[Piece]:
-    """`pieces` without those of producers that write only schemas.
+    """Return `pieces` without those of the producers that write only to the schemas topic.
 
-    Their commits all count, however late, because a record outside any transaction may use the schema.
-    They have one marker, so they can't be split.
+    The backup keeps all of their commits, however late, because a record outside any transaction
+    may already use the schema. Such a transaction has only one marker, so it cannot be split.
     """
     others = {piece.producer_id for piece in pieces if piece.partition != (schemas_topic, 0)}
     return [piece for piece in pieces if piece.producer_id in others]
 
 
 def _dependent_producers(kept: Iterable[Piece], late: Iterable[Piece]) -> set[int]:
-    """Producers of kept transactions that consumed a late one's records, or went on from its offsets."""
+    """Return the producers that have a kept transaction which depends on a late one.
+
+    A transaction depends on a late one if it commits an offset beyond the late one's first record.
+    It also does if it commits an offset for the same group and partition after the late one did.
+    """
     first_record: dict[TopicPartition, int] = {}
     first_commit: dict[OffsetKey, int] = {}
     for piece in late:

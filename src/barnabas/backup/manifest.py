@@ -1,7 +1,10 @@
-"""The manifest of one backup: all that a restore needs except the batches. Pure.
+"""The manifest of one backup, which has all that a restore needs except the batches. Pure.
 
-No manifest depends on another. It names every segment of its backup, directly or through an index
-object, including those that an earlier run stored.
+No manifest depends on another. Each names every segment of its backup, including those that an
+earlier run stored. It names them directly or through index objects (see `segment_index.py`).
+
+A *copy* is the stored data of one partition. A *late* transaction has records in a copy, but
+committed too late to be part of the backup (see `cut.py`).
 """
 
 from __future__ import annotations
@@ -27,9 +30,13 @@ _FINISHED_STATES: Final = (2, 4)
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
 CopyKey = tuple[str, str, int]
-"""A topic's name and id, and a partition."""
+"""Identifies a partition's copy by topic name, topic id and partition number."""
 Security = Literal["open", "secure", "custom"]
-"""Clients need no login; `--secure` has set up the logins; the operator has."""
+"""How a cluster is secured.
+
+"open" means that clients need no login. "secure" means that `--secure` set up the logins, and
+"custom" that the operator set up TLS or logins.
+"""
 
 
 class BackupError(Exception):
@@ -53,7 +60,10 @@ class OpenTransaction(NamedTuple):
 
 
 class PartitionBackup(SegmentList, frozen=True, kw_only=True):
-    """The offsets from `start` up to `end` of one partition. The first segment may begin earlier."""
+    """The copy of one partition, from the offset `start` up to `end`.
+
+    Its first segment may begin before `start`.
+    """
 
     start: int = 0
     end: int = 0
@@ -61,11 +71,11 @@ class PartitionBackup(SegmentList, frozen=True, kw_only=True):
     leader_epoch: int = 0
     max_producer_id: int = -1
     open_transactions: tuple[OpenTransaction, ...] = ()
-    """A restore aborts these."""
+    """The transactions that have no marker before `end`. A restore aborts them."""
     late_commits: tuple[int, ...] = ()
-    """Offsets of commit markers from after the backup's moment. A restore makes them aborts."""
+    """The offsets of the commit markers of late transactions. A restore turns them into aborts."""
     first_late_offset: int | None = None
-    """The first record of those transactions. Earlier releases did not store it."""
+    """The offset of the first record of a late transaction. Backups of earlier releases lack it."""
 
     @property
     def point(self) -> Point:
@@ -77,36 +87,43 @@ class PartitionBackup(SegmentList, frozen=True, kw_only=True):
 
 
 class TopicBackup(msgspec.Struct, frozen=True, kw_only=True):
-    """One topic. `configs` include the brokers' defaults that decide which records it keeps."""
+    """The backup of one topic.
+
+    `configs` has the topic's own configs, and those of the brokers that decide which records it
+    keeps.
+    """
 
     name: str
     id: str
     replication_factor: int
     configs: dict[str, str]
     retention: dict[str, str]
-    """`retention.ms` and `retention.bytes` as they were in force; empty if they delete nothing."""
+    """The `retention.ms` and `retention.bytes` that were in force. Empty if they delete nothing."""
     partitions: tuple[PartitionBackup, ...]
     inherited: tuple[str, ...] = ()
     """The names in `retention` that the topic did not set itself."""
     stale_since_ms: int | None = None
-    """If the topic could not be read: the time of the earlier backup that this copy is from."""
+    """If the topic could not be read, the time of the earlier backup that this copy comes from."""
 
     @property
     def size(self) -> int:
-        """Bytes of all segments."""
+        """The total size of the topic's segments."""
         return sum(partition.size for partition in self.partitions)
 
     @property
     def policy(self) -> str:
-        """Its `cleanup.policy`."""
+        """The topic's `cleanup.policy`."""
         return self.configs.get("cleanup.policy", "delete")
 
     def copies(self) -> Iterator[tuple[CopyKey, PartitionBackup]]:
-        """The partitions, with their keys."""
+        """Yield the copy of each partition, with its `CopyKey`."""
         return (((self.name, self.id, n), each) for n, each in enumerate(self.partitions))
 
     def departure(self, new_id: str, backup_ms: int) -> Departure:
-        """The beginning of the history `new_id`, which is restored from this copy."""
+        """Return the record of where a topic restored from this copy diverges from the original.
+
+        `new_id` is the id of the restored topic. See `wire/lineage.py`.
+        """
         points = tuple(each.point for each in self.partitions)
         return Departure(new_id, self.id, self.stale_since_ms or backup_ms, points)
 
@@ -122,7 +139,7 @@ class GroupOffset(NamedTuple):
 
 
 class DeliveryRange(NamedTuple):
-    """Records of a share group with one state, as the protocol's `StateBatch` has them."""
+    """A range of offsets with the same delivery state in a share group, like a `StateBatch`."""
 
     first: int
     last: int
@@ -132,7 +149,7 @@ class DeliveryRange(NamedTuple):
 
 
 class ShareProgress(NamedTuple):
-    """A share group in one partition. `start` is -1 if no member has fetched yet."""
+    """A share group's progress in one partition. `start` is -1 if no member has fetched yet."""
 
     group: str
     topic: str
@@ -146,12 +163,12 @@ class ShareProgress(NamedTuple):
         return sum(r.last + 1 - r.first for r in self.ranges if r.state in _FINISHED_STATES)
 
     def below(self, end: int) -> ShareProgress:
-        """The progress in a log that ends at `end`."""
+        """Return this progress without the offsets from `end` on."""
         ranges = (r._replace(last=min(r.last, end - 1)) for r in self.ranges if r.first < end)
         return self._replace(start=min(self.start, end), ranges=tuple(ranges))
 
     def batches(self, kind: Callable[[int, int, int, int], M]) -> list[M]:
-        """The ranges as one of the `StateBatch` classes."""
+        """Convert the ranges to `kind`, which is one of the protocol's `StateBatch` classes."""
         found = [kind(*each[:4]) for each in self.ranges]
         for batch, each in zip(found, self.ranges, strict=True):
             batch.unknown_tags = each.tags
@@ -175,7 +192,11 @@ class Sealed(msgspec.Struct, frozen=True):
 
 
 class Loss(NamedTuple):
-    """Records that had vanished early by `time_ms`, and the last `backup` that has them."""
+    """Records that the cluster deleted earlier than their retention allowed (see `retention.py`).
+
+    `backup` is the last backup that has them, and `time_ms` is when the loss was found. If `held`,
+    pruning spares that backup for a while.
+    """
 
     backup: int
     topic: str
@@ -188,7 +209,11 @@ class Loss(NamedTuple):
 
 
 class RunProgress(NamedTuple):
-    """What an unfinished run has stored, and the partitions that it found truncated."""
+    """A progress note, from which a later run resumes.
+
+    It lists the `copies` that an unfinished run has stored, and the partitions that it found
+    `truncated`.
+    """
 
     full: bool
     copies: tuple[tuple[CopyKey, PartitionBackup], ...] = ()
@@ -215,7 +240,7 @@ class Quota(msgspec.Struct, frozen=True):
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    """One backup. Numbers count up from 1 in each location."""
+    """The description of one backup. In each location, backups are numbered from 1."""
 
     number: int
     time_ms: int
@@ -230,20 +255,26 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     shares: tuple[ShareProgress, ...] = ()
     configs: tuple[Configs, ...] = ()
     security: Security | None = None
-    """None in the backups of earlier releases."""
+    """How the cluster was secured. Backups of earlier releases have None."""
     secrets: Sealed | None = None
     departures: tuple[Departure, ...] = ()
     failures: dict[str, str] = {}
-    """Why a topic could not be read. If there is any, the backup is partial."""
+    """The reason for each topic that could not be read. A backup with any failures is *partial*."""
     last_complete: int = 0
-    """In a partial backup: the last one that was not, if any."""
+    """In a partial backup, the number of the last complete backup, or 0 if there is none."""
     losses: tuple[Loss, ...] = ()
     copy_ids: tuple[str, ...] = ()
-    """If the cluster is a copy of another's disks, and so has that one's id: its brokers' own ids."""
+    """The brokers' copy ids, if the cluster runs on a copy of another cluster's disks.
+
+    Such a cluster has the original's cluster id, so only these ids distinguish it.
+    """
 
     @property
     def was_secured(self) -> bool:
-        """For an earlier release's backup, that is inferred from its ACLs and users."""
+        """Whether the cluster was secured.
+
+        For a backup of an earlier release, this is inferred from its ACLs and users.
+        """
         if self.security is None:
             return bool(self.acls) and any("Its users:" in each for each in self.omissions)
         return self.security != "open"
@@ -256,7 +287,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def size(self) -> int:
-        """Bytes of all segments."""
+        """The total size of the backup's segments."""
         return sum(topic.size for topic in self.topics)
 
 
@@ -267,18 +298,18 @@ class _Envelope(msgspec.Struct):
 
 
 def encode_manifest(manifest: Manifest | RunProgress) -> bytes:
-    """The manifest as JSON, with its version and checksum."""
+    """Encode a manifest or a progress note as JSON, with the format version and a checksum."""
     body = msgspec.json.encode(manifest)
     return msgspec.json.encode(_Envelope(VERSION, crc32c(body), msgspec.Raw(body)))
 
 
 def decode_manifest(key: str, data: bytes) -> Manifest:
-    """The manifest in the object `key`. Raises `DamagedObject`."""
+    """Decode the manifest that was read from the object `key`. Raises `DamagedObject`."""
     return decode_checked(key, data, Manifest)
 
 
 def decode_checked(key: str, data: bytes, kind: type[T]) -> T:
-    """What `encode_manifest` wrote. Raises `DamagedObject`."""
+    """Verify the output of `encode_manifest`, and decode it as `kind`. Raises `DamagedObject`."""
     try:
         envelope = msgspec.json.decode(data, type=_Envelope)
         if envelope.version != VERSION:

@@ -16,24 +16,24 @@ class _Last(NamedTuple):
 
 
 class BackupRuns:
-    """Counts the runs of this process. One thread reports them; any thread may read."""
+    """Counts the backup runs of this process. One thread updates it, and any thread may read it."""
 
     def __init__(self) -> None:
         self.completed = self.failed = self._read_bytes = 0
         self._last: _Last | None = None
 
     def add(self, manifest: Manifest, read_bytes: int, duration_ms: int) -> None:
-        """A backup is complete."""
+        """Record a backup that this process has completed."""
         self._last = _Last(manifest.time_ms, manifest.size, duration_ms)
         self._read_bytes += read_bytes
         self.completed += 1
 
     def resume(self, manifest: Manifest) -> None:
-        """An earlier process took the last complete backup."""
+        """Record the last complete backup, which an earlier process took. Its duration is unknown."""
         self._last = _Last(manifest.time_ms, manifest.size, None)
 
     def metrics(self) -> Metrics:
-        """Those of the last backup are absent until there is one."""
+        """Return the current metrics. Those about the last backup are absent until there is one."""
         samples = BACKUP.samples(
             {},
             completed_total=self.completed,

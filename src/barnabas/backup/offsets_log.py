@@ -1,7 +1,8 @@
 """Reads the recent offset commits from `__consumer_offsets`.
 
-OffsetFetch returns a group's offsets, but not the transactions that committed them. Only the log
-shows that, so a backup reads the part of it that was written while it chose its moment.
+OffsetFetch returns a group's offsets, but not the transactions that committed them. A backup needs
+to know that, because it must drop the offsets of the transactions that it leaves out (see
+`cut.py`). So it reads the part of the log that was written while it was choosing them.
 """
 
 from __future__ import annotations
@@ -40,9 +41,13 @@ def apply(positions: dict[OffsetKey, Position], commits: Mapping[OffsetKey, Posi
 async def read_commits(
     source: PartitionReader, name: TopicPartition, offsets: range, settled: int
 ) -> tuple[dict[OffsetKey, Position], list[Piece]]:
-    """The commits in force at offset `settled`, and the transactions that had not ended by then.
+    """Read the range `offsets` of one partition of `__consumer_offsets`.
 
-    Commits outside transactions count only below `settled`. Raises `ClusterChanged`, `BackupError`.
+    Returns the commits that were in force at the offset `settled`, and a `Piece` for each
+    transaction that committed later or is still open. Commits outside transactions are ignored from
+    `settled` on.
+
+    Raises `ClusterChanged` and `BackupError`.
     """
     positions: dict[OffsetKey, Position] = {}
     pieces: list[Piece] = []

@@ -1,9 +1,15 @@
-"""Copies one partition's batches into stored segments, going on from an earlier backup.
+"""Copies one partition's batches into stored segments, continuing from an earlier backup.
 
-An earlier copy is extended only while it is provably a prefix of the source's log. If its last batch
-is gone or different, the log was truncated, trimmed or replaced. If compaction has reached records
-that were not copied yet, it may have removed a tombstone or an abort marker that the copy needs. If
-the log start has moved back, the copy lacks records. In each case the partition is copied again.
+An earlier copy is extended only while it is provably a prefix of the source's log. The partition is
+copied again from its start in three cases:
+
+- The copy's last batch is gone or different. The log was then truncated, trimmed or replaced.
+- Compaction has reached records that were not copied yet. It may have removed a tombstone or an
+  abort marker that the copy needs. `_accepts_gap` has the exceptions.
+- The log start has moved back, so the copy lacks records.
+
+The copy also tracks the transactions in its batches. It reports each as a `Piece`, which is what
+one transaction wrote to this partition, so that `cut.py` can decide which to keep.
 """
 
 from __future__ import annotations
@@ -29,18 +35,25 @@ from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import Buffer
 
 SEGMENT_BYTES: Final = 7 << 20
-"""A stored segment is closed once it is this large. A copy holds two: one fills, one is uploaded."""
+"""The size at which a segment is uploaded.
+
+A copy holds up to two segments in memory, since it fills one while it uploads the other.
+"""
 SEGMENT_OFFSETS: Final = 1 << 30
 """The most offsets that a stored segment spans, since a log's indexes count in 32 bits."""
 MERGE_AT: Final = 8
-"""This many small segments at the end of a partition become one."""
+"""The fewest small segments at the end of a partition that are merged into one."""
 
 
 class Run(NamedTuple):
-    """What the copies of one run share. `copied` is awaited with each number of bytes read.
+    """The state that all partition copies of one run share.
 
-    `stored` collects the keys of its objects, and `truncated` the partitions that lost copied records.
-    `durable` has each copy as of its last upload.
+    Attributes:
+        number: The number of the backup that the run takes.
+        copied: Awaited with the size of each chunk that was read.
+        stored: The keys of the objects that the run has stored.
+        truncated: The partitions whose logs have lost records that were already copied.
+        durable: The state of each copy as of its last upload, for the run's progress notes.
     """
 
     source: PartitionReader
@@ -75,12 +88,18 @@ class PartitionCopy:
         self.delete_retention_ms = 0
         self.transactional = bool(self._open)
         self.disturbed = False
-        """Whether the last `advance` met compaction, or had to begin again."""
+        """Whether the last `advance` found records removed by compaction, or had to start again."""
         self.outlasted_tombstones = False
-        """Whether compaction was met later than `delete_retention_ms` into the copy."""
+        """Whether the copy may have missed tombstones.
+
+        That is so if it ran for `delete_retention_ms` and then found records removed by compaction.
+        """
 
     async def advance(self, start: int, target: int, *, track: bool = False) -> None:
-        """Copy up to `target`, and forget what is below `start`. `track` collects the `pieces`."""
+        """Copy up to the offset `target`, and drop the segments below the log start `start`.
+
+        With `track`, the transactions that commit in the new batches are collected for `pieces`.
+        """
         self._commits = [] if track else None
         self.disturbed = False
         source, store = self._run.source, self._run.repository.store
@@ -113,12 +132,16 @@ class PartitionCopy:
             await self._uploaded()
 
     def pieces(self) -> list[Piece]:
-        """The transactions that the last `advance` saw committed, and the open ones."""
+        """Return the transactions that the last `advance` saw commit, and the open ones."""
         still_open = [Piece(p, self.name, t.first_offset, None) for p, t in self._open.items()]
         return [*(self._commits or ()), *still_open]
 
     async def finish(self, late: Sequence[Piece]) -> PartitionBackup:
-        """Merge small segments, and describe the copy. The `late` transactions are left out."""
+        """Merge small segments, and return the copy's entry for the manifest.
+
+        The entry lists the commit markers of the `late` transactions, so that a restore aborts
+        them.
+        """
         if small := _mergeable(self._entries):
             executor, read = self._run.source.cluster.ports.executor, self._run.repository.read
             self._pending = await executor.run(lambda: [memoryview(read(each)) for each in small])
@@ -147,7 +170,7 @@ class PartitionCopy:
         )
 
     async def _is_prefix(self, leader_epoch: int) -> bool:
-        """Whether the last batch copied is in the log. Each leader is asked once."""
+        """Whether the last batch copied is still in the log. This checks once per leader epoch."""
         if leader_epoch == self._checked_epoch:
             return True
         self._checked_epoch = leader_epoch
@@ -169,7 +192,10 @@ class PartitionCopy:
         self.disturbed, self.outlasted_tombstones = True, False
 
     async def _take(self, data: Buffer, target: int, from_scratch: bool) -> bool:
-        """Add the batches that begin below `target`. False if the copy has to begin again."""
+        """Add the fetched batches that begin below `target`.
+
+        Returns False if the copy has to start again.
+        """
         view, first, behind = memoryview(data), None, 0
         held = sum(map(len, self._pending))
         base = next(iter_batches(self._pending[0]))[1].base_offset if held else self.end
@@ -196,7 +222,12 @@ class PartitionCopy:
         return True
 
     def _accepts_gap(self, from_scratch: bool) -> bool:
-        """Tombstones and markers stay for `delete.retention.ms`, so a younger copy misses none."""
+        """Whether the copy may continue past records that compaction has removed.
+
+        Tombstones and markers stay in the log for `delete.retention.ms`, so a copy that began more
+        recently than that has missed none. An older copy continues only if this `advance` began it
+        `from_scratch`, and then sets `outlasted_tombstones`.
+        """
         self.disturbed = True
         began = self._restarted_ms
         if began is not None and self._clock.monotonic_ms() - began < self.delete_retention_ms:
@@ -247,15 +278,18 @@ class PartitionCopy:
         return key
 
     async def _uploaded(self) -> None:
+        """Wait for the upload in progress, if any, and record its result."""
         upload, self._upload = self._upload, None
         if upload is not None:
             state = await upload
             self._entries = state.entries()
-            if not self.outlasted_tombstones:  # a run that resumed would not report it
+            # Don't let a later run resume from a copy that may have missed tombstones, because that
+            # run would not warn about it.
+            if not self.outlasted_tombstones:
                 self._run.durable[self.key] = state
 
     def _store(self, chunks: Sequence[memoryview], unique: bytes) -> StoredSegment:
-        """Upload whole batches as one segment. Blocks."""
+        """Upload `chunks`, which hold complete batches, as one segment. This blocks."""
         digest, max_timestamp = ObjectDigest(), -1
         epochs: list[EpochStart] = []
         for chunk in chunks:
@@ -283,9 +317,10 @@ def _batch_id(header: BatchHeader) -> BatchId:
 
 
 def _mergeable(entries: Sequence[Entry]) -> list[StoredSegment]:
-    """The segments at the end to merge, so that frequent runs don't leave many tiny objects.
+    """Return the small segments at the end that should be merged, if any.
 
-    The first of them is no larger than the rest together, so a byte is rewritten only a few times.
+    Merging keeps frequent runs from leaving many tiny objects. The first segment returned is no
+    larger than the others together, so each byte is rewritten only a few times.
     """
     small: list[StoredSegment] = []
     best = total = 0

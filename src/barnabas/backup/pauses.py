@@ -1,7 +1,11 @@
-"""What a restore records in the cluster: each topic's departure, and its pause.
+"""Writes and reads the records that a restore leaves in the lineage topic.
 
-A restored topic starts without retention and tiering, so that old records don't expire at once. The
-configs that end this pause lie next to the departures, by topic id, until `backup finish` sets them.
+A restored topic gets up to two records there, both keyed by its topic id:
+
+- Its *departure* says where the restored log diverges from the original (see `wire/lineage.py`).
+- Its *pause* holds its real configs for retention and tiering. A restored topic starts with both
+  turned off, so that old records don't expire immediately. `barnabas backup finish` ends the pause
+  by setting these configs.
 """
 
 from __future__ import annotations
@@ -35,7 +39,10 @@ _BROKER_NAMES: Final = {
 
 
 class Pause(msgspec.Struct, frozen=True):
-    """The configs that a restore held back. The topic had `inherited` ones from its brokers."""
+    """The configs that a restore has not yet applied to a topic.
+
+    `inherited` names those that the original topic took from its brokers' defaults.
+    """
 
     topic_id: str
     configs: dict[str, str]
@@ -44,9 +51,11 @@ class Pause(msgspec.Struct, frozen=True):
     def changes(
         self, current: Mapping[str, ConfigEntry], broker: Mapping[str, str]
     ) -> list[ConfigChange]:
-        """The config changes that end the pause.
+        """Return the config changes that end the pause.
 
-        A config that the operator has set since then stays.
+        `current` has the topic's configs, and a config that the operator has set since the restore
+        is left alone. `broker` has a broker's configs. An inherited config is inherited again if
+        the broker's value is the same.
         """
         found = []
         for name, value in self.configs.items():
@@ -61,7 +70,7 @@ class Pause(msgspec.Struct, frozen=True):
         return found
 
     def held(self, current: Mapping[str, ConfigEntry]) -> dict[str, str]:
-        """The values that are not in force yet."""
+        """Return the paused configs that are not in force yet, with their values."""
         return {each.name: self.configs[each.name] for each in self.changes(current, {})}
 
 
@@ -78,7 +87,7 @@ def pause_key(topic_id: str) -> bytes:
 
 
 def entries_of(departures: Iterable[Departure], pauses: Iterable[Pause]) -> list[Entry]:
-    """The records for the lineage topic."""
+    """Encode departures and pauses as (key, value) records for the lineage topic."""
     return [
         *((f"departure {d.history}".encode(), msgspec.json.encode(d)) for d in departures),
         *((pause_key(p.topic_id), msgspec.json.encode(p)) for p in pauses if p.configs),
@@ -86,7 +95,7 @@ def entries_of(departures: Iterable[Departure], pauses: Iterable[Pause]) -> list
 
 
 async def read_pauses(admin: Admin) -> dict[str, Pause]:
-    """The recorded pauses of existing topics, by name. Raises the client's errors."""
+    """Return the recorded pauses of existing topics, by topic name. Raises the client's errors."""
     entries, found = await read_entries(admin), {}
     for name, topic in (await admin.list_topics() if entries else {}).items():
         if value := entries.get(pause_key(uuids.to_text(topic.id))):
@@ -96,14 +105,14 @@ async def read_pauses(admin: Admin) -> dict[str, Pause]:
 
 
 async def current_configs(admin: Admin, topics: Iterable[str]) -> dict[str, dict[str, ConfigEntry]]:
-    """What `Pause.changes` needs, by topic. Raises `AdminError`."""
+    """Fetch each topic's configs for retention and tiering. Raises `AdminError`."""
     resources = [ConfigResource(ResourceType.TOPIC, name) for name in topics]
     found = await admin.describe_configs(resources, [*NO_RETENTION, TIERED])
     return {resource.name: entries for resource, entries in found.items()}
 
 
 async def held_configs(admin: Admin) -> dict[str, dict[str, str]]:
-    """The paused topics that this user can see, with the configs that they wait for."""
+    """Return the paused topics that this user can see, each with the configs not yet in force."""
     try:
         pauses = await read_pauses(admin)
     except KafkaError as error:

@@ -1,10 +1,20 @@
 """The backups in one object store. Every method blocks.
 
-A backup exists once its manifest does. The manifest is written last, and only if its number is free.
-Backup N + 1 names only segments of backup N and segments whose keys carry the number N + 1. So once
-backup N exists, a segment numbered N or lower that no manifest names is garbage, whatever other
-runs are in progress. No lock and no clock is needed. The same holds for index objects, and for the
-notes of progress from which a later run with the same number resumes.
+The store has three kinds of key, and each includes the number of the backup that wrote it:
+
+- `backups/` has the manifests.
+- `segments/` has the segments, and the index objects that list them.
+- `progress/` has the *progress notes* of unfinished runs. A later run for the same number resumes
+  from the last note.
+
+Concurrent runs and pruning need no lock and no clock, because of two rules:
+
+1. A backup exists once its manifest does. The manifest is written last, and only if its number is
+   still free. Of two runs for the same number, only one can therefore succeed.
+2. Backup N + 1 names only the segments of backup N, and segments that are numbered N + 1.
+
+So once backup N exists, a segment numbered N or lower that no manifest names is garbage, whatever
+other runs are in progress. The same holds for index objects and progress notes.
 """
 
 from __future__ import annotations
@@ -53,7 +63,7 @@ def segment_key(
 
 
 class Inventory:
-    """A set of (key, size) that takes 10 bytes for each, so that millions of objects fit."""
+    """A set of (key, size) pairs. It stores a 10-byte hash of each, so that millions fit in memory."""
 
     def __init__(self) -> None:
         self._buckets: dict[int, bytearray] = {}
@@ -64,7 +74,7 @@ class Inventory:
         self._buckets.setdefault(bucket, bytearray()).extend(digest)
 
     def has(self, key: str, size: int = 0) -> bool:
-        """Whether an object was added. A wrong True is less likely than one in 2 ** 60."""
+        """Whether an object was added. The chance of a false positive is below one in 2 ** 60."""
         bucket, digest = self._hash(key, size)
         return digest in self._buckets.get(bucket, b"")
 
@@ -81,7 +91,7 @@ class Repository:
     def __init__(self, store: ObjectStore) -> None:
         self.store = store
         self.last_committed = 0
-        """The number of the last backup that this object has stored."""
+        """The number of the last backup that was committed through this instance, or 0."""
 
     def numbers(self) -> list[int]:
         """The numbers of all backups, ascending."""
@@ -89,9 +99,10 @@ class Repository:
         return sorted({int(match[1]) for match in found if match})
 
     def ages_ms(self, newest: Manifest) -> dict[int, int]:
-        """How much older than `newest` each backup is, by the store's clock and by its own date.
+        """Return how much older than `newest` each backup is, by backup number.
 
-        The lower age counts, so one wrong clock deletes nothing.
+        Each age is measured both by the store's clock and by the dates in the manifests. The lower
+        one counts, so a single wrong clock cannot get a backup deleted.
         """
         now_ms, ages = self.store.head(manifest_key(newest.number)).modified_ms, {}
         for info in self.store.list(MANIFESTS):
@@ -102,16 +113,16 @@ class Repository:
         return ages
 
     def save_progress(self, number: int, progress: RunProgress, now_ms: int, unique: bytes) -> int:
-        """Store a note under a new key, since replacing may need the right to delete.
+        """Store a progress note, and return its size.
 
-        Returns its size.
+        Each note has a new key, because replacing an object may need the right to delete.
         """
         data = encode_manifest(progress)
         self.store.put(f"{PROGRESS}/{number:010d}-{now_ms:015d}-{unique.hex()}.json", [data])
         return len(data)
 
     def progress(self, number: int) -> RunProgress | None:
-        """The last readable note of the runs for backup `number`."""
+        """Return the last readable progress note for backup `number`, if any."""
         for key in sorted(self._progress_keys(number, number), reverse=True):
             with suppress(DamagedObject, FileNotFoundError):
                 return decode_checked(key, self.store.get(key), RunProgress)
@@ -122,7 +133,7 @@ class Repository:
         return [match[0] for match in found if match and lowest <= int(match[1]) <= highest]
 
     def manifest(self, number: int) -> Manifest:
-        """One backup's manifest. Raises `DamagedObject`, `FileNotFoundError`."""
+        """Read the manifest of backup `number`. Raises `DamagedObject` and `FileNotFoundError`."""
         key = manifest_key(number)
         manifest = decode_manifest(key, self.store.get(key))
         if manifest.number != number:
@@ -130,9 +141,10 @@ class Repository:
         return manifest
 
     def find(self, number: int | None = None, at_ms: int | None = None) -> Manifest:
-        """Backup `number`, else the last one up to `at_ms`, else the last one.
+        """Return the manifest of backup `number`, or of the last backup up to `at_ms`.
 
-        Raises `BackupError`. A damaged manifest raises `DamagedObject`, and is never passed over.
+        With neither argument, return the last backup's. Raises `BackupError` if there is no such
+        backup. A damaged manifest raises `DamagedObject`, and is never skipped.
         """
         numbers = self.numbers()
         if not numbers:
@@ -149,7 +161,11 @@ class Repository:
         raise BackupError(f"{self.store.url} has no backup {wanted}. See `barnabas backup list`.")
 
     def _check_order(self, earlier: Iterable[int], found: int, at_ms: int) -> None:
-        """A backup that was dated by a slow clock has records from after its date."""
+        """Raise `BackupError` if one of the `earlier` backups is dated after `at_ms`.
+
+        Backup `found` may then have been dated by a slow clock, and have records from after
+        `at_ms`.
+        """
         for number in earlier:
             with suppress(DamagedObject, FileNotFoundError):
                 if self.manifest(number).time_ms > at_ms:
@@ -160,7 +176,7 @@ class Repository:
 
     @contextmanager
     def reading(self, number: int) -> Iterator[None]:
-        """Raises `BackupError` in place of `DamagedObject` if the backup was pruned meanwhile."""
+        """Within the block, turn `DamagedObject` into `BackupError` if the backup has been pruned."""
         try:
             yield
         except DamagedObject as damage:
@@ -173,7 +189,10 @@ class Repository:
             raise
 
     def check_kept(self, number: int) -> None:
-        """Raises `BackupError` if the backup is gone. Pruning deletes a manifest before its data."""
+        """Raise `BackupError` if backup `number` has been deleted.
+
+        Pruning deletes a manifest before its segments, so it is enough to look for the manifest.
+        """
         if number not in self.numbers():
             raise BackupError(
                 f"Backup {number} was deleted while it was read, as `backup create --keep` does. "
@@ -187,11 +206,11 @@ class Repository:
                 self.store.delete(info.key)
 
     def read(self, segment: StoredSegment) -> bytes:
-        """A segment's verified batches. Raises `DamagedObject`, also if it is missing."""
+        """Read and verify a segment. Raises `DamagedObject`, also if the segment is missing."""
         return read_object(self.store, segment.log)
 
     def inventory(self) -> Inventory:
-        """All stored segments and indexes, with their sizes."""
+        """List all stored segments and index objects, with their sizes."""
         found = Inventory()
         for info in self.store.list(SEGMENTS):
             found.add(info.key, info.size)
@@ -203,7 +222,11 @@ class Repository:
         inventory: Inventory,
         progress: Callable[[int], None] | None = None,
     ) -> Iterator[str]:
-        """A sentence for each missing or damaged object. With `progress`, every byte is read."""
+        """Yield a message for each missing or damaged object in or below `entries`.
+
+        Segments are normally checked only by their size. With `progress`, each is also read and
+        verified, and `progress` is called with its size.
+        """
         for entry in entries:
             stored = object_of(entry)
             try:
@@ -222,16 +245,21 @@ class Repository:
                 yield str(error)
 
     def commit(self, manifest: Manifest) -> None:
-        """Make the backup exist. Raises `BackupError` if another run took its number first."""
+        """Write the manifest, which creates the backup.
+
+        Raises `BackupError` if another run has taken the backup's number first.
+        """
         key, data = manifest_key(manifest.number), encode_manifest(manifest)
         decode_manifest(key, data)  # a backup that cannot be read must not count as taken
         self.check_free(manifest.number)
         try:
             self.store.create(key, data)
         except FileExistsError:
-            if self.store.get(key) != data:  # else a retried request met its own first attempt
+            # If the content is the same, this was a retry of our own request, which had succeeded.
+            if self.store.get(key) != data:
                 raise self._overtaken() from None
-        # The number is also free if other runs have used it and pruned it since the check above.
+        # `create` also succeeds if other runs have used this number and pruned it since the check
+        # above. They may then have deleted this backup's segments.
         passed = max(self.numbers(), default=0) > manifest.number
         if passed and any(self.problems(manifest.entries(), self.inventory())):
             self.store.delete(key)
@@ -252,11 +280,14 @@ class Repository:
     def prune(
         self, keep: int | None, spared: Collection[int] = (), up_to: int | None = None
     ) -> int:
-        """Delete all but the last `keep` backups and the `spared` ones, and all garbage.
+        """Delete all backups except the last `keep` and the `spared` ones, and delete all garbage.
 
-        Returns how many backups it deleted: none without `keep`, or if there is one after `up_to`,
-        which may hold others. Raises `DamagedObject`, before anything is deleted, if a manifest or
-        an index to keep cannot be read.
+        Returns the number of backups deleted. Nothing is deleted if `keep` is None. Nor is anything
+        deleted if there is a backup after `up_to`, because its losses may require more to be
+        spared.
+
+        Raises `DamagedObject`, before deleting anything, if a manifest or an index of a backup to
+        keep cannot be read.
         """
         if keep is None or not (numbers := self.numbers()) or up_to not in (None, numbers[-1]):
             return 0
@@ -277,7 +308,7 @@ class Repository:
                         f"or you delete {self.store.url}/{manifest_key(number)}."
                     )
                     raise
-                return 0  # a later run is pruning
+                return 0  # the backup is gone, so a later run is pruning
         for number in dropped:
             self.store.delete(manifest_key(number))
         newest = numbers[-1]
@@ -290,6 +321,6 @@ class Repository:
 
 
 def _number_in(key: str) -> int:
-    """The number of the backup whose run stored the object. -1 if no run did."""
+    """Return the backup number in an object's key, or -1 if the key is not one that a run writes."""
     match = _SEGMENT_KEY.fullmatch(key)
     return int(match[1]) if match else -1

@@ -1,4 +1,9 @@
-"""The batches of a partition as a restore writes them: every transaction is ended."""
+"""Turns a partition's stored segments into the batches that a restore writes.
+
+Every transaction in the result has ended, so that none blocks `read_committed` consumers. Open
+transactions get an abort marker at the end of the log. *Late* transactions committed too late to be
+part of the backup (see `cut.py`), so their commit markers are replaced by abort markers.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ _ABORT: Final = EndMarker(commit=False, coordinator_epoch=0)
 
 
 class Chunk(NamedTuple):
-    """Whole batches, from `base_offset` up to `next_offset`."""
+    """A run of complete batches, from `base_offset` up to `next_offset`."""
 
     base_offset: int
     next_offset: int
@@ -24,7 +29,7 @@ class Chunk(NamedTuple):
 
 
 class Gap(NamedTuple):
-    """Offsets that cannot be restored, and why."""
+    """A range of offsets that cannot be restored, and the reason."""
 
     base_offset: int
     next_offset: int
@@ -37,9 +42,10 @@ def restored_chunks(
     time_ms: int,
     on_gap: Callable[[Gap], None] | None = None,
 ) -> Iterator[Chunk]:
-    """The stored batches with late commits as aborts, then an abort for each open transaction.
+    """Yield the batches of the restored log, followed by an abort for each open transaction.
 
-    With `on_gap` it goes past damaged objects. Blocks. Raises `DamagedObject`, `OSError`.
+    Late commits are turned into aborts. A damaged object raises `DamagedObject`. With `on_gap`, it
+    is reported to that function and skipped instead. This blocks, and may raise `OSError`.
     """
     late = set(partition.late_commits)
     parts = _read(repository, partition.entries())
@@ -64,8 +70,11 @@ def restored_chunks(
 
 
 def marker_epoch(partition: PartitionBackup) -> int:
-    """The leader epoch of added markers. It skips the elections that followed the backup, so that
-    a consumer that had read further learns of the truncation (KIP-320)."""
+    """Return the leader epoch for the markers that a restore appends.
+
+    It skips the epochs of elections that may have followed the backup. A consumer that had read
+    beyond the backup then detects the truncation (KIP-320).
+    """
     return partition.leader_epoch + 1000
 
 
@@ -93,12 +102,14 @@ def _bridged(
     time_ms: int,
     on_gap: Callable[[Gap], None],
 ) -> Iterator[Chunk | Gap]:
-    """`parts` with abort markers at the end of each gap.
+    """Yield `parts`, with each gap replaced by abort markers at its last offsets.
 
     A gap may hide the marker of a transaction that was open before it. That transaction would hang,
-    or be committed with the producer's next one, so it is aborted. A gap grows until the markers fit.
+    or be committed with the producer's next one, so it is aborted. If a gap has too few offsets for
+    the markers, the batches after it are dropped too, until the markers fit.
     """
-    pending: dict[int, tuple[int, int]] = {}  # the epoch and first offset, by producer
+    # The epoch and first offset of each open transaction, by producer id.
+    pending: dict[int, tuple[int, int]] = {}
     gap: Gap | None = None
     leader_epoch = 0
 
@@ -112,7 +123,9 @@ def _bridged(
                 reason=f"{gap.reason}. Transactions that were open there are aborted, from offset {first} on"
             )
         on_gap(gap)
-        ended = pending or {partition.max_producer_id + 1: (0, 0)}  # one marker keeps the log's end
+        # With no transaction to abort, write one marker for an unused producer id, so that the log
+        # still reaches the end of the gap.
+        ended = pending or {partition.max_producer_id + 1: (0, 0)}
         for offset, (producer, (epoch, _)) in enumerate(
             ended.items(), gap.next_offset - len(ended)
         ):

@@ -1,7 +1,8 @@
-"""Which backups are kept.
+"""Decides which backups are kept, and detects records that the cluster has lost.
 
-A record vanishes *early* if the retention that its topic had at the previous backup does not explain
-it. The backup with its last copy is then named in every later manifest, and is held for a while.
+A record has vanished *early* if the retention that its topic had at the previous backup does not
+explain its absence. That is recorded as a `Loss`, which names the last backup that has the record.
+Later manifests repeat the loss, and that backup is *held*: pruning spares it for a while.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ _CLOCK_SKEW_MS: Final = 60_000
 
 
 class Policy(NamedTuple):
-    """A backup stays if it is one of the `last`, or younger than `for_ms`, or held."""
+    """The rules for keeping backups.
+
+    A backup is kept if it is among the `last` ones, is younger than `for_ms`, or is held. A backup
+    is held for `lost_ms` after the loss of its records was found.
+    """
 
     last: int | None
     for_ms: int | None
@@ -30,11 +35,11 @@ class Policy(NamedTuple):
 
     @property
     def prunes(self) -> bool:
-        """Whether anything is ever deleted."""
+        """Whether this policy ever deletes a backup."""
         return self.last is not None or self.for_ms is not None
 
     def held(self, newest: Manifest) -> list[Loss]:
-        """The losses whose backups stay."""
+        """Return the losses whose backups are still held."""
         return [
             loss
             for loss in newest.losses
@@ -42,13 +47,19 @@ class Policy(NamedTuple):
         ]
 
     def spared(self, newest: Manifest, ages_ms: Mapping[int, int]) -> set[int]:
-        """The backups that stay whatever their count. The last complete one always does."""
+        """Return the backups to keep even if they are not among the `last` ones.
+
+        These are the young ones, the held ones, and the last complete backup.
+        """
         young = (number for number, age in ages_ms.items() if age < (self.for_ms or 0))
         return {*young, *(loss.backup for loss in self.held(newest)), newest.last_complete}
 
 
 def prune(repository: Repository, policy: Policy) -> Iterator[str]:
-    """Apply `policy`, and say what it did. Blocks. Raises `DamagedObject`, `OSError`."""
+    """Delete the backups that `policy` does not keep, and yield messages for the operator.
+
+    This blocks. Raises `DamagedObject` and `OSError`.
+    """
     if not policy.prunes or not (before := repository.numbers()):
         return
     newest = repository.manifest(before[-1])
@@ -69,7 +80,10 @@ def prune(repository: Repository, policy: Policy) -> Iterator[str]:
 def losses(
     repository: Repository, last: Manifest, new: Manifest, truncated: Collection[TopicPartition]
 ) -> Iterator[Loss]:
-    """Records of `last` that the cluster has deleted early, or is about to. Blocks."""
+    """Yield a `Loss` for each topic of `last` that has lost records early, or is about to.
+
+    This blocks.
+    """
     topics = {(topic.name, topic.id): topic for topic in new.topics}
     for old in last.topics:
         now, holder = topics.get((old.name, old.id)), last.number
@@ -101,7 +115,8 @@ def _keeps_less(old: TopicBackup, new: TopicBackup) -> bool:
 def _deleted_early(
     repository: Repository, old: TopicBackup, new: TopicBackup, now_ms: int
 ) -> Iterator[str]:
-    # Streams deletes from its repartition topics what it has read.
+    """Yield a description of each range of offsets that was deleted before its retention ended."""
+    # Streams deletes the records of its repartition topics once it has read them.
     if old.name.endswith("-repartition") or "delete" not in old.policy + new.policy:
         return
     expired_ms = now_ms + _CLOCK_SKEW_MS - _limit(old, "retention.ms")
@@ -115,7 +130,10 @@ def _deleted_early(
 def _has_later(
     repository: Repository, partition: PartitionBackup, offsets: range, time_ms: float
 ) -> bool:
-    """Whether a batch within `offsets` is dated after `time_ms`. True if that cannot be read."""
+    """Whether a batch within `offsets` is dated after `time_ms`.
+
+    If the backup is too damaged to check, the result is True.
+    """
     entries = walk(repository.store, partition.entries(), lambda e: e.base_offset >= offsets.stop)
     with suppress(DamagedObject):
         return any(

@@ -24,7 +24,7 @@ _WAY_ON: Final = "Without --secrets-key-file a backup takes everything else."
 
 
 async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed:
-    """The cluster's logins, encrypted. Raises `BackupError` and the client's errors."""
+    """Fetch the cluster's logins and encrypt them. Raises `BackupError` and the client's errors."""
     request = DescribeUserScramCredentialsRequest()
     request.unknown_tags = encode_tag(LOGINS)
     response = await cluster.retrying(
@@ -40,7 +40,7 @@ async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed:
 
 
 def opened_logins(manifest: Manifest, key: bytes) -> Logins:
-    """The logins of a backup. Raises `BackupError` if it has none, or the key is wrong."""
+    """Decrypt the logins of a backup. Raises `BackupError` if it has none, or the key is wrong."""
     if (sealed := manifest.secrets) is None:
         raise BackupError(f"Backup {manifest.number} has no secrets. Leave out --secrets-key-file.")
     try:
@@ -55,7 +55,7 @@ def opened_logins(manifest: Manifest, key: bytes) -> Logins:
 
 
 def has_other_key(manifest: Manifest, key: bytes) -> bool:
-    """Whether a backup has logins that `key` does not open."""
+    """Whether a backup has logins that `key` cannot decrypt."""
     try:
         opened_logins(manifest, key)
     except BackupError:

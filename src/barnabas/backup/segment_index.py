@@ -1,8 +1,11 @@
-"""The list of a partition's stored segments, as a tree whose inner nodes are objects.
+"""The list of a partition's stored segments, kept as a tree of index objects.
 
-Whenever a list ends with `FANOUT` entries of one level, they move to an index object, and one entry of
-the next level takes their place. So a manifest, and the memory of a run, grow only with the logarithm
-of the data. Later backups share the index objects. The functions that take a store block.
+An *entry* of the list is either a segment (level 0) or an `Index`, which points to an object with
+more entries. Whenever the list ends with `FANOUT` entries of the same level, they move to a new
+index object, and one entry of the next level replaces them. A manifest and a run's memory therefore
+grow only with the logarithm of the data. Later backups share the index objects.
+
+The functions that take a `store` block on its I/O.
 """
 
 from __future__ import annotations
@@ -19,13 +22,13 @@ FANOUT: Final = 64
 
 
 class Index(msgspec.Struct, frozen=True, kw_only=True):
-    """Consecutive entries that are kept in `object`. At level 1 they are segments."""
+    """An entry that stands for the consecutive entries in `object` (segments, at level 1)."""
 
     level: int
     base_offset: int
     next_offset: int
     size: int
-    """Bytes of all segments below it."""
+    """The total size of all segments below this index."""
     object: StoredObject
 
 
@@ -33,24 +36,24 @@ Entry = Index | StoredSegment
 
 
 class SegmentList(msgspec.Struct, frozen=True, kw_only=True):
-    """Entries whose offsets don't overlap. This is also the content of an index object."""
+    """A list of entries whose offsets don't overlap. It is also the format of an index object."""
 
     indexes: tuple[Index, ...] = ()
     segments: tuple[StoredSegment, ...] = ()
 
     def entries(self) -> list[Entry]:
-        """All of them, in the order of their offsets."""
+        """Return the indexes and segments together, in the order of their offsets."""
         found: list[Entry] = [*self.indexes, *self.segments]
         return sorted(found, key=lambda entry: entry.base_offset)
 
     @property
     def size(self) -> int:
-        """Bytes of all segments."""
+        """The total size of all segments, including those below the indexes."""
         return sum(i.size for i in self.indexes) + sum(each.log.size for each in self.segments)
 
 
 def listed(entries: Sequence[Entry]) -> SegmentList:
-    """The entries as they are stored."""
+    """Convert entries to the `SegmentList` in which they are stored."""
     return SegmentList(
         indexes=tuple(each for each in entries if isinstance(each, Index)),
         segments=tuple(each for each in entries if isinstance(each, StoredSegment)),
@@ -63,7 +66,7 @@ def object_of(entry: Entry) -> StoredObject:
 
 
 def read_object(store: ObjectStore, stored: StoredObject) -> bytes:
-    """An object's verified content. Raises `DamagedObject`, also if it is missing."""
+    """Read and verify an object. Raises `DamagedObject`, also if the object is missing."""
     try:
         return stored.read(store.get)
     except FileNotFoundError:
@@ -71,7 +74,7 @@ def read_object(store: ObjectStore, stored: StoredObject) -> bytes:
 
 
 def children(store: ObjectStore, index: Index) -> list[Entry]:
-    """The entries in an index object. Raises `DamagedObject`."""
+    """Read the entries of an index object. Raises `DamagedObject`."""
     try:
         return msgspec.json.decode(read_object(store, index.object), type=SegmentList).entries()
     except msgspec.DecodeError as error:
@@ -81,7 +84,10 @@ def children(store: ObjectStore, index: Index) -> list[Entry]:
 def walk(
     store: ObjectStore, entries: Iterable[Entry], skip: Callable[[Entry], bool] = lambda _: False
 ) -> Iterator[Entry]:
-    """Each entry, and then all below it, unless `skip` says so. Raises `DamagedObject`."""
+    """Yield each entry and all entries below it, depth first. Raises `DamagedObject`.
+
+    An entry for which `skip` is true is left out, with everything below it.
+    """
     for entry in entries:
         if not skip(entry):
             yield entry
@@ -92,7 +98,10 @@ def walk(
 def appended(
     store: ObjectStore, entries: Sequence[Entry], new: Entry, key_of: Callable[[Entry], str]
 ) -> list[Entry]:
-    """`entries` and `new`, with full levels stored. `key_of` names an index by its first entry."""
+    """Return `entries` with `new` appended, and store an index object for each level that fills.
+
+    `key_of` returns the key for a new index object, given its first entry.
+    """
     found = [*entries, new]
     while len(full := found[-FANOUT:]) == FANOUT and len({_level(each) for each in full}) == 1:
         content, digest, key = listed(full), ObjectDigest(), key_of(full[0])
@@ -112,7 +121,7 @@ def appended(
 
 
 def trimmed(store: ObjectStore, entries: Sequence[Entry], start: int) -> list[Entry]:
-    """`entries` without the segments that end at or below `start`. Raises `DamagedObject`."""
+    """Return `entries` without the segments that end at or below `start`. Raises `DamagedObject`."""
     left = [each for each in entries if each.next_offset > start]
     if left and isinstance(first := left[0], Index) and first.base_offset < start:
         return [*trimmed(store, children(store, first), start), *left[1:]]

@@ -1,4 +1,4 @@
-"""Which topics a backup takes, and in which order it reads their ends."""
+"""Decides which topics a backup takes, and in which order it reads their end offsets."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ _SOURCE_OFFSET_KEY: Final = re.compile(rb'\s*\[\s*"(?:[^"\\]|\\.)*"\s*,\s*(?:\{|
 
 
 class Selection(NamedTuple):
-    """Shell patterns. No `topics` means all. Only its exact name excludes the registry's topic."""
+    """The topics to back up, as shell patterns to include and to exclude.
+
+    Empty `topics` means all topics. The schema registry's topic is always taken, unless `exclude`
+    has its exact name.
+    """
 
     topics: Sequence[str]
     exclude: Sequence[str]
@@ -40,7 +44,10 @@ class Selection(NamedTuple):
 async def offset_topics(
     source: PartitionReader, compacted: Mapping[TopicPartition, range]
 ) -> set[str]:
-    """The topics that may hold the offsets of Connect's sources, by their names or first keys."""
+    """Return the `compacted` topics that may hold the offsets of Connect's source connectors.
+
+    Such a topic has "offset" in its name, or its first key looks like that of a source offset.
+    """
     verdicts = {topic: True for topic, _ in compacted if "offset" in topic.lower()}
     for name, offsets in compacted.items():
         if name[0] in verdicts or not offsets:
@@ -62,10 +69,11 @@ async def offset_topics(
 async def ends_in_order(
     source: PartitionReader, partitions: Iterable[TopicPartition], ranks: Mapping[str, int]
 ) -> dict[TopicPartition, int]:
-    """The ends, read one rank after the other (default: 0).
+    """Read the end offsets of `partitions`, in ascending order of their topics' `ranks`.
 
-    A record that refers to another is written after it. Reading its end first keeps it out of a
-    backup that lacks the other: a source's offset refers to records, and a record to its schema.
+    The default rank is 0. Some records refer to others that were written earlier: a source
+    connector's offset refers to records, and a record refers to its schema. Reading the end of the
+    referring topic first ensures that the backup never has a reference without its target.
     """
     groups: dict[int, list[TopicPartition]] = {}
     for name in partitions:

@@ -1,4 +1,4 @@
-"""Reads what a backup holds apart from records: configs, the progress of groups, ACLs and quotas."""
+"""Reads what a backup holds apart from records: configs, groups' progress, ACLs and quotas."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ _INHERITED: Final = frozenset(
         *NO_RETENTION,
     }
 )
-"""Kept even if the brokers set them, because another cluster's defaults could lose records."""
+"""The configs that a backup records even when the topic inherits them from the brokers.
+
+With another cluster's defaults for them, a restored topic could lose records.
+"""
 HIDDEN: Final = "This user's rights are limited. Topics and groups that it may not Describe are not in the backup."
 _NEVER_TAKEN: Final = "The nodes' server.properties, feature levels, transactional ids and delegation tokens are never backed up."
 _OWN_SOURCES: Final = {
@@ -56,7 +59,11 @@ class TopicSettings(NamedTuple):
 async def topic_settings(
     admin: Admin, topics: Iterable[str], pauses: Mapping[str, Pause]
 ) -> dict[str, TopicSettings]:
-    """The configs of each topic, as they will be after its pause. Raises `Unreadable`, `ClusterChanged`."""
+    """Read the configs of each topic. Raises `Unreadable` and `ClusterChanged`.
+
+    A restored topic may still have its retention paused (see `pauses.py`). Its configs are then
+    returned as they will be after the pause.
+    """
     try:
         described = await admin.describe_configs(
             [ConfigResource(ResourceType.TOPIC, name) for name in topics]
@@ -65,7 +72,7 @@ async def topic_settings(
         codes = {getattr(each, "code", None) for each in error.failures.values()}
         if codes == {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}:
             raise ClusterChanged("a topic was deleted") from None
-        if None in codes:  # no answer
+        if None in codes:  # a broker did not respond
             raise
         raise Unreadable({r.name: f"its configs: {e}" for r, e in error.failures.items()}) from None
     found = {}
@@ -94,7 +101,7 @@ async def topic_settings(
 
 
 async def restores(admin: Admin) -> tuple[Lineage, dict[str, Pause]]:
-    """What earlier restores have recorded in the cluster. Raises `Unreadable`."""
+    """Read the lineage and the pauses that earlier restores have recorded. Raises `Unreadable`."""
     try:
         return await read_lineage(admin), await read_pauses(admin)
     except (AdminError, KafkaError) as error:
@@ -104,7 +111,10 @@ async def restores(admin: Admin) -> tuple[Lineage, dict[str, Pause]]:
 
 
 async def hidden_topics(cluster: Cluster, selection: Selection) -> list[str] | None:
-    """Selected topics that this user may not Describe. None if there may be some without a name."""
+    """Return the selected topics that this user may not Describe.
+
+    Returns None if there may be such topics, but their names cannot be listed.
+    """
 
     async def denied(names: Collection[str]) -> list[str]:
         topics = (await cluster.retrying(lambda: cluster.refresh(names))).topics
@@ -154,7 +164,11 @@ async def group_offsets(
 async def share_progress(
     source: PartitionReader, problems: list[str], omissions: list[str]
 ) -> list[ShareProgress]:
-    """The share groups' progress in the topics of `source`."""
+    """Read the share groups' progress in the topics of `source`.
+
+    Groups that fail are added to `problems`. If only their start offsets can be read, that is noted
+    in `omissions`.
+    """
     admin = Admin.over(source.cluster)
     groups = await _groups(admin, problems, share=True)
     starts = await _partly(admin.list_share_group_offsets(groups), problems)
@@ -174,7 +188,7 @@ async def share_progress(
 
 
 def own_configs(resource: ConfigResource, entries: Mapping[str, ConfigEntry]) -> list[ConfigEntry]:
-    """The entries that were set for this very resource."""
+    """Return the entries that were set dynamically on `resource` itself, and not inherited."""
     source = (
         _OWN_SOURCES[resource.kind] if resource.name else ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
     )
@@ -182,7 +196,7 @@ def own_configs(resource: ConfigResource, entries: Mapping[str, ConfigEntry]) ->
 
 
 async def dynamic_configs(cluster: Cluster, omissions: list[str]) -> list[Configs]:
-    """The configs that were set at run time, except those of topics."""
+    """Read the configs that were set at run time, except those of topics."""
     admin = Admin.over(cluster)
     resources = [ConfigResource(ResourceType.BROKER, str(n)) for n in ("", *cluster.metadata.nodes)]
     try:
@@ -207,7 +221,7 @@ async def dynamic_configs(cluster: Cluster, omissions: list[str]) -> list[Config
 
 
 async def broker_values(cluster: Cluster) -> dict[str, str]:
-    """One broker's configs, or none if this user may not see them."""
+    """Read one broker's configs. The result is empty if this user may not see them."""
     resource = ConfigResource(ResourceType.BROKER, str(min(cluster.metadata.nodes)))
     with suppress(AdminError):
         entries = (await Admin.over(cluster).describe_configs([resource]))[resource]
@@ -216,7 +230,11 @@ async def broker_values(cluster: Cluster) -> dict[str, str]:
 
 
 async def security_of(cluster: Cluster) -> Security:
-    """Whether this client, or those of another listener, connect with TLS or a login."""
+    """Work out how the cluster is secured (see `manifest.Security`).
+
+    Without `--secure`, it counts as "custom" if this client or any listener for clients uses TLS or
+    a login.
+    """
     values = await broker_values(cluster)
     if values.get("barnabas.reserved.users") == "admin;node;CN=node":
         return "secure"
@@ -237,7 +255,7 @@ def _finite(quota: float) -> float:
 
 
 async def access_rules(admin: Admin, with_logins: bool) -> tuple[list[Acl], list[Quota], list[str]]:
-    """The ACLs, the quotas, and sentences about what a backup cannot take."""
+    """Read the ACLs and the quotas. Also return messages about what the backup cannot include."""
     omissions: list[str] = []
 
     async def optional(what: str, call: Awaitable[T]) -> T | None:

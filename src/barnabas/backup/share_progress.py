@@ -1,7 +1,8 @@
 """Reads and writes the progress of share groups through the protocol.
 
-The admin calls know only a group's start offset. Jobs finish out of order, so the states of later
-records come from the share coordinator, which needs ClusterAction.
+The admin API gives only a group's start offset. Records are acknowledged out of order, so those
+after the start offset have delivery states too. These come from the share coordinator, which
+requires the ClusterAction permission.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ _SHARE_COORDINATOR: Final = 2
 
 
 class _Stored(NamedTuple):
-    """A state's coordinator and epochs. A request with these epochs fences no leader."""
+    """The coordinator of a share group's state in one partition, and the state's current epochs.
+
+    A request that uses these epochs does not fence the partition's leader.
+    """
 
     node: int
     state_epoch: int
@@ -35,7 +39,7 @@ class _Stored(NamedTuple):
 
 
 async def with_ranges(cluster: Cluster, progress: ShareProgress, topic_id: bytes) -> ShareProgress:
-    """`progress` as its coordinator has it. Raises the client's errors."""
+    """Return `progress` with the start and ranges from its coordinator. Raises the client's errors."""
 
     async def attempt() -> ShareProgress:
         node, _, leader_epoch = await _stored(cluster, progress, topic_id)
@@ -56,7 +60,10 @@ async def with_ranges(cluster: Cluster, progress: ShareProgress, topic_id: bytes
 
 
 async def write_ranges(cluster: Cluster, progress: ShareProgress, topic_id: bytes) -> None:
-    """Store the ranges, once the start offset is set. Raises the client's errors."""
+    """Write the ranges of `progress` to its coordinator. Raises the client's errors.
+
+    The group's start offset must have been set already.
+    """
 
     async def attempt() -> None:
         node, state_epoch, leader_epoch = await _stored(cluster, progress, topic_id)

@@ -27,20 +27,20 @@ T = TypeVar("T")
 
 FETCH_BYTES: Final = 4 << 20
 INFLATE_LIMIT: Final = 256 << 20
-"""The largest batch that a Barnabas leader accepts."""
+"""The most bytes that a batch is decompressed to. A Barnabas leader accepts no larger batch."""
 
 
 class ClusterChanged(Exception):
-    """The cluster changed in a way that spoils this attempt at a backup. The next may succeed."""
+    """The cluster changed in a way that invalidates this attempt at a backup. The next may succeed."""
 
     def __init__(self, text: str, topics: Collection[str] = ()) -> None:
         super().__init__(text)
         self.topics = topics
-        """Those to leave out if it goes on."""
+        """The topics to leave out of the backup if the attempts keep failing."""
 
 
 class Unreadable(BackupError):
-    """Some topics cannot be read, although the cluster answers. `reasons` are by topic."""
+    """Some topics cannot be read, although the cluster responds. `reasons` has each topic's error."""
 
     def __init__(self, reasons: Mapping[str, object]) -> None:
         self.reasons = {topic: str(reason) for topic, reason in reasons.items()}
@@ -68,7 +68,11 @@ class PartitionReader:
     async def offsets(
         self, partitions: Collection[TopicPartition], at: int = LATEST, *, stable: bool = False
     ) -> dict[TopicPartition, int]:
-        """The high watermarks, or the offsets `at` another place. All leaders are asked at once."""
+        """List the offsets of `partitions`, with concurrent requests to all their leaders.
+
+        By default these are the high watermarks, and with `stable` the last stable offsets. `at` is
+        the ListOffsets timestamp, such as `EARLIEST`.
+        """
         cluster = self.cluster
         found: dict[TopicPartition, int] = {}
         errors: dict[str, KafkaError | ClientError] = {}
@@ -116,7 +120,7 @@ class PartitionReader:
     async def fetch(
         self, name: TopicPartition, offset: int, max_bytes: int = FETCH_BYTES
     ) -> Fetched | None:
-        """At least one batch from `offset` on. None if the offset is out of range."""
+        """Fetch at least one batch from `offset` on. Return None if the offset is out of range."""
         cluster, (topic, index) = self.cluster, name
 
         async def attempt() -> Fetched | None:
@@ -141,11 +145,14 @@ class PartitionReader:
         try:
             return await self.retrying(attempt, [topic])
         except (KafkaError, ClientError) as error:
-            await cluster.refresh()  # raises if the whole cluster is away
+            await cluster.refresh()  # raises if the whole cluster is unreachable
             raise Unreadable({topic: f"partition {index} at offset {offset}: {error}"}) from None
 
     async def committing(self) -> dict[int, bool]:
-        """Whether each transactional producer is committing. Empty if a coordinator did not answer."""
+        """Return whether each transactional producer is committing, by producer id.
+
+        The result is empty if any broker failed to list its transactions.
+        """
         cluster = self.cluster
         try:
             responses = await all_of(
@@ -158,7 +165,9 @@ class PartitionReader:
         for response in responses:
             if response.error_code:
                 return {}
-            for each in response.transaction_states:  # a deposed coordinator may list it, too
+            # A former coordinator may list the same producer. It counts as committing if any broker
+            # says so.
+            for each in response.transaction_states:
                 prepared = each.transaction_state == "PrepareCommit"
                 found[each.producer_id] = prepared or found.get(each.producer_id, False)
         return found
@@ -183,7 +192,7 @@ class PartitionReader:
 
 
 async def all_of(calls: Iterable[Awaitable[T]]) -> list[T]:
-    """Run the calls concurrently, each to its end. Then raise the first error, if any."""
+    """Run the calls concurrently until all have finished. Then raise the first error, if any."""
     results: list[T] = []
     for result in await asyncio.gather(*calls, return_exceptions=True):
         if isinstance(result, BaseException):
@@ -195,7 +204,10 @@ async def all_of(calls: Iterable[Awaitable[T]]) -> list[T]:
 def checked_batches(
     name: TopicPartition, data: Buffer, offset: int
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """The whole batches of a fetch at `offset`, as `iter_batches` gives them. Raises `Unreadable`."""
+    """Yield the position and header of each complete batch in a fetch at `offset`.
+
+    Raises `Unreadable` if a batch is corrupt, or if there is none.
+    """
     begin = offset
     try:
         for position, header in iter_batches(data):
@@ -215,7 +227,7 @@ def checked_batches(
 
 
 def marker_kind(data: Buffer, position: int) -> ControlType | None:
-    """COMMIT or ABORT for the control batch at `position`. None if it is empty or of another kind."""
+    """Return COMMIT or ABORT for the control batch at `position`, or None if it has neither marker."""
     for record in read_records(data, position, limit=INFLATE_LIMIT):
         kind = parse_control_key(record.key)
         if kind in (ControlType.COMMIT, ControlType.ABORT):

@@ -1,9 +1,12 @@
 """Restores one topic into a running cluster, through the protocol.
 
-A broker assigns offsets one after the other, so a record gets its old offset only if all earlier
-offsets are used up. Offsets below the first record are filled with empty records, which are deleted
-again. Later offsets without a committed record are filled with abort markers, which no consumer
-sees. Each append's offset is checked.
+A broker assigns offsets consecutively, so a record gets its old offset only if all earlier offsets
+are used up. The restore uses them up in two ways:
+
+- Offsets below the log start are filled with empty records (*filler*), which are then deleted.
+- Later offsets that have no committed record are filled with abort markers, which no consumer sees.
+
+The offset of each append is checked, in case another producer has written to the partition.
 """
 
 from __future__ import annotations
@@ -64,7 +67,7 @@ from barnabas.wire.primitives import Buffer
 OnGap = Callable[[TopicPartition, Gap], None]
 
 MAX_MARKERS: Final = 5_000_000
-"""For one partition. A marker takes 78 bytes."""
+"""The most abort markers that a restore writes to fill one partition. Each takes 78 bytes."""
 MAX_FILLER: Final = 5_000_000_000
 MARKERS_AT_ONCE: Final = 1000
 FILLER_AT_ONCE: Final = 50_000
@@ -82,7 +85,11 @@ _WHILE_LOADING: Final = {
 
 
 class TopicPlan(NamedTuple):
-    """What to restore, and as what. With `renumber` the records get offsets from 0, without gaps."""
+    """Says which `topic` of a backup to restore, and with which name and settings.
+
+    With `renumber`, the records get consecutive offsets from 0. With `on_gap`, damaged objects are
+    reported to that function and skipped.
+    """
 
     topic: TopicBackup
     name: str
@@ -93,12 +100,12 @@ class TopicPlan(NamedTuple):
 
     @property
     def keeps_progress(self) -> bool:
-        """Whether the groups' offsets still mean the same records."""
+        """Whether the topic keeps its name and offsets, so that groups' offsets stay valid."""
         return self.name == self.topic.name and not self.renumber
 
 
 async def check_plan(admin: Admin, manifest: Manifest, plan: TopicPlan) -> None:
-    """Raises `BackupError` or `AdminError` if the cluster would not take the topic."""
+    """Check that the topic can be restored. Raises `BackupError` or `AdminError` if it cannot."""
     new = NewTopic(plan.name, len(plan.topic.partitions), plan.replication_factor, plan.configs)
     await admin.create_topics([new], validate_only=True)
     if plan.keeps_progress:
@@ -135,7 +142,7 @@ async def restore_topic(
                 f"{plan.topic.name}-{index} has too many offsets without a record to keep its "
                 "offsets in a running cluster. Add --renumber, or restore a node with --data."
             )
-    await check_plan(admin, manifest, plan)  # the survey may have taken long
+    await check_plan(admin, manifest, plan)  # check again, since the survey may have taken long
     later = [name for name in plan.configs if name.endswith(".schema.validation")]
     configs = {name: value for name, value in plan.configs.items() if name not in later}
     loading = NewTopic(plan.name, len(logs), plan.replication_factor, configs | _WHILE_LOADING)
@@ -162,7 +169,10 @@ async def restore_topic(
 
 
 async def write_entries(cluster: Cluster, entries: Sequence[Entry]) -> None:
-    """Append to the lineage topic, and create it if needed. Raises `UnusableTopic` and the client's errors."""
+    """Append `entries` to the lineage topic (see `pauses.py`), creating the topic if needed.
+
+    Raises `UnusableTopic` and the client's errors.
+    """
     await ensure_topic(Admin.over(cluster), LINEAGE_TOPIC, 1, None, LINEAGE_CONFIGS)
     await _until_visible(cluster, LINEAGE_TOPIC)
     source, now_ms = PartitionReader(cluster), cluster.ports.clock.wall_ms()
@@ -194,7 +204,11 @@ async def _produce(source: PartitionReader, name: TopicPartition, records: Buffe
 
 
 async def _need_stopped_groups(admin: Admin, manifest: Manifest, topic: str) -> None:
-    """A running group would read the filler and all records again, and refuse its old offsets."""
+    """Raise `BackupError` if a group that read `topic` has members.
+
+    A running group would read the filler and all records again, and its old offsets could not be
+    set.
+    """
     readers = {each.group for each in manifest.offsets if each.topic == topic}
     readers |= {each.group for each in manifest.shares if each.topic == topic}
     listed = await admin.list_groups() if readers else {}
@@ -236,7 +250,7 @@ async def _producer_id(cluster: Cluster) -> int:
 
 
 class _Log:
-    """The committed records of one partition's backup."""
+    """Reads the committed records from one partition's backup."""
 
     def __init__(
         self,
@@ -251,7 +265,7 @@ class _Log:
         self._aborted: set[int] = set()
         """The first offset of each aborted transaction."""
         self.gaps = 0
-        """About how many offsets have no committed record."""
+        """The approximate number of offsets that have no committed record."""
 
     async def survey(self, progress: Callable[[int], None]) -> None:
         """Read everything once, to find the aborted transactions and count the gaps."""
@@ -271,7 +285,10 @@ class _Log:
                     self.gaps += count
 
     async def committed(self, progress: Callable[[int], None]) -> AsyncIterator[Buffer]:
-        """Batches of the committed records from the log start on, each with consecutive offsets."""
+        """Yield the committed records from the log start on, in batches of consecutive offsets.
+
+        Call `survey` first.
+        """
         aborting: set[int] = set()
         async for data, at, header in self._batches(progress):
             if header.base_offset in self._aborted:
@@ -294,7 +311,11 @@ class _Log:
 
 
 def _dense(data: bytes, header: BatchHeader, start: int) -> Iterator[Buffer]:
-    """The batch itself if a producer could have sent it, else its runs of consecutive records."""
+    """Yield the records of a stored batch from `start` on, in batches that a producer could send.
+
+    The batch is used unchanged if possible. Otherwise a new batch is built for each run of
+    consecutive offsets.
+    """
     whole = header.records_count == header.last_offset_delta + 1 and header.base_offset >= start
     if whole and not header.log_append_time and not header.has_delete_horizon:
         yield data
@@ -312,6 +333,7 @@ def _dense(data: bytes, header: BatchHeader, start: int) -> Iterator[Buffer]:
 async def _fill(
     admin: Admin, writer: _Writer, log: _Log, renumber: bool, progress: Callable[[int], None]
 ) -> None:
+    """Write one partition: first the filler, then the records, with abort markers in the gaps."""
     start = 0 if renumber else log.partition.start
     filler: Buffer = b""
     while count := min(start - writer.end, FILLER_AT_ONCE):

@@ -1,7 +1,8 @@
 """Restores a topic's group offsets, ACLs and configs into a running cluster.
 
-Nothing that the cluster has is overwritten. The backup's own cluster keeps its settings when a topic
-is deleted, so one that is missing there was removed on purpose, and is only listed.
+No existing ACL, config or quota is overwritten. A cluster keeps these settings when a topic is
+deleted. So if the cluster that the backup came from lacks one, it was removed on purpose. By
+default such a setting is only listed for the operator, and not restored.
 """
 
 from __future__ import annotations
@@ -41,12 +42,19 @@ LINEAGE_ACL: Final = Acl(
     Operation.READ,
     Permission.ALLOW,
 )
-"""Any application may have to locate a position. The topic has ids and offsets, and no names."""
+"""Lets every user read the lineage topic, which records where restored topics diverge.
+
+Any application may need it to check a stored position. It has only ids and offsets, and no names.
+"""
 OPEN_WITHOUT_ACL: Final = "allow.everyone.if.no.acl.found"
 
 
 class TopicService:
-    """`manifest` has the one topic. `notes` and `failures` collect sentences for the operator."""
+    """Restores the group offsets and settings that belong to one topic.
+
+    `manifest` must contain only that topic. With `all_settings`, unrelated settings are restored
+    too. `notes` and `failures` collect messages for the operator.
+    """
 
     def __init__(self, cluster: Cluster, manifest: Manifest, all_settings: bool) -> None:
         self._cluster, self._admin, self._manifest = cluster, Admin.over(cluster), manifest
@@ -78,7 +86,11 @@ class TopicService:
                 await self._try(what, self._shares(group, shares, topic_id), self.failures)
 
     async def restore_settings(self, own_name: bool) -> None:
-        """Add the ACLs and configs of the topic and its groups, or with `all_settings` all."""
+        """Add the missing ACLs and configs of the topic and its groups.
+
+        They are skipped unless the topic was restored under its `own_name`. With `all_settings`,
+        all missing ACLs, configs and quotas are added in either case.
+        """
         if not own_name and not self._all:
             return
         problems = self.failures if self._all else self.notes
@@ -94,7 +106,10 @@ class TopicService:
             self.notes += (f"  {each}" for each in self._left)
 
     async def allow_reading_lineage(self) -> None:
-        """Raises the admin client's errors."""
+        """Add `LINEAGE_ACL`, unless the cluster allows access without ACLs.
+
+        Raises the admin client's errors.
+        """
         if (await broker_values(self._cluster)).get(OPEN_WITHOUT_ACL) != "true":
             try:
                 await self._admin.create_acls([_binding(LINEAGE_ACL)])
@@ -113,6 +128,7 @@ class TopicService:
             problems.append(f"Not restored: {what}. {error}")
 
     def _wanted(self, what: object, *, related: bool) -> bool:
+        """Whether to restore a missing setting. If not, it is added to the list for the operator."""
         if not (wanted := self._all or (related and self._elsewhere)):
             self._left.append(str(what))
         return wanted
@@ -129,7 +145,11 @@ class TopicService:
             self.notes.append(f"Jobs that finished out of order will be delivered again: {error}")
 
     async def _acls(self) -> None:
-        """A prefix or a wildcard also covers other resources, so it is not the topic's own."""
+        """Add the missing ACLs.
+
+        Only literal ACLs count as belonging to the topic or its groups, because a prefix or a
+        wildcard covers other resources too.
+        """
         own = {(AclResourceType.GROUP, group) for group in self._groups}
         own.add((AclResourceType.TOPIC, self._manifest.topics[0].name))
         present = set(await self._admin.describe_acls())
@@ -138,7 +158,9 @@ class TopicService:
             a.permission == Permission.DENY and (a.resource_type, a.name) not in own
             for a in missing
         ):
-            own.clear()  # without that denial, the others could allow more than they did
+            # A DENY on another resource is missing too. Without it, the topic's and groups' ACLs
+            # could allow more than they did, so they are not treated as related.
+            own.clear()
         await self._admin.create_acls(
             [
                 acl
@@ -164,7 +186,9 @@ class TopicService:
             for name, value in configs.values.items()
             if name not in present and self._wanted(f"{resource}: {name}={value}", related=related)
         ]
-        if resource.kind == ResourceType.BROKER:  # these would delete records of other topics
+        # Skip the brokers' defaults for retention and clean-up, which could delete the records of
+        # other topics.
+        if resource.kind == ResourceType.BROKER:
             for each in [
                 c for c in changes if c.name.startswith(("log.retention.", "log.cleanup."))
             ]:

@@ -1,9 +1,14 @@
-"""Public test support: a real node for any test (`Broker`), several (`Cluster`),
-the simulator (`barnabas.testing.sim`)
-and checkers of client histories (`barnabas.testing.checkers`).
+"""Public support for tests: real nodes in the test's process, history checkers and a simulator.
 
-`from barnabas.testing import Broker`. With pytest, the fixtures `kafka`, `kafka_topic`, `fresh_kafka`
-and `kafka_cluster` need no import.
+- `Broker` runs one real node, and `Cluster` runs several. `kill` crashes a client.
+- `faults/` makes a broker refuse, drop or delay requests. `virtual/` lets a test move its clock.
+- `checkers/` finds violated guarantees in what clients have sent and received.
+- `sim/` is a deterministic simulator of machines, disks and networks.
+
+The other modules support `Broker` and `Cluster`. Begin with `broker.py`.
+
+Import with `from barnabas.testing import Broker`. With pytest, the fixtures `kafka`, `kafka_topic`,
+`fresh_kafka` and `kafka_cluster` need no import.
 """
 
 from __future__ import annotations

@@ -40,15 +40,18 @@ QUICK: Mapping[str, str] = {
     "group.streams.initial.rebalance.delay.ms": "0",
     "barnabas.clock.jump.hold.ms": "0",
 }
-"""Turns off delays that would slow tests down."""
+"""Configs that turn off delays which would slow tests down."""
 IN_MEMORY: Mapping[str, str] = {"barnabas.ack.mode": "page-cache"}
-"""Syncing memory gains nothing, and would be a tenth of the work."""
+"""Configs for data in memory. Syncs would gain nothing there, and be a tenth of the work."""
 UNTIMED: Mapping[str, str] = {
     "barnabas.disk.reserve.bytes": "0",
     "barnabas.slow.request.ms": "-1",
     "replica.high.watermark.checkpoint.interval.ms": "60000",
 }
-"""With a virtual clock, slow requests are normal and frequent timers would be most of the work."""
+"""Configs for a virtual clock.
+
+Its jumps make requests look slow, and frequent timers would be most of the work.
+"""
 
 
 class Broker:
@@ -175,7 +178,7 @@ class Broker:
             if clean and node is not None and started and self._started.exception() is None:
                 asyncio.run_coroutine_threadsafe(node.stop(hand_over=hand_over), loop).result()
         finally:
-            with contextlib.suppress(RuntimeError):  # its start has failed, and the loop is closed
+            with contextlib.suppress(RuntimeError):  # the start failed and closed the event loop
                 loop.call_soon_threadsafe(self._ended.set_result, None)
             thread.join()
             self.faults = Faults(self._call)
@@ -292,7 +295,7 @@ class Broker:
 
     def _watched(self) -> Watch:
         if self._watch is None:
-            raise RuntimeError('this broker has the time of the machine: Broker(clock="virtual")')
+            raise RuntimeError('this broker uses the real clock: use Broker(clock="virtual")')
         return self._watch
 
     def _running(self) -> Node:
@@ -329,12 +332,13 @@ class Broker:
                     self._ended.add_done_callback(lambda _: starting.cancel())
                     loop.run_until_complete(starting)
                 except BaseException:
-                    with contextlib.suppress(Exception):  # report the first failure
+                    with contextlib.suppress(Exception):  # report the error of the start instead
                         loop.run_until_complete(node.stop())
                     raise
                 ready()
                 loop.run_until_complete(self._ended)
-                # After a clean stop, too: a connection may have been accepted during it.
+                # This is needed after a clean stop too, because the node may have accepted a
+                # connection while it was stopping.
                 release_as_killed(loop, node, ports, network)
 
     def _properties(self) -> dict[str, str]:

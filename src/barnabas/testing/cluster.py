@@ -33,7 +33,10 @@ SMALL: Mapping[str, str] = {
     "offsets.topic.num.partitions": "5",
     "transaction.state.log.num.partitions": "5",
 }
-"""Kafka's 50 partitions each would be 300 replicas that a test has to wait for."""
+"""Configs for small internal topics.
+
+With Kafka's 50 partitions each, a test would have to wait for 300 replicas.
+"""
 
 
 class Cluster:
@@ -124,8 +127,7 @@ class Cluster:
         member._is_cut = partial(self._links.is_cut, node_id)
 
     def start(self, *node_ids: int) -> Cluster:
-        """Start the nodes `node_ids` (default: all stopped nodes) and wait until all nodes see
-        them.
+        """Start the nodes `node_ids`, or all stopped ones, and wait until every node sees them.
 
         Starting needs a majority of the controllers, so start several stopped nodes in one call.
         """
@@ -151,7 +153,8 @@ class Cluster:
             ),
             "the new brokers",
         )
-        # Else a broker that is killed right away would be fenced only after its session timeout.
+        # Wait until the controllers have connected to each broker's port (see `fast_fencing.py`). A
+        # broker that is killed before that is fenced only after its session timeout.
         deadline = time.monotonic() + VERIFY_S
         while not self._links.cut and not self._verified() and time.monotonic() < deadline:
             time.sleep(POLL_S)
@@ -265,7 +268,7 @@ class Cluster:
         return max(found)[1]
 
     def leader(self, topic: str, partition: int = 0) -> int:
-        """The id of the leader of `partition` of `topic`, according to the controller; -1 if none."""
+        """The id of the leader of `partition` of `topic`, or -1, according to the controller."""
         return self._partition(topic, partition).leader
 
     def replicas(self, topic: str, partition: int = 0) -> list[int]:
@@ -309,7 +312,7 @@ class Cluster:
         self._everywhere(lambda image: name not in image.topics.by_name, f"the end of {name}")
 
     def _change_topic(self, name: str, change: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
-        """Create or delete a topic once, also if the controller resigns meanwhile."""
+        """Create or delete a topic exactly once, even if the controller resigns during the change."""
         existed = name in self._image(self.controller).topics.by_name
         interrupted = False
 
@@ -317,7 +320,7 @@ class Cluster:
             nonlocal interrupted
             controller = self.controller
             if interrupted and (name in self._image(controller).topics.by_name) != existed:
-                return True  # the successor has committed it
+                return True  # the new controller has committed the interrupted change
             try:
                 self.node(controller)._call(change)
             except KafkaError as error:
@@ -357,7 +360,7 @@ class Cluster:
         return self._members[node_id]._running().broker.image
 
     def _connected(self) -> list[int]:
-        """Running nodes that reach a majority of the controllers."""
+        """Return the ids of the running nodes that can reach a majority of the controllers."""
 
         def reaches(node_id: int, others: Iterable[int]) -> int:
             return sum(frozenset((node_id, other)) not in self._links.cut for other in others)
@@ -368,6 +371,7 @@ class Cluster:
         return [each for each in running if 2 * reaches(each, self._voters) > len(self._voters)]
 
     def _everywhere(self, holds: Callable[[MetadataImage], bool], what: str) -> None:
+        """Wait until `holds` is true of the metadata image of every connected node."""
         _wait(lambda: all(holds(self._image(each)) for each in self._connected()), what)
 
 

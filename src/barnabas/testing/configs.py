@@ -6,7 +6,10 @@ from collections.abc import Mapping
 
 
 def as_properties(config: Mapping[str, object]) -> dict[str, str]:
-    """The configs as text: 3 as "3", True as "true". Raises `TypeError` for anything else."""
+    """Convert config values to text, such as 3 to "3" and True to "true".
+
+    Raises `TypeError` for a value that is not a string, number or boolean.
+    """
     return {name: _as_text(name, value) for name, value in config.items()}
 
 

@@ -1,4 +1,7 @@
-"""Streamed jobs (`ports.Executor.stream`) without a process: step by step on an executor."""
+"""Runs a streamed job (`ports.Executor.stream`) step by step on an executor.
+
+On a real machine such a job has its own process, which could not see a simulated disk.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ class InlineBench:
         self.disk = disk
 
     def moved(self, nbytes: int) -> None:
-        """Return at once."""
+        """Do nothing, because there is no rate limit."""
 
 
 def stream_inline(
@@ -28,7 +31,12 @@ def stream_inline(
     item: Callable[[T], None],
     done: Callable[[BaseException | None], None],
 ) -> Callable[[], None]:
-    """Each step of `job` is submitted once `item` has received the previous result."""
+    """Start `job` on `executor`, and return a function that cancels it.
+
+    Each step runs the job up to its next `yield`. A step is submitted only after `item` has
+    received the previous step's value. `done` is called at the end, with the error if there was
+    one.
+    """
     steps: list[Iterator[T]] = []
     cancelled = False
 

@@ -1,8 +1,10 @@
 """Links between the nodes of a test cluster, which a test can cut.
 
-Every connection between two nodes is opened by one of them, so it is enough to wrap the outgoing
-ones. A cut link is silent: nothing arrives and nothing is refused. When it heals, the connections
-that lost bytes are reset.
+A cut link drops all traffic silently, so a node gets neither data nor errors from it. When the link
+is restored, the connections that lost bytes are reset.
+
+Every connection between two nodes is opened by one of them, so it is enough to wrap each node's
+outgoing connections.
 """
 
 from __future__ import annotations
@@ -18,14 +20,17 @@ POLL_S = 0.02
 
 
 class Links:
-    """Which node listens on which port, and which pairs are cut. Shared by all nodes' threads."""
+    """Records which node listens on each port, and which links between nodes are cut.
+
+    The threads of all nodes share one instance.
+    """
 
     def __init__(self) -> None:
         self.owners: dict[int, int] = {}
         self.cut: frozenset[frozenset[int]] = frozenset()
 
     def is_cut(self, node_id: int, port: int) -> bool:
-        """Whether a node cannot reach the one that listens on `port`."""
+        """Whether the link from the node `node_id` to the node that listens on `port` is cut."""
         return bool(self.cut) and frozenset((node_id, self.owners.get(port, -1))) in self.cut
 
 
@@ -44,7 +49,7 @@ class NodeNetwork:
     async def connect(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], **options: Any
     ) -> None:
-        """See `ports.Network.connect`; waits while the link is cut."""
+        """Connect as `ports.Network.connect` does, but first wait for as long as the link is cut."""
         while self._is_cut(port):
             await asyncio.sleep(POLL_S)
         if self._dead:
@@ -68,7 +73,10 @@ class NodeNetwork:
 
 
 class _Outgoing:
-    """The protocol towards the socket, and the transport towards the node."""
+    """Wraps an outgoing connection, and drops its bytes in both directions once the link is cut.
+
+    The socket uses it as its protocol, and the node uses it as its transport.
+    """
 
     transport: Transport
 

@@ -1,4 +1,4 @@
-"""A disk that is a tree of byte arrays: for nodes whose data ends with the test."""
+"""A disk in memory, for nodes whose data need not outlast the test."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _machine_ms() -> int:
 
 
 class _Node:
-    """A file's bytes; a directory has `names` instead."""
+    """A file, with its bytes in `data`, or a directory, with its entries in `names`."""
 
     __slots__ = ("data", "modified_ms", "names")
 
@@ -30,7 +30,7 @@ class _Node:
 
 
 class MemoryFile:
-    """`ports.File` over a byte array. Reads and writes of one file do not overlap."""
+    """`ports.File` over a byte array. A lock keeps reads and writes from running at the same time."""
 
     __slots__ = ("_lock", "_node", "_now_ms", "_path", "closed")
 
@@ -45,7 +45,7 @@ class MemoryFile:
 
     @property
     def path(self) -> str:
-        """The absolute path it was opened under."""
+        """The absolute path with which the file was opened."""
         return self._path
 
     def _open(self) -> bytearray:
@@ -58,19 +58,19 @@ class MemoryFile:
         return len(self._open())
 
     def pread(self, n: int, position: int) -> bytes:
-        """Up to `n` bytes from `position`."""
+        """Read up to `n` bytes from `position`."""
         with self._lock:
             return bytes(memoryview(self._open())[position : position + n])
 
     def pread_nowait(self, n: int, position: int) -> bytes | None:
-        """Like `pread`, which never waits here."""
+        """The same as `pread`, because a read from memory never has to wait."""
         return self.pread(n, position)
 
     def span_nowait(self, n: int, position: int) -> None:
         """Always None: there is no file descriptor for sendfile."""
 
     def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
-        """Write all `buffers` at `position`; zeros fill the gap before it."""
+        """Write all `buffers` at `position`. A gap after the old end is filled with zeros."""
         with self._lock:
             data = self._open()
             total = sum(map(len, buffers))
@@ -83,7 +83,7 @@ class MemoryFile:
             return total
 
     def truncate(self, size: int) -> None:
-        """Cut or zero-extend to `size`."""
+        """Shorten the file to `size`, or extend it with zeros."""
         if size < 0:
             raise OSError(errno.EINVAL, os.strerror(errno.EINVAL), self._path)
         with self._lock:
@@ -98,14 +98,14 @@ class MemoryFile:
         self._open()
 
     def close(self) -> None:
-        """Close; harmless twice."""
+        """Close the file. It is safe to call this twice."""
         self.closed = True
 
 
 class MemoryDisk:
-    """`ports.Disk`, empty at first. Its methods may be called from any thread.
+    """A `ports.Disk` in memory, empty at first. Its methods may be called from any thread.
 
-    `now_ms`: since the epoch, for the times of files.
+    `now_ms` returns the milliseconds since the epoch, for the modification times of files.
     """
 
     reserved_names: frozenset[str] = frozenset()
@@ -142,7 +142,7 @@ class MemoryDisk:
         return names
 
     def _place(self, path: str) -> tuple[dict[str, _Node], str]:
-        """(entries of the parent, name within it)."""
+        """Return the entries of the parent directory of `path`, and the last name in `path`."""
         parent, _, name = path.rstrip("/").rpartition("/")
         return self._names(parent), name
 
@@ -160,7 +160,7 @@ class MemoryDisk:
             return MemoryFile(node, path, self._lock, self._now_ms)
 
     def exists(self, path: str) -> bool:
-        """Whether a file or directory is there."""
+        """Whether `path` is an existing file or directory."""
         try:
             return self._find(path) is not None
         except NotADirectoryError:
@@ -189,7 +189,7 @@ class MemoryDisk:
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
 
     def rename(self, source: str, target: str) -> None:
-        """Rename, in place of a file or an empty directory."""
+        """Rename `source`. It replaces a file or an empty directory at `target`."""
         with self._lock:
             node = self._get(source)
             if target.startswith(source.rstrip("/") + "/"):
@@ -205,7 +205,7 @@ class MemoryDisk:
             del old_names[old_name]
 
     def unlink(self, path: str) -> None:
-        """Remove a file; harmless when absent."""
+        """Remove a file, if it exists."""
         with self._lock:
             node = self._find(path)
             if node is None:
@@ -216,7 +216,7 @@ class MemoryDisk:
             del names[name]
 
     def remove_tree(self, path: str) -> None:
-        """Remove a directory and all below it; harmless when absent."""
+        """Remove a directory and its contents, if it exists."""
         with self._lock:
             node = self._find(path)
             if node is None:
@@ -248,7 +248,7 @@ class MemoryDisk:
         self._get(path).modified_ms = when_ms
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Take the lock on `path`, which excludes others of this disk."""
+        """Take the exclusive lock on `path`, and return a function that releases it."""
         with self._lock:
             if path in self._locked:
                 raise BlockingIOError(errno.EAGAIN, "locked by another node", path)
@@ -263,26 +263,26 @@ class MemoryDisk:
         return release
 
     def file_id(self, path: str) -> tuple[int, int]:
-        """(device, inode) of a file: a copy has others, and a link has the same."""
+        """Return a file's (device, inode) pair. A copy of the file has a different pair."""
         return 0, id(self._get(path))
 
     def inode_generation(self, path: str) -> int:
-        """This disk keeps none."""
+        """Return 0, because this disk has no inode generations."""
         self._get(path)
         return 0
 
     def changed_ns(self, path: str) -> int:
-        """This disk keeps no ctime."""
+        """Return 0, because this disk keeps no ctime."""
         self._get(path)
         return 0
 
     def usage(self, path: str) -> tuple[int, int]:
-        """(total, usable) bytes."""
+        """Return the total and the usable bytes, which are both `CAPACITY`."""
         self._get(path)
         return CAPACITY, CAPACITY
 
     def free_inodes(self, path: str) -> int:
-        """This disk has no limit."""
+        """Return -1, because this disk has no limit on the number of files."""
         self._get(path)
         return -1
 

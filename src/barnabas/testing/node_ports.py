@@ -1,4 +1,7 @@
-"""The ports of a test node: the real ones, except for the disk and, optionally, the clock."""
+"""The `ports.Ports` of a test node, and the clean-up that imitates killing it.
+
+A test node uses the real ports, except that its disk may be in memory and its clock may be virtual.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ END_ROUNDS = 20
 
 
 class NodePorts:
-    """`ports.Ports`."""
+    """The `ports.Ports` of a test node. `locks` can release all of the node's file locks."""
 
     def __init__(
         self, host: HostPorts, clock: Clock, network: Network, executor: HostExecutor, disk: Disk
@@ -40,13 +43,13 @@ class NodePorts:
         self.disk = cast(Disk, self.locks)
 
     def close(self) -> None:
-        """End the threads."""
+        """Stop the executors' threads."""
         self.executor.close()
         self._host.close()
 
 
 class _Locks:
-    """`ports.Disk` that can give back its locks, as the end of a process does."""
+    """Wraps a `ports.Disk` so that all its locks can be released, as when a process ends."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -56,7 +59,7 @@ class _Locks:
         return getattr(self._disk, name)
 
     def lock(self, path: str) -> Callable[[], None]:
-        """See `ports.Disk.lock`."""
+        """Take a lock as `ports.Disk.lock` does, and remember it for `release`."""
         release = self._disk.lock(path)
         self._releases.append(release)
         return release
@@ -68,7 +71,7 @@ class _Locks:
 
 
 def hurry(node: Node) -> bool:
-    """Complete waiting fetches that block later requests on their connections; true if any."""
+    """Complete the waiting fetches that block later requests. Return whether there were any."""
     found = False
     for context in node.listeners:
         for connection in list(context.connections):
@@ -81,11 +84,15 @@ def hurry(node: Node) -> bool:
 def release_as_killed(
     loop: asyncio.AbstractEventLoop, node: Node, ports: NodePorts, network: NodeNetwork
 ) -> None:
-    """Release the node's resources as the OS does for a killed process. Ends the loop's use."""
+    """Release the node's sockets, tasks and locks, as the OS does for a killed process.
+
+    The event loop must not be run again afterwards.
+    """
 
     async def end() -> None:
         network.die()
-        # Sockets that were being accepted, and tasks that timers start, turn up in later rounds.
+        # Repeat for several iterations of the event loop. Connections that were being accepted, and
+        # tasks that timers start, appear only in later ones.
         for _ in range(END_ROUNDS):
             _close_sockets(node)
             for task in asyncio.all_tasks() - {asyncio.current_task()}:
@@ -117,7 +124,11 @@ def _close_sockets(node: Node) -> None:
 def open_node_ports(
     loop: asyncio.AbstractEventLoop, disk: Disk | None, watch: Watch | None
 ) -> NodePorts:
-    """Ports with this disk, or the machine's; on the virtual time of `watch`, or the machine's."""
+    """Open the ports of a test node.
+
+    Without `disk` the node uses the machine's disk. With `watch` it runs on that object's virtual
+    time, and otherwise on the machine's clock.
+    """
     host = open_ports(loop)
     if disk is None and watch is None:
         return NodePorts(host, host.clock, host.network, host.executor, host.disk)
@@ -131,12 +142,12 @@ def open_node_ports(
 
 
 class _ThreadBench(NamedTuple):
-    """What a streamed job (compaction) works with: the broker's own disk, at any speed."""
+    """The `ports.Bench` of a streamed job: the broker's disk, with no rate limit."""
 
     disk: Disk
 
     def moved(self, nbytes: int) -> None:
-        """Return at once: there is no throttling."""
+        """Do nothing, because there is no rate limit."""
 
 
 def _stream_in_thread(
@@ -158,7 +169,7 @@ def _stream_in_thread(
                 loop.call_soon_threadsafe(item, each)
         except BaseException as error:
             ended = error
-        # Use the same queue as the items, so that the end comes last.
+        # Report the end through the same queue as the items, so that it arrives last.
         loop.call_soon_threadsafe(done, ended)
 
     executor.submit(work, lambda _, __: None)
@@ -166,7 +177,7 @@ def _stream_in_thread(
 
 
 class _Inline(HostExecutor):
-    """Runs streamed jobs in a thread: another process could not see a disk in memory."""
+    """An executor that runs streamed jobs in a thread. A process could not see a disk in memory."""
 
     __slots__ = ("_disk", "_own_loop")
 
@@ -183,13 +194,13 @@ class _Inline(HostExecutor):
         *,
         bytes_per_second: float,
     ) -> Callable[[], None]:
-        """See `ports.Executor.stream`."""
+        """Run `job` as `ports.Executor.stream` does, but in a thread and with no rate limit."""
         del bytes_per_second
         return _stream_in_thread(self, self._own_loop, self._disk, job, item, done)
 
 
 class _WatchedInline(WatchedExecutor):
-    """The same, watched: while it works, time is not moved."""
+    """Like `_Inline`, for a virtual clock. The time is not moved while one of its jobs runs."""
 
     __slots__ = ("_disk",)
 
@@ -205,6 +216,6 @@ class _WatchedInline(WatchedExecutor):
         *,
         bytes_per_second: float,
     ) -> Callable[[], None]:
-        """See `ports.Executor.stream`."""
+        """Run `job` as `ports.Executor.stream` does, but in a thread and with no rate limit."""
         del bytes_per_second
         return _stream_in_thread(self, self.clock.loop, self._disk, job, item, done)

@@ -28,18 +28,22 @@ class _AsWritten:
     def find_spec(
         name: str, path: Sequence[str] | None = None, target: object = None
     ) -> ModuleSpec | None:
-        """The `sys.meta_path` hook. None leaves the module to other finders."""
+        """Find Barnabas's modules before pytest's finder does. Return None for any other module."""
         del target
         return PathFinder.find_spec(name, path) if name.startswith("barnabas.") else None
 
 
 sys.meta_path.insert(0, _AsWritten)
-#: By running test. Pytest 6 loads this plugin too, and has no stash.
+#: The clean-up stack of each running test. This is not in pytest's stash because pytest 6, which
+#: has none, also loads this plugin.
 _CLEANUP: dict[object, ExitStack] = {}
 
 
 def pytest_plugin_registered(plugin: object, manager: pytest.PytestPluginManager) -> None:
-    """Let earlier plugins keep their fixtures. Of two with one name, pytest takes the later."""
+    """Let fixtures of plugins that were loaded earlier override ours of the same name.
+
+    Pytest uses the fixture that was registered last, so this registers theirs a second time.
+    """
     if plugin is not sys.modules.get(__name__):
         return
     ours = _fixtures(plugin)
@@ -53,7 +57,10 @@ def pytest_plugin_registered(plugin: object, manager: pytest.PytestPluginManager
 
 
 def _fixtures(plugin: object) -> dict[str, object]:
-    """A module's fixtures by name. Before pytest 8.4 they are marked functions."""
+    """Return a plugin module's fixtures by name.
+
+    Before pytest 8.4 a fixture is a plain function with a marker attribute.
+    """
     found: dict[str, object] = {}
     for name, each in vars(plugin).items() if isinstance(plugin, ModuleType) else ():
         if type(each) is type(kafka):
@@ -106,15 +113,16 @@ def kafka(
 
 
 def _definitions(item: pytest.Item, name: str) -> Sequence[pytest.FixtureDef[object]]:
-    info = getattr(item, "_fixtureinfo", None)  # pytest has no public way to them
+    info = getattr(item, "_fixtureinfo", None)  # pytest has no public API for this
     return info.name2fixturedefs.get(name, ()) if info else ()
 
 
 @pytest.fixture(autouse=True)
 def _no_faults_left(request: pytest.FixtureRequest) -> Iterator[None]:
-    """Put a test on the clock of its `kafka`, and clear injected faults after it.
+    """Put the test on the clock of its `kafka` fixture, and clear injected faults after the test.
 
-    A project's own `kafka` is looked at only if it is built already, so its fixtures keep their order.
+    A project may define its own `kafka` with function scope. Requesting it here would change the
+    order of the project's fixtures, so `pytest_fixture_setup` handles that case.
     """
     found = _definitions(request.node, "kafka")
     built = found and found[-1].scope != "function"
@@ -130,7 +138,7 @@ def _no_faults_left(request: pytest.FixtureRequest) -> Iterator[None]:
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
 ) -> Iterator[None]:
-    """Watch a project's own `kafka` from the moment at which pytest builds it."""
+    """Attach the clock and the clean-up of faults to a function-scoped `kafka`, once it is built."""
     yield
     stack = _CLEANUP.get(request.node) if fixturedef.argname == "kafka" else None
     if stack is not None and fixturedef.cached_result:
@@ -138,6 +146,7 @@ def pytest_fixture_setup(
 
 
 def _watch(broker: object, stack: ExitStack) -> None:
+    """If `broker` is a `Broker`, use its clock until `stack` closes, and then clear its faults."""
     module = sys.modules.get("barnabas.testing.broker")
     if module is not None and isinstance(broker, module.Broker):
         stack.callback(broker.faults.clear)
@@ -145,7 +154,7 @@ def _watch(broker: object, stack: ExitStack) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Explain a `kafka_config` of the project's that cannot be the broker's settings."""
+    """Fail with an explanation if the project's `kafka_config` fixture cannot configure `kafka`."""
     configs, brokers = _definitions(item, "kafka_config"), _definitions(item, "kafka")
     if not (configs and brokers) or brokers[-1].func.__module__ != __name__:
         return

@@ -1,7 +1,7 @@
-"""A free port that stays a node's own while the node is down.
+"""Reserves a free port for a node, so that the port is still available after a restart.
 
-The system gives any free port of its range to the next outgoing connection. A node that restarts on
-such a port can find it taken, unless another socket has kept it bound in the meantime.
+The operating system may give any unused ephemeral port to an outgoing connection. A node that
+restarts can therefore find its port taken, unless another socket has kept the port bound.
 """
 
 from __future__ import annotations
@@ -10,11 +10,15 @@ import socket
 import weakref
 
 _CAN_LISTEN_ON_BOUND_PORT = hasattr(socket, "SO_DOMAIN")
-"""Linux lets a socket listen on a port that another has bound without listening."""
+"""True on Linux, which lets a socket listen on a port that another has bound without listening."""
 
 
 class ReservedPort:
-    """Keeps `port` bound until `release`, or until it is collected. Only Linux allows that."""
+    """Picks a free `port`, and keeps it bound until `release` or garbage collection.
+
+    Only Linux lets the node listen on a port that is bound like this. On other systems the port is
+    released immediately.
+    """
 
     def __init__(self, host: str) -> None:
         holder = socket.socket()
@@ -26,5 +30,5 @@ class ReservedPort:
             self.release()
 
     def release(self) -> None:
-        """Let the system give the port to others again. It may be called more than once."""
+        """Unbind the port, so that the system can reuse it. It is safe to call this twice."""
         self._close()

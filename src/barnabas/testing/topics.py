@@ -1,4 +1,4 @@
-"""Topics made and deleted from within a node's process, without a client."""
+"""Creates and deletes topics directly on a node in this process, without a client."""
 
 from __future__ import annotations
 

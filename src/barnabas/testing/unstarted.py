@@ -1,4 +1,7 @@
-"""Closes the coroutines of a killed node that never ran, so that no later test gets their warnings."""
+"""Closes a killed node's coroutines that never started.
+
+Python would otherwise warn that they were never awaited, possibly during a later test.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,10 @@ from collections.abc import Coroutine
 
 
 def close_unstarted(work: object) -> None:
-    """Close a coroutine that has not started, and those that it was given. Wrappers are opened."""
+    """Close `work` if it is a coroutine that has not started, and any such among its arguments.
+
+    If `work` is an object that wraps a coroutine, the wrapped coroutine is closed.
+    """
     if inspect.iscoroutine(work):
         if inspect.getcoroutinestate(work) == inspect.CORO_CREATED:
             for argument in inspect.getcoroutinelocals(work).values():

@@ -1,8 +1,15 @@
 """Checkers that find violated invariants in a history recorded by clients.
 
-They are independent of the server: a history may come from the simulator, real processes or Apache
-Kafka. `check` covers a produce/fetch workload and the final logs. `check_events` covers the records,
-transactions and groups that any client can observe.
+They are independent of the server, so a history may come from the simulator, real processes or
+Apache Kafka. There are two kinds of history:
+
+- A `History` (`history.py`) holds produce and fetch requests, and the final logs. `check` applies
+  the rules in `reads.py` and `contents.py` to it.
+- A list of events (`events.py`) holds the records, transactions and group assignments that any
+  client can observe. `check_events` indexes it (`facts.py`), and applies the rules in
+  `deliveries.py`, `ownership.py`, `commits.py` and `flow.py`.
+
+`Register` checks a single value, such as a config, against the changes that were made to it.
 """
 
 from __future__ import annotations

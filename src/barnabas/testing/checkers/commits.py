@@ -18,7 +18,7 @@ from barnabas.testing.checkers.history import Violation
 
 
 class _Commit(NamedTuple):
-    """One offset that was committed, and when at the earliest and the latest."""
+    """One committed offset. The commit took effect between the times `begun` and `done`."""
 
     done: int
     begun: int
@@ -27,7 +27,10 @@ class _Commit(NamedTuple):
 
 
 Pending = dict[tuple[str, NamedPartition, int], int]
-"""Since when an offset may be committed late, because its commit got no response."""
+"""The commits that got no response, by group, partition and offset.
+
+Each value is the time from which that commit may still take effect, even after newer commits.
+"""
 
 
 def check_commits(facts: Facts) -> list[Violation]:
@@ -50,7 +53,10 @@ def _pending(facts: Facts) -> Pending:
 
 
 def _commits(facts: Facts) -> dict[tuple[str, NamedPartition], list[_Commit]]:
-    """Acknowledged commits; those in a transaction count when it has committed."""
+    """Return the acknowledged commits, by group and partition.
+
+    An offset commit in a transaction counts only once the transaction has committed.
+    """
     ended = {
         transaction: at
         for transaction, at in _ends(facts).items()
@@ -78,7 +84,7 @@ def _ends(facts: Facts) -> dict[str, int]:
 def _back(
     commits: dict[tuple[str, NamedPartition], list[_Commit]], pending: Pending
 ) -> list[Violation]:
-    """A commit that began after another was acknowledged does not have a lower offset."""
+    """Check that no commit has a lower offset than one that was acknowledged before it began."""
     found = []
     for (group, place), mine in commits.items():
         ends = sorted(mine)
@@ -97,7 +103,7 @@ def _back(
 def _taken_over(
     facts: Facts, commits: dict[tuple[str, NamedPartition], list[_Commit]], pending: Pending
 ) -> list[Violation]:
-    """A new owner does not read below the offset committed before its assignment."""
+    """Check that a new owner does not start below the offset committed before its assignment."""
     found = []
     given: dict[tuple[str, str, NamedPartition], int] = {}
     for event in facts.events:
@@ -122,7 +128,7 @@ def _taken_over(
 def _put_out(
     facts: Facts, commits: dict[tuple[str, NamedPartition], list[_Commit]]
 ) -> list[Violation]:
-    """A member cannot commit a partition that another member already owns."""
+    """Check that no member commits a partition that is already assigned to another member."""
     found = []
     given: dict[tuple[str, NamedPartition], list[tuple[int, str]]] = {}
     for event in facts.events:

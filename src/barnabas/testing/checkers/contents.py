@@ -42,9 +42,10 @@ def check_contents(history: History, partition: Partition, contents: Contents) -
 
 
 def _dense(history: History, partition: Partition, contents: Contents) -> list[Violation]:
-    """Offsets have no gaps, and only retention moves the log start.
+    """Check that the offsets have no gaps, and that only retention has moved the log start.
 
-    In an unsynced topic, a power cut may lose the end of a segment and keep the next segment.
+    An unsynced topic is exempt after a power cut, which may lose the end of a segment and keep the
+    next segment.
     """
     found = []
     offsets = [offset for offset, _ in contents.records]
@@ -59,7 +60,7 @@ def _dense(history: History, partition: Partition, contents: Contents) -> list[V
 
 
 def _nothing_lost(history: History, contents: Contents, sends: list[Send]) -> list[Violation]:
-    """Each acknowledged record is at its acknowledged offset."""
+    """Check that each acknowledged record is at its acknowledged offset."""
     at = dict(contents.records)
     found = []
     for sent in sends:
@@ -76,7 +77,7 @@ def _nothing_lost(history: History, contents: Contents, sends: list[Send]) -> li
 
 
 def _nothing_else(contents: Contents, sends: list[Send]) -> list[Violation]:
-    """Each record in the log was sent to this partition, and was not refused."""
+    """Check that each record in the log was sent to this partition, and was not refused."""
     sent_values = {value: sent for sent in sends for value in sent.values}
     found = []
     for offset, value in contents.records:
@@ -89,7 +90,7 @@ def _nothing_else(contents: Contents, sends: list[Send]) -> list[Violation]:
 
 
 def _once(contents: Contents, sends: list[Send]) -> list[Violation]:
-    """A record that was sent with `once` is not duplicated."""
+    """Check that no record that was sent with `once` is duplicated."""
     once = {value for sent in sends if sent.once for value in sent.values}
     seen: dict[bytes, int] = {}
     found = []
@@ -101,7 +102,7 @@ def _once(contents: Contents, sends: list[Send]) -> list[Violation]:
 
 
 def _sequences(contents: Contents) -> list[Violation]:
-    """A producer's sequences rise along the log, and its epoch never falls."""
+    """Check that each producer's sequences rise along the log, and that its epoch never falls."""
     last: dict[int, tuple[int, int]] = {}
     found = []
     for batch in contents.batches:
@@ -116,7 +117,7 @@ def _sequences(contents: Contents) -> list[Violation]:
 
 
 def _order(sends: list[Send]) -> list[Violation]:
-    """A send acknowledged before another began has the lower offset."""
+    """Check that a send that was acknowledged before another began has the lower offset."""
     acked = [s for s in sends if s.outcome is Outcome.ACKED and s.base_offset >= 0 and s.same_era]
     ends = sorted(acked, key=lambda s: s.ended or 0)
     found = []
@@ -139,7 +140,7 @@ def _order(sends: list[Send]) -> list[Violation]:
 
 
 def _as_read(history: History, partition: Partition, contents: Contents) -> list[Violation]:
-    """Each record that was read is still at its offset."""
+    """Check that each record that was read is still at its offset."""
     at = dict(contents.records)
     found = []
     for read in history.reads:

@@ -1,4 +1,4 @@
-"""Records between producers and consumers: none lost, doubled, reordered, or read too early."""
+"""Checks that no record was lost, duplicated, reordered or read before it was committed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from barnabas.testing.checkers.history import Violation
 
 
 def check_deliveries(facts: Facts, *, complete: bool) -> list[Violation]:
-    """Run all checks on records. `complete`: every reader has read its topics to their ends."""
+    """Run all checks on records. `complete` means that every reader has read its topics to the end."""
     return [
         *_changed(facts),
         *_duplicated(facts),
@@ -21,7 +21,7 @@ def check_deliveries(facts: Facts, *, complete: bool) -> list[Violation]:
 
 
 def _changed(facts: Facts) -> list[Violation]:
-    """All readers see the same value at an offset."""
+    """Check that all clients see the same value at an offset."""
     found = []
     at: dict[tuple[NamedPartition, int], str] = {}
     for item, spots in facts.spots.items():
@@ -34,7 +34,7 @@ def _changed(facts: Facts) -> list[Violation]:
 
 
 def _duplicated(facts: Facts) -> list[Violation]:
-    """A record that was sent once has only one offset."""
+    """Check that a record that was sent with `once` has only one offset."""
     return [
         Violation("duplicated", f"{item.value!r} is at {sorted(spots)}")
         for item, spots in facts.spots.items()
@@ -43,7 +43,11 @@ def _duplicated(facts: Facts) -> list[Violation]:
 
 
 def _reordered(facts: Facts) -> list[Violation]:
-    """A producer's records keep their order; a send acknowledged before another began is first."""
+    """Check the order of the records in each partition.
+
+    A producer's records must keep the order in which it sent them. Across producers, a send that
+    was acknowledged before another began must have the lower offset.
+    """
     found: list[Violation] = []
     by_place: dict[NamedPartition, list[tuple[int, int, Item]]] = {}
     for item, sent in facts.sent.items():
@@ -90,9 +94,9 @@ def _real_time(facts: Facts, sends: list[tuple[int, int, Item]]) -> list[Violati
 
 
 def _backwards(facts: Facts) -> list[Violation]:
-    """A reader's offsets grow, as long as its partition is not reassigned to it.
+    """Check that a reader's offsets rise until the partition is assigned to it again.
 
-    What it read in a transaction that did not commit, it may read again.
+    A reader may also repeat records that it read in a transaction that did not commit.
     """
     found = []
     last: dict[tuple[str, NamedPartition], int] = {}
@@ -116,7 +120,7 @@ def _backwards(facts: Facts) -> list[Violation]:
 
 
 def _unsent(facts: Facts) -> list[Violation]:
-    """No reader sees a record that was not sent yet, or was refused."""
+    """Check that no reader sees a record that was not sent yet, or was refused."""
     found = []
     for read in facts.reads:
         for offset, value in read.records:
@@ -132,7 +136,7 @@ def _unsent(facts: Facts) -> list[Violation]:
 
 
 def _uncommitted(facts: Facts) -> list[Violation]:
-    """`read_committed` readers see nothing aborted, and nothing before its commit."""
+    """Check that `read_committed` readers see no record of an aborted or still open transaction."""
     found = []
     for read in facts.reads:
         if read.isolation is not Isolation.COMMITTED:
@@ -150,10 +154,12 @@ def _uncommitted(facts: Facts) -> list[Violation]:
 
 
 def _lost(facts: Facts, *, complete: bool) -> list[Violation]:
-    """Every group, and every reader without one, gets all that was promised, and whole
-    transactions.
+    """Check that every group, and every reader without a group, gets all the records it should.
 
-    If the history is not `complete`, only records before the last one read count.
+    These are the records of `Facts.due`. If the outcome of a transaction is unknown but a
+    `read_committed` reader saw part of it, all of its records are expected too.
+
+    If the history is not `complete`, a record counts as lost only if the reader read a later one.
     """
     found = []
     seen: dict[tuple[str, str], set[Item]] = {}
@@ -179,7 +185,7 @@ def _lost(facts: Facts, *, complete: bool) -> list[Violation]:
 
 
 def _seen_in_part(facts: Facts, items: set[Item]) -> bool:
-    """Whether a reader of committed records saw one of them: then all are committed."""
+    """Whether a `read_committed` reader saw any of `items`. If so, their transaction committed."""
     return any(
         Item(read.topic, value) in items
         for read in facts.reads

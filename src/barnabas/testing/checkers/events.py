@@ -1,8 +1,12 @@
-"""What one client did, as typed events; as lines of JSON they come from a client in any language.
+"""The events that clients record for `check_events`.
 
-A history is a list of such events of many clients. `at` is microseconds of one clock that all of
-them read, such as the machine's. Values are unique within a topic. Record an event after it
-happened, except `Produced`, `Ending` and a commit's `begun`, which are recorded before.
+Each event can be written as a line of JSON, so a client in any language can record them. A history
+is a list of the events of many clients, and must follow three rules:
+
+- `at` is in microseconds, on a clock that all clients share, such as the machine's.
+- Record values are unique within a topic.
+- An event is recorded after it has happened. The exceptions are `Produced`, `Ending` and the
+  `begun` time of a commit, which are recorded beforehand.
 """
 
 from __future__ import annotations
@@ -18,14 +22,14 @@ from typing import Any, NamedTuple
 
 
 class NamedPartition(NamedTuple):
-    """One partition of a topic, by name: within a history no topic is recreated."""
+    """One partition, by topic name. The name is enough because no topic is recreated in a history."""
 
     topic: str
     partition: int
 
 
 class Isolation(Enum):
-    """What a consumer asked to see (isolation.level)."""
+    """A consumer's `isolation.level`."""
 
     UNCOMMITTED = "read_uncommitted"
     COMMITTED = "read_committed"
@@ -48,7 +52,10 @@ class Produced(Event):
     value: str
     transaction: str | None = None
     once: bool = True
-    """Idempotent, or never repeated: it must not be in the log twice, and keeps its order."""
+    """Whether the send is idempotent or never retried.
+
+    If so, a duplicate or a reordering of the record is a violation.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +70,10 @@ class Acked(Event):
 
 @dataclass(frozen=True, slots=True)
 class Failed(Event):
-    """A send was definitively refused and nothing was appended. No response means no event."""
+    """A send was definitively refused, so nothing was appended.
+
+    Do not record this event for a send that got no response.
+    """
 
     topic: str
     value: str
@@ -94,21 +104,21 @@ class Ended(Event):
 
 @dataclass(frozen=True, slots=True)
 class Consumed(Event):
-    """Records of one partition were handed out."""
+    """A consumer received records of one partition."""
 
     topic: str
     partition: int
     records: tuple[tuple[int, str], ...]
-    """(offset, value)."""
+    """The records, as (offset, value) pairs."""
     group: str | None = None
     isolation: Isolation = Isolation.UNCOMMITTED
     transaction: str | None = None
-    """The transaction that consumes, when it is a read-process-write loop."""
+    """The transaction in which a read-process-write loop consumed the records, if any."""
 
 
 @dataclass(frozen=True, slots=True)
 class Assigned(Event):
-    """Partitions were given to a member, in addition to those it has."""
+    """Partitions were assigned to a member, in addition to those that it already has."""
 
     group: str
     partitions: tuple[NamedPartition, ...]
@@ -118,7 +128,7 @@ class Assigned(Event):
 
 @dataclass(frozen=True, slots=True)
 class Revoked(Event):
-    """A member gives partitions back."""
+    """A member gives up partitions in a rebalance, or because it leaves the group."""
 
     group: str
     partitions: tuple[NamedPartition, ...]
@@ -139,22 +149,22 @@ class Committed(Event):
     group: str
     begun: int
     offsets: tuple[tuple[str, int, int], ...]
-    """(topic, partition, next offset to read)."""
+    """The committed offsets, as (topic, partition, next offset to read)."""
     transaction: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Unanswered(Event):
-    """A commit got no answer: it may come into effect at any time from now on, or never."""
+    """An offset commit got no response. It may take effect at any later time, or never."""
 
     group: str
     offsets: tuple[tuple[str, int, int], ...]
-    """As those of `Committed`."""
+    """The offsets of the commit, as (topic, partition, next offset to read)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Crashed(Event):
-    """The client was killed: nothing that it had open will end."""
+    """The client was killed. It records no end for its open sends, transactions and assignments."""
 
 
 KINDS: dict[str, type[Event]] = {

@@ -19,31 +19,31 @@ from barnabas.testing.checkers.events import (
 
 
 class Item(NamedTuple):
-    """A value of a topic: what is sent once."""
+    """Identifies a record by its topic and its value, which is unique in that topic."""
 
     topic: str
     value: str
 
 
 class Spot(NamedTuple):
-    """Where a value is in a log."""
+    """The partition and offset of a record."""
 
     place: NamedPartition
     offset: int
 
 
 class Fate(Enum):
-    """How a transaction ended."""
+    """The outcome of a transaction. UNKNOWN means that a commit was requested and not confirmed."""
 
     OPEN = 0
-    """Its commit was never requested: no consumer of committed records may see any of it."""
+    """No commit was requested, so no `read_committed` consumer may see any of its records."""
     UNKNOWN = 1
     COMMITTED = 2
     ABORTED = 3
 
 
 class Facts:
-    """An index over a history, made in one pass. `events` are in the order of their time."""
+    """An index over a history, built in one pass. The attribute `events` is sorted by time."""
 
     def __init__(self, events: Iterable[Event]) -> None:
         self.events = sorted(events, key=lambda event: event.at)
@@ -52,12 +52,12 @@ class Facts:
         self.failed: set[Item] = set()
         self.reads: list[Consumed] = []
         self.spots: dict[Item, set[Spot]] = {}
-        """Every spot at which a value was acknowledged or read."""
+        """Every partition and offset at which each record was acknowledged or read."""
         self.members: dict[str, list[Item]] = {}
-        """What each transaction sent."""
+        """The records that each transaction sent."""
         self.fates: dict[str, Fate] = {}
         self.asked: dict[str, int] = {}
-        """When the commit of a transaction was first asked for."""
+        """The time at which each transaction's commit was first requested."""
         for event in self.events:
             self._take(event)
 
@@ -93,7 +93,11 @@ class Facts:
         return self.fates.get(transaction, Fate.OPEN)
 
     def due(self) -> set[Item]:
-        """What every reader must get: acknowledged, and committed if in a transaction."""
+        """Return the records that every reader must receive.
+
+        These are the acknowledged records outside transactions, and the records of committed
+        transactions that were not refused.
+        """
         due = {item for item in self.acked if item in self.sent}
         due = {item for item in due if self.sent[item].transaction is None}
         for transaction, items in self.members.items():

@@ -32,7 +32,7 @@ def check_flow(facts: Facts) -> list[Violation]:
 
 
 def strongly_connected(edges: Mapping[str, set[str]]) -> list[list[str]]:
-    """Tarjan's components of a graph, without recursion."""
+    """Return the strongly connected components of a graph, by Tarjan's algorithm without recursion."""
     index: dict[str, int] = {}
     low: dict[str, int] = {}
     stack: list[str] = []

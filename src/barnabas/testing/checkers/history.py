@@ -1,4 +1,8 @@
-"""The history of a produce/fetch workload, as its clients saw it."""
+"""The history of a produce/fetch workload, as its clients saw it.
+
+Power cuts divide a run into *eras*, which are numbered from 0. A power cut may lose unsynced
+records, so reads in different eras need to agree only in a synced topic.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ class Outcome(Enum):
     """No response, or an inconclusive one: the records may be in the log, now or later."""
     ACKED = 1
     REFUSED = 2
-    """An error that says that nothing was appended."""
+    """The response had an error which guarantees that nothing was appended."""
 
 
 class Guarantee(IntEnum):
@@ -36,9 +40,9 @@ class Guarantee(IntEnum):
 
     NOTHING = 0
     PROCESS = 1
-    """The end of the process (`kill -9`)."""
+    """The record must survive the death of the process (`kill -9`)."""
     POWER = 2
-    """A power cut."""
+    """The record must also survive a power cut."""
 
 
 @dataclass(slots=True)
@@ -50,20 +54,20 @@ class Send:
     values: tuple[bytes, ...]
     guarantee: Guarantee
     once: bool
-    """It must not be in the log twice: idempotent, or never repeated."""
+    """Whether the send is idempotent or never retried, so that a duplicate is a violation."""
     begun: int
-    """The logical time at which it began; see `History.tick`."""
+    """The logical time at which the send began. See `History.tick`."""
     era: int
     outcome: Outcome = Outcome.UNKNOWN
     base_offset: int = -1
     """The offset of the first value, once acknowledged; -1 with acks=0."""
     ended: int | None = None
     same_era: bool = True
-    """No power cut happened between the send and its acknowledgement."""
+    """Whether the send was acknowledged with no power cut since it began."""
 
 
 class BatchSpan(NamedTuple):
-    """The fields of a batch header."""
+    """The producer, first sequence, first offset and record count of one batch in the log."""
 
     producer_id: int
     producer_epoch: int
@@ -87,7 +91,7 @@ class Read:
     last_stable_offset: int
     log_start_offset: int
     records: list[tuple[int, bytes]]
-    """(offset, value), from `offset` on."""
+    """The records from `offset` on, as (offset, value) pairs."""
     out_of_range: bool = False
 
 
@@ -115,13 +119,13 @@ class History:
     reads: list[Read] = field(default_factory=list)
     contents: dict[Partition, Contents] = field(default_factory=dict)
     era: int = 0
-    """The number of power cuts so far. Each may lose unsynced records."""
+    """The current era, which is the number of power cuts so far. Each may lose unsynced records."""
     kills: list[int] = field(default_factory=list)
-    """The ticks at which the node's process was killed."""
+    """The logical times at which the node's process was killed."""
     synced: set[bytes] = field(default_factory=set)
-    """Topics whose consumers see only synced records, which survive a power cut."""
+    """The ids of the topics whose consumers see only synced records, which survive a power cut."""
     expiring: set[bytes] = field(default_factory=set)
-    """Topics with retention: their log start may rise."""
+    """The ids of the topics with retention, whose log start may rise."""
     now: int = 0
 
     def tick(self) -> int:
@@ -161,7 +165,11 @@ class History:
         sent.outcome, sent.ended = Outcome.REFUSED, self.tick()
 
     def comparable(self, topic_id: bytes, era: int, other: int) -> bool:
-        """Whether reads of `topic_id` in the eras `era` and `other` must agree."""
+        """Whether reads of `topic_id` in the eras `era` and `other` must agree.
+
+        An era is the time between two power cuts. Across eras, only reads of a synced topic must
+        agree.
+        """
         return era == other or topic_id in self.synced
 
     def is_whole(self, topic_id: bytes) -> bool:

@@ -1,4 +1,8 @@
-"""Partitions and their owners within a group: one at a time, in generations that only grow."""
+"""Checks that a group gives each partition one owner at a time, and that generations only rise.
+
+One overlap is legal. A member that was evicted from the group (a *zombie*) goes on using its
+partitions until it finds out, although the group has already reassigned them.
+"""
 
 from __future__ import annotations
 
@@ -18,28 +22,31 @@ from barnabas.testing.checkers.history import Violation
 
 
 class _Tenure(NamedTuple):
-    """A partition with one owner."""
+    """The period in which one member owned a partition."""
 
     client: str
     begun: int
     ended: float
     zombie: bool
-    """Its owner was evicted, and noticed that only later or was killed first."""
+    """Whether the owner was evicted and noticed only later, or was killed first."""
     generation: int | None
 
     def is_stale_beside(self, other: _Tenure) -> bool:
-        """Whether an evicted owner only took up again what a generation before `other`'s gave it."""
+        """Whether this owner is a zombie that acted late on an assignment older than `other`'s."""
         mine, theirs = self.generation, other.generation
         return self.zombie and mine is not None and theirs is not None and mine < theirs
 
 
 def check_ownership(events: list[Event]) -> list[Violation]:
-    """Find partitions with two owners, and generations that went back. `events` are sorted by time."""
+    """Find partitions with two owners, and generations that went back.
+
+    `events` must be sorted by time.
+    """
     return [*_in_generation(events), *_in_time(events)]
 
 
 def _in_generation(events: list[Event]) -> list[Violation]:
-    """A partition has one owner in each generation or epoch, and generations never go back."""
+    """Check that a partition has one owner in each generation, and that generations never fall."""
     found = []
     held: dict[tuple[str, str], set[NamedPartition]] = {}
     owners: dict[tuple[str, int, NamedPartition], str] = {}
@@ -79,15 +86,17 @@ def _release(
     client: str,
     places: Collection[NamedPartition],
 ) -> None:
-    """Release a client's partitions. Another may get them in the same generation: a restarted
-    static member does, without a rebalance.
+    """Forget that `client` owns the partitions `places`, in every generation.
+
+    Another client may then get them in the same generation. That happens when a static member
+    restarts, which needs no rebalance.
     """
     for key in [key for key, owner in owners.items() if owner == client and key[2] in places]:
         del owners[key]
 
 
 def _in_time(events: list[Event]) -> list[Violation]:
-    """A partition is reassigned only after its owner revoked it or was evicted."""
+    """Check that a partition is reassigned only after its owner revoked it or was evicted."""
     found = []
     for (_, place), tenures in _tenures(events).items():
         tenures.sort(key=lambda tenure: tenure.begun)
@@ -104,6 +113,11 @@ def _in_time(events: list[Event]) -> list[Violation]:
 
 
 def _tenures(events: list[Event]) -> dict[tuple[str, NamedPartition], list[_Tenure]]:
+    """Return the periods of ownership, by group and partition.
+
+    A member may revoke a partition before it learns that it had been evicted. So the periods that
+    it has ended stay in `unsure` until it proves that it is still a member.
+    """
     found: dict[tuple[str, NamedPartition], list[_Tenure]] = {}
     open_ones: dict[tuple[str, str, NamedPartition], Assigned] = {}
     unsure: dict[tuple[str, str], list[tuple[NamedPartition, int]]] = {}
@@ -118,7 +132,7 @@ def _tenures(events: list[Event]) -> dict[tuple[str, NamedPartition], list[_Tenu
             mine.append(_Tenure(client, begun.at, at, zombie, begun.generation))
 
     def is_member(group: str, client: str, generation: int | None) -> None:
-        """Record that the client is certainly a member, unless the generation is an old one."""
+        """Record proof that the client is still a member. An old generation proves nothing."""
         known = generations.get((group, client), -1)
         newest[group] = max(newest.get(group, -1), generation or 0)
         if generation is None or known < generation == newest[group]:
@@ -126,7 +140,7 @@ def _tenures(events: list[Event]) -> dict[tuple[str, NamedPartition], list[_Tenu
             generations[group, client] = known if generation is None else generation
 
     def evict(group: str, client: str) -> None:
-        """Record an eviction: what it revoked while its membership was unsure may have been lost."""
+        """Record an eviction. The client may already have been a zombie in its `unsure` periods."""
         for place, index in unsure.pop((group, client), ()):
             tenures = found[group, place]
             tenures[index] = tenures[index]._replace(zombie=True)

@@ -33,7 +33,7 @@ def check_reads(history: History) -> list[Violation]:
 
 
 def _one(history: History, read: Read) -> list[Violation]:
-    """A response has consecutive offsets, all below the high watermark."""
+    """Check that one response has consecutive offsets, all below the high watermark."""
     found: list[Violation] = []
     label = f"{read.reader} at {read.offset} of {read.partition}"
     start, stable, high = read.log_start_offset, read.last_stable_offset, read.high_watermark
@@ -53,7 +53,7 @@ def _one(history: History, read: Read) -> list[Violation]:
 
 
 def _repeatable(history: History, partition: Partition, reads: list[Read]) -> list[Violation]:
-    """Two reads of an offset see the same value."""
+    """Check that two reads of an offset see the same value."""
     found = []
     seen: dict[int, tuple[bytes, Read]] = {}
     for read in reads:
@@ -69,9 +69,10 @@ def _repeatable(history: History, partition: Partition, reads: list[Read]) -> li
 
 
 def _monotonic(history: History, partition: Partition, reads: list[Read]) -> list[Violation]:
-    """No reader sees the high watermark or the log start go back.
+    """Check that no reader sees the high watermark or the log start go back.
 
-    Records that retention has just deleted may reappear after a power cut or a kill.
+    The exception is that records which retention has just deleted may reappear after a power cut or
+    a kill.
     """
     found = []
     ends = sorted(reads, key=lambda read: read.ended)
@@ -116,7 +117,7 @@ def _expires(history: History, partition: Partition) -> bool:
 
 
 def _unsent(history: History, partition: Partition, reads: list[Read]) -> list[Violation]:
-    """No reader sees a record that was not sent yet."""
+    """Check that no reader sees a record that was not sent yet."""
     begun = {
         value: sent.begun
         for sent in history.sends

@@ -1,4 +1,4 @@
-"""A value that one client at a time changes, such as a topic's existence or a config."""
+"""Checks a value that one client at a time changes, such as a config or a topic's existence."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class Register(Generic[T]):
-    """Tracks the possible values of something after acknowledged and unanswered changes.
+    """Tracks which values a setting may have, given that some changes to it got no response.
 
     Args:
         name: The name used in violations.
@@ -33,11 +33,11 @@ class Register(Generic[T]):
         self._possible.add(value)
 
     def acknowledged(self, value: T) -> None:
-        """The change to `value` was acknowledged."""
+        """Record that the change to `value` was acknowledged. It becomes the only possible value."""
         self._possible = {value}
 
     def refused(self, before: set[T]) -> None:
-        """Record that a change was refused, and restore the values that were possible `before` it."""
+        """Record that a change was refused, and restore the values possible `before` it."""
         self._possible = before
 
     @property
@@ -46,7 +46,10 @@ class Register(Generic[T]):
         return set(self._possible)
 
     def observe(self, value: T) -> list[Violation]:
-        """Check a `value` read while no change was in flight. It becomes the only possible value."""
+        """Check a `value` that was read while no change was in flight.
+
+        It becomes the only possible value.
+        """
         possible, self._possible = self._possible, {value}
         if value in possible:
             return []

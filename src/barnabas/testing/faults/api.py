@@ -1,7 +1,7 @@
-"""Faults on demand: requests that a test broker refuses, drops or answers late, leaders that move.
+"""`Faults`: makes a test broker refuse, drop or delay requests, or move its leaders.
 
-A fault replaces the API's entries in the dispatch table, and restores them when it is used up: a
-broker without faults works as if this module did not exist.
+A fault replaces its API's entries in the listeners' dispatch tables, and restores them when it is
+used up. A broker without faults therefore runs no code of this module.
 """
 
 from __future__ import annotations
@@ -32,17 +32,20 @@ Table = dict[tuple[int, int], ApiRoute]
 Act = Callable[["_Fault", ApiRoute, Request], Payload | None]
 
 BY_PARTITION: Final = ("Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "DeleteRecords")
-"""APIs that are refused by partition: they all look for one in the same way."""
+"""The APIs that can fail for single partitions.
+
+Their handlers all look partitions up in `Broker.partitions`, which `views.py` replaces.
+"""
 SESSION_ERRORS: Final = (
     ErrorCode.FETCH_SESSION_ID_NOT_FOUND,
     ErrorCode.INVALID_FETCH_SESSION_EPOCH,
     ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
 )
-"""Of a Fetch as a whole."""
+"""The errors that apply to a whole Fetch request, not to its partitions."""
 
 
 class Call(Protocol):
-    """Runs a coroutine function on the node's loop, and waits for its result."""
+    """Runs a coroutine function on the node's event loop, and waits for its result."""
 
     def __call__(self, work: Callable[[Node], Coroutine[Any, Any, T]], /) -> T: ...
 
@@ -92,7 +95,7 @@ class Faults:
         if partitions is not None:
             raise ValueError(f"{api} does not fail by partition")
         if not can_refuse(found):
-            raise ValueError(f"answers of {api} have no place for an error of the request")
+            raise ValueError(f"{api} responses have no place for a request-level error code")
         self._put(found, partial(_refuse, found, error), times)
 
     def drop(self, api: str, *, times: int = 1) -> None:
@@ -100,7 +103,7 @@ class Faults:
         self._put(_api(api), _drop, times)
 
     def delay(self, api: str, seconds: float, *, times: int = 1) -> None:
-        """Execute the next `times` requests of `api` at once, but respond `seconds` later.
+        """Execute the next `times` requests of `api` immediately, but respond `seconds` later.
 
         The delay is in real time. Later requests on the same connection wait.
 
@@ -112,11 +115,11 @@ class Faults:
         self._put(_api(api), partial(self._delay, round(seconds * 1000)), times)
 
     def move_leader(self, topic: str, partition: int = 0) -> int:
-        """Move the leader of `partition` of `topic`, in a new epoch, and return the new leader's
-        id.
+        """Move the leadership of `partition` of `topic`, and return the new leader's id.
 
-        From the first move on, the broker also appears as a second node on another port. The
-        non-leader responds with NOT_LEADER_OR_FOLLOWER. Coordinators do not move.
+        Each move begins a new leader epoch. From the first move on, the broker also appears as a
+        second node on another port. The node that is not the leader responds with
+        NOT_LEADER_OR_FOLLOWER. Coordinators do not move.
 
         Raises:
             KafkaError: The partition does not exist.
@@ -159,7 +162,7 @@ class Faults:
         self._call(put)
 
     async def _add_second_node(self, node: Node) -> Leaders:
-        """Make the handlers see two nodes."""
+        """Open the second address and install handlers that see two nodes. Active faults stay."""
         from barnabas.testing.faults.leaders import Leaders
 
         leaders = Leaders(node)
@@ -196,7 +199,7 @@ class Faults:
             if chosen is not None and (topic, index) not in chosen:
                 return ErrorCode.NONE
             if not counted:
-                if fault.over:  # while this request waited
+                if fault.over:  # the fault ended while this request was waiting
                     return ErrorCode.NONE
                 counted = True
                 fault.spend()
@@ -215,7 +218,7 @@ class Faults:
 
 
 class _Fault:
-    """Replaces an API's dispatch entries until it is used up."""
+    """One active fault. It replaces an API's dispatch entries until `times` requests have hit it."""
 
     def __init__(self, api: Api, act: Act, times: int) -> None:
         self._api = api
@@ -225,11 +228,11 @@ class _Fault:
 
     @property
     def over(self) -> bool:
-        """Whether it is spent, or was ended."""
+        """Whether the fault is used up or was removed."""
         return not self._replaced
 
     def begin(self, listeners: Sequence[ListenerContext]) -> None:
-        """Replace the entries, unless the fault is used up."""
+        """Replace the API's dispatch entries in `listeners`, unless the fault is used up."""
         if not self._left:
             return
         for table in [each.table for each in listeners]:
@@ -246,7 +249,7 @@ class _Fault:
             self.end()
 
     def end(self) -> None:
-        """Restore the entries. Idempotent."""
+        """Restore the original dispatch entries. It is safe to call this twice."""
         for table, at, real, stand_in in self._replaced:
             real.count += stand_in.count
             table[at] = real

@@ -1,4 +1,4 @@
-"""Requests that are executed at once, with a delayed response."""
+"""Delays the response to a request that is executed immediately."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import ApiRoute
 
 Later = Callable[[Callable[[], None]], object]
-"""Runs a function after a while."""
+"""Schedules a function to run after the delay."""
 
 
 def answer_later(entry: ApiRoute, later: Later, request: Request) -> Payload | None:
-    """Let `entry` handle the request, and send its response `later`. Produce with acks=0 has none."""
+    """Let `entry` handle the request now, and use `later` to schedule its response.
+
+    A Produce with acks=0 has no response, so it is not delayed.
+    """
 
     def relay(payload: Payload | None) -> None:
         if payload is None:

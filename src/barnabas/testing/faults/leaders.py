@@ -1,7 +1,8 @@
-"""Leaders that move, for clients: the node has a second address, which it announces as another node.
+"""Lets clients see leaders move on a single node.
 
-Both serve the same logs. What a client asks at the address of the node that does not lead a partition
-is refused there, with the new leader and its epoch.
+The node opens a second address, and announces it in its metadata as another node. Both addresses
+serve the same logs. A request for a partition that goes to the address of the non-leader is
+refused, and the response names the new leader and its epoch.
 """
 
 from __future__ import annotations
@@ -27,14 +28,14 @@ LISTENER: Final = "SECOND"
 
 
 class Leaders:
-    """The partition leaders that clients see. Used on the node's loop."""
+    """The partition leaders as clients see them. Use it only on the node's event loop."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._own = node.broker.node_id
         self._other = self._own + 1
         self._port = 0
-        #: Leader and epoch by topic id and partition, of those that have moved.
+        #: The leader and epoch of each partition that has moved, by topic id and partition.
         self._moved: dict[tuple[bytes, int], tuple[int, int]] = {}
         self._seen: MetadataImage | None = None
         self._client_image: MetadataImage | None = None
@@ -46,15 +47,16 @@ class Leaders:
         self._port = context.socket.address[1]
 
     def seat(self, node_id: int) -> Broker:
-        """The broker as the handlers of one of the two nodes see it."""
+        """Return the view of the broker that the handlers of the node `node_id` use."""
         return cast(Broker, _Seat(self._node.broker, self, node_id))
 
     def seat_handlers(self, context: ListenerContext) -> None:
-        """Make this node's own listener serve as one of the two nodes."""
+        """Replace an existing listener's handlers with those of the first of the two nodes."""
         if context.controller or context.name == LISTENER:
             return
         for connection in list(context.connections):
-            if connection.parked is not None:  # it would wait at a node that is alone
+            # End a waiting fetch. It belongs to the old handlers, which know only one node.
+            if connection.parked is not None:
                 connection.parked.hurry()
         table = build_table(self.seat(self._own), controller=False)
         for at, entry in table.items():
@@ -62,11 +64,14 @@ class Leaders:
         context.table.update(table)
 
     def at(self, listener: str) -> Broker:
-        """The same, by the name of a listener."""
+        """Return the view of the broker for requests that arrive on the listener with this name."""
         return self.seat(self._other if listener == LISTENER else self._own)
 
     async def move(self, topic: str, index: int) -> int:
-        """Let the other node lead; returns its id. Raises `KafkaError`."""
+        """Move a partition to the node that does not lead it, and return that node's id.
+
+        Raises `KafkaError` if the partition does not exist.
+        """
         broker = self._node.broker
         found = broker.image.topics.by_name.get(topic)
         partition = None if found is None else found.partitions.get(index)
@@ -98,13 +103,13 @@ class Leaders:
     # -- metadata for clients --
 
     def leader(self, topic: str, index: int) -> int | None:
-        """The node that leads a partition; `None` when there is no such partition."""
+        """The id of the partition's leader, or None if there is no such partition."""
         partition = self.image.topics.partition(topic, index)
         return None if partition is None else partition.leader
 
     @property
     def image(self) -> MetadataImage:
-        """The metadata with both nodes, while something has moved."""
+        """The metadata image for clients. It shows the second node only while a leader is moved."""
         real = self._node.broker.image
         if self._client_image is None or self._seen is not real:
             self._seen, self._client_image = real, self._picture(real) if self._moved else real
@@ -128,7 +133,11 @@ class Leaders:
     def _registrations(
         self, own: BrokerRegistration
     ) -> tuple[BrokerRegistration, BrokerRegistration]:
-        """Each node is reached at its address, whichever listener a client asks."""
+        """Return the registrations of the two nodes.
+
+        Each has an endpoint for the second listener too, so a client learns both addresses
+        whichever listener it uses.
+        """
         (one, *_) = own.endpoints
         first = own._replace(endpoints=(*own.endpoints, one._replace(name=LISTENER)))
         endpoints = tuple(each._replace(port=self._port) for each in first.endpoints)
@@ -146,7 +155,7 @@ class Leaders:
 
 
 class _Seat(View):
-    """`Broker` for the handlers of one of the two nodes."""
+    """The `Broker` that one of the two nodes' handlers see. It refuses the other's partitions."""
 
     def __init__(self, broker: Broker, leaders: Leaders, node_id: int) -> None:
         super().__init__(broker, self._refuse)
@@ -155,15 +164,15 @@ class _Seat(View):
 
     @property
     def image(self) -> MetadataImage:
-        """See `Broker.image`."""
+        """The metadata image with the moved leaders."""
         return self._leaders.image
 
     def nodes(self, client: Connection, *, include_fenced: bool = False) -> list[NodeAddress]:
-        """See `Broker.nodes`."""
+        """Run `Broker.nodes` on this view, so that it can list the second node."""
         return Broker.nodes(cast(Broker, self), client, include_fenced=include_fenced)
 
     def nodes_to_list(self, client: Connection) -> list[NodeAddress]:
-        """See `Broker.nodes_to_list`."""
+        """Run `Broker.nodes_to_list` on this view, so that it can list the second node."""
         return Broker.nodes_to_list(cast(Broker, self), client)
 
     def _refuse(self, topic: str, index: int) -> ErrorCode:

@@ -1,4 +1,8 @@
-"""Builds error responses: with a top-level error if there is such a field, else one per item."""
+"""Builds error responses.
+
+The error goes in the response's top-level `error_code` if it has one. Otherwise it is repeated for
+each item of the request, such as each topic or group.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +34,15 @@ ITEMS: Final[Mapping[str, Mapping[str, str]]] = {
     "OffsetFetch": {"topics": "topics", "groups": "groups"},
     "TxnOffsetCommit": {"topics": "topics"},
 }
-"""By API: the lists of its requests, and where its answers list the same items."""
+"""For each API, maps a list field of the request to the response field for the same items."""
 _NAMES: Final = (
     *("name", "topic", "group_id", "transactional_id", "key", "partition_index", "partition_id"),
     *("topic_id", "resource_type", "resource_name"),
 )
-"""The fields that identify an item. One that is asked for by a plain value has one of the first."""
+"""The fields that identify an item, which are copied from the request to the response.
+
+If the request names an item by a plain value, it goes in the first of these that the response has.
+"""
 _CODES: Final = ("error_code", "partition_error_code")
 _PARTITIONS: Final = ("partitions", "partition_indexes")
 
@@ -46,7 +53,7 @@ def can_refuse(api: Api) -> bool:
 
 
 def refusal(api: Api, version: int, request: Message, error: ErrorCode) -> Message:
-    """The response in which every item of `request` has `error`."""
+    """Build the response that refuses `request` with `error`, at the top level or for every item."""
     answer = api.response()
     for field in api.response.FIELDS:
         if field.name == "error_code" and field.versions[0] <= version <= field.versions[1]:
@@ -60,7 +67,10 @@ def refusal(api: Api, version: int, request: Message, error: ErrorCode) -> Messa
 
 
 def _refused(field: Field, asked: object, error: ErrorCode) -> Message:
-    """An element of `field`, for an element of the request: a struct, or a plain value."""
+    """Build the element of the response's list `field` that refuses the item `asked`.
+
+    `asked` is an element of the request, either a struct or a plain value.
+    """
     assert field.struct is not None
     item = field.struct()
     known = {each.name: each for each in field.struct.FIELDS}
@@ -70,7 +80,7 @@ def _refused(field: Field, asked: object, error: ErrorCode) -> Message:
     else:
         for name in names:
             value = getattr(asked, name, None)
-            if value is not None:  # a request by id has no name
+            if value is not None:  # the name is None if the request gives an id
                 setattr(item, name, value)
     code = next((name for name in _CODES if name in known), None)
     if code is not None:

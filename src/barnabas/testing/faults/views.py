@@ -1,4 +1,4 @@
-"""A modified view of a broker, on which the unchanged handlers run."""
+"""A view of a broker that refuses some partitions. The real request handlers run on it."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
 
 Refuse = Callable[[str, int], ErrorCode]
-"""Why a partition, by topic and number, is not served; NONE when it is."""
+"""Takes a topic and a partition, and returns the error to refuse it with, or NONE to serve it."""
 
 
 class View:
-    """`Broker` with other partitions; all else is the node's."""
+    """Stands in for `Broker`. It replaces `partitions`, and forwards every other attribute."""
 
     def __init__(self, broker: Broker, refuse: Refuse) -> None:
         self._broker = broker
@@ -28,7 +28,7 @@ class View:
 
 
 def view(broker: Broker, refuse: Refuse) -> Broker:
-    """The node, without the partitions that are refused."""
+    """Return a view of `broker` that does not serve the partitions for which `refuse` has an error."""
     return cast("Broker", View(broker, refuse))
 
 
@@ -38,17 +38,17 @@ class _RefusingPartitions:
     def __init__(self, partitions: Partitions, refuse: Refuse) -> None:
         self._partitions = partitions
         self._refuse = refuse
-        #: Empty, so that every lookup goes through `get`.
+        #: This stays empty, so that every lookup goes through `get`.
         self.by_topic: dict[str, dict[int, HostedPartition]] = {}
 
     def get(self, topic: str, index: int) -> Found:
-        """See `Partitions.get`."""
+        """Return the injected error, if any, and otherwise the result of `Partitions.get`."""
         return self._refuse(topic, index) or self._partitions.get(topic, index)
 
     async def open(self, topic: str, index: int) -> HostedPartition | ErrorCode:
-        """See `Partitions.open`."""
+        """Return the injected error, if any, and otherwise the result of `Partitions.open`."""
         return self._refuse(topic, index) or await self._partitions.open(topic, index)
 
     def opened(self, topic: str, index: int) -> HostedPartition | None:
-        """See `Partitions.opened`."""
+        """Return None for a refused partition, and otherwise the result of `Partitions.opened`."""
         return None if self._refuse(topic, index) else self._partitions.opened(topic, index)

@@ -1,4 +1,21 @@
-"""What a power loss may leave of pending operations."""
+"""Decides what a power loss leaves of the operations that were not synced.
+
+`disk_model.py` keeps those operations in *pending* lists. Each pending write has one of four
+outcomes (`Fate`), independently of all others:
+
+| outcome | what the file has afterwards                                                     |
+|---------|----------------------------------------------------------------------------------|
+| LOST    | nothing of the write                                                             |
+| APPLIED | all of the write                                                                 |
+| TORN    | only the part before a sector boundary, or only the part after it                |
+| ZEROED  | the new length, but none of the bytes, so that the added space reads as zeros    |
+
+A truncation or a change of names is either lost or applied. A file's operations may also reach the
+disk in any order. Changes of names keep their order, but any subset of them may survive.
+
+There are two ways to choose. `contents_after` and `names_after` list all possibilities up to a
+limit, for `crashes.py`. The `random_` functions draw one, for `SimDisk.power_loss`.
+"""
 
 from __future__ import annotations
 
@@ -11,22 +28,26 @@ from typing import NamedTuple
 from barnabas.testing.sim.disk_model import DiskModel, FileNode, FileOp, NameOp, Write, apply_op
 
 SECTOR = 512
-"""A device writes this much or nothing of it (bytes, aligned in the file)."""
+"""The bytes that a device writes atomically. Sectors are aligned to the start of the file."""
 
 
 class Fate(IntEnum):
-    """What became of one operation."""
+    """What a power loss does to one pending operation."""
 
     LOST = 0
     APPLIED = 1
     TORN = 2
-    """Some of its sectors only."""
+    """Only some of the write's sectors reached the disk."""
     ZEROED = 3
-    """The new length without the bytes."""
+    """The file's new length reached the disk, but none of the written bytes did."""
 
 
 class Outcome(NamedTuple):
-    """A fate; for TORN the surviving range, and whether the new length survived too."""
+    """The effect of a power loss on one operation.
+
+    For a TORN write, `start` and `end` give the part of its data that survived. `full_length` says
+    whether the file also has the length that the complete write would give it.
+    """
 
     fate: Fate
     start: int = 0
@@ -40,7 +61,10 @@ ZEROED = Outcome(Fate.ZEROED)
 
 
 def outcomes(op: FileOp, *, max_tears: int) -> list[Outcome]:
-    """Every fate of `op`; tears at each sector bound, at most `max_tears` bounds spread evenly."""
+    """List the possible outcomes of `op`.
+
+    A write is torn at `max_tears` sector boundaries at most, which are spread evenly over it.
+    """
     if not isinstance(op, Write) or not op.data:
         return [LOST, APPLIED]
     found = [LOST, APPLIED, ZEROED]
@@ -52,12 +76,12 @@ def outcomes(op: FileOp, *, max_tears: int) -> list[Outcome]:
 
 
 def sector_bounds(op: Write) -> range:
-    """Offsets inside the data where a sector of the file begins."""
+    """Return the offsets inside the write's data at which a new sector of the file begins."""
     return range(-op.position % SECTOR or SECTOR, len(op.data), SECTOR)
 
 
 def spread(bounds: range, limit: int) -> Iterable[int]:
-    """At most `limit` of `bounds`, first and last among them."""
+    """Pick at most `limit` evenly spaced `bounds`, including the first and, if possible, the last."""
     count = len(bounds)
     if count <= limit:
         return bounds
@@ -67,7 +91,7 @@ def spread(bounds: range, limit: int) -> Iterable[int]:
 
 
 def apply_outcome(content: bytearray, op: FileOp, outcome: Outcome) -> None:
-    """Do to `content` what is left of `op`."""
+    """Apply to `content` the part of `op` that survives under `outcome`."""
     fate = outcome.fate
     if fate == Fate.APPLIED:
         apply_op(content, op)
@@ -83,7 +107,7 @@ def apply_outcome(content: bytearray, op: FileOp, outcome: Outcome) -> None:
 
 
 def conflict(ops: Sequence[FileOp]) -> bool:
-    """Whether the order of `ops` matters: overlapping writes, or a cut among several."""
+    """Whether the order of `ops` matters, because writes overlap or one of them is a truncation."""
     if len(ops) < 2:
         return False
     spans = []
@@ -98,11 +122,13 @@ def conflict(ops: Sequence[FileOp]) -> bool:
 def contents_after(
     node: FileNode, *, limit: int, max_tears: int, random: Random
 ) -> tuple[list[bytes], bool]:
-    """(distinct contents that a power loss may leave of a file, whether that is all of them).
+    """Return the distinct contents that a power loss may leave in a file, and whether that is all.
 
-    Exhaustive over fates, and over orders where order matters, while that stays below `limit`
-    combinations; else `limit` seeded ones. The first is all lost, the second (when it differs)
-    all applied.
+    Every combination of outcomes is tried, in every order if the order matters. If there are more
+    than `limit` combinations, `limit` random ones are tried instead.
+
+    The first content has lost every pending operation. The second has applied them all, unless that
+    gives the same bytes.
     """
     ops = node.pending
     found: dict[bytes, None] = {bytes(node.durable): None}
@@ -136,11 +162,16 @@ def _content(node: FileNode, order: Iterable[int], picked: Sequence[Outcome]) ->
 
 
 def random_content(node: FileNode, random: Random) -> bytes:
-    """One content that a power loss may leave, drawn from several kinds of disaster."""
+    """Draw one content that a power loss may leave in a file.
+
+    Four kinds of failure are equally likely: a prefix of the operations survives, each one is
+    either lost or applied, each has any outcome, or each has any outcome and they are also
+    reordered.
+    """
     ops = node.pending
     order: Sequence[int] = range(len(ops))
     kind = random.randrange(4)
-    if kind == 0:  # a prefix reached the disk, and the next one was in flight
+    if kind == 0:  # a prefix reached the disk, and the next operation was in flight
         reached = random.randrange(len(ops) + 1)
         picked = [APPLIED] * reached + [LOST] * (len(ops) - reached)
         if reached < len(ops):
@@ -155,7 +186,7 @@ def random_content(node: FileNode, random: Random) -> bytes:
 
 
 def random_outcome(op: FileOp, random: Random) -> Outcome:
-    """One fate of `op`."""
+    """Draw one outcome for `op`."""
     kind = random.randrange(4)
     if kind == Fate.LOST:
         return LOST
@@ -173,9 +204,10 @@ def random_outcome(op: FileOp, random: Random) -> Outcome:
 def names_after(
     names: Sequence[NameOp], *, limit: int, random: Random
 ) -> tuple[list[tuple[NameOp, ...]], bool]:
-    """(surviving subsets of pending name changes in program order, whether that is all).
+    """Return the subsets of `names` that may survive a power loss, and whether that is all of them.
 
-    The first is none of them, the second (if there is one) all of them.
+    Each subset keeps the original order. If there are more than `limit` subsets, they are sampled.
+    The first subset is empty, and the second (if there is one) has all the changes.
     """
     if 2 ** len(names) <= limit:
         return list(_subsets(names)), True
@@ -194,14 +226,18 @@ def _subsets(names: Sequence[NameOp]) -> Iterator[tuple[NameOp, ...]]:
 
 
 def random_names(names: Sequence[NameOp], random: Random) -> tuple[NameOp, ...]:
-    """One surviving subset: usually a prefix, as journals leave it, or any."""
+    """Draw the changes of names that survive a power loss.
+
+    Half of the time they are a prefix, as on a journalling file system. Otherwise they are any
+    subset.
+    """
     if random.randrange(2):
         return tuple(names[: random.randrange(len(names) + 1)])
     return tuple(op for op in names if random.randrange(2))
 
 
 def random_image(model: DiskModel, random: Random) -> DiskModel:
-    """The disk after a power loss drawn by `random`."""
+    """Draw one state in which a power loss may leave the disk."""
     contents = {
         number: random_content(node, random) for number, node in model.files.items() if node.pending
     }

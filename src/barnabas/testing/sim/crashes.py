@@ -1,4 +1,13 @@
-"""Every disk that a power loss may leave behind, for a recorded run."""
+"""Enumerates the states in which a crash during a recorded run could leave the disk.
+
+A test runs its code once on a `SimDisk` that records a `History`. Whenever the code promises
+something, such as by acknowledging a record, the test adds a *mark* to the history. This module
+then replays the history, and yields a `CrashImage` for each possible disk at each crash point. The
+test recovers from each image, and checks that the promises in its `marks` were kept.
+
+`enumerate_crashes` covers power losses, with the outcomes that `crash_choice.py` describes.
+`enumerate_kills` covers `kill -9`, which loses no write.
+"""
 
 from __future__ import annotations
 
@@ -14,27 +23,30 @@ from barnabas.testing.sim.history import DirSynced, FileSynced, History, Mark, r
 
 @dataclass(frozen=True, slots=True)
 class CrashImage:
-    """One possible disk. `model` belongs to the receiver: `SimDisk(model=image.model)`."""
+    """One state in which a crash may leave the disk.
+
+    The caller may change `model`, for example by using it in `SimDisk(model=image.model)`.
+    """
 
     point: int
-    """The crash came before this event of the history."""
+    """The index of the history's event that the crash came just before."""
     marks: tuple[object, ...]
-    """Promises made until then."""
+    """The labels of the marks (promises) that the history has before the crash."""
     model: DiskModel
     exhaustive: bool
-    """Whether all images of this point are enumerated, or a seeded sample."""
+    """True if all images of this crash point are enumerated, and False if they are only sampled."""
 
 
 @dataclass(frozen=True, slots=True)
 class CrashLimits:
-    """Bounds of the enumeration at one crash point."""
+    """Limits on how many disks are tried at one crash point."""
 
     images: int = 4096
-    """More combinations than this are sampled."""
+    """The most disk images for one crash point. If there are more, this many are sampled."""
     contents: int = 512
-    """The same for the contents of one file."""
+    """The most combinations of outcomes for one file. If there are more, this many are sampled."""
     tears: int = 3
-    """Sector bounds at which one write is torn."""
+    """The most sector boundaries at which one write is torn."""
 
 
 def enumerate_crashes(
@@ -44,11 +56,12 @@ def enumerate_crashes(
     seed: int = 0,
     every_event: bool = False,
 ) -> Iterator[CrashImage]:
-    """All disks that a power loss during the run may leave; sampled beyond `limits`.
+    """Yield every disk that a power loss during the run may leave, or a sample beyond `limits`.
 
-    Without `every_event` crashes are tried before each sync, and at the end. That covers the
-    instants between, when the check is of the form "what was promised is there": what is pending
-    only grows until a sync, and so do the promises.
+    By default, crashes are tried only just before each sync that has an effect, and at the end.
+    That is enough for a check of the form "everything that was promised is there". Between two
+    syncs both the pending operations and the promises only grow, so the last instant is the worst.
+    With `every_event`, a crash is tried before every event.
     """
     random = Random(seed)
     model = history.base.copy()
@@ -63,9 +76,10 @@ def enumerate_crashes(
 
 
 def enumerate_kills(history: History) -> Iterator[CrashImage]:
-    """The disk as the next process finds it after `kill -9` before each event, and at the end.
+    """Yield the disk that `kill -9` leaves before each event, and at the end.
 
-    The page cache survives, so there is one image per point; writes cut short are not tried.
+    The page cache survives a kill, so each crash point has one image. Kills in the middle of a
+    write are not tried.
     """
     model = history.base.copy()
     marks: tuple[object, ...] = ()
@@ -78,6 +92,7 @@ def enumerate_kills(history: History) -> Iterator[CrashImage]:
 
 
 def _hardens(model: DiskModel, event: object) -> bool:
+    """Whether `event` is a sync that makes at least one pending operation durable."""
     if isinstance(event, FileSynced):
         file = model.files.get(event.node)
         return file is not None and bool(file.pending)
@@ -108,7 +123,8 @@ def _images_at(
                 yield CrashImage(point, marks, image, exhaustive)
         return
     for i in range(limits.images):
-        # the first two: nothing pending survived, all of it did (see `contents_after`)
+        # The first sample loses all pending operations, and the second keeps them all. See the
+        # order of the results of `contents_after` and `names_after`.
         kept = names[i] if i < 2 and len(names) > 1 else random.choice(names)
         picked = tuple(
             found[i] if i < 2 and len(found) > 1 else random.choice(found) for found in contents

@@ -1,4 +1,31 @@
-"""A simulated disk: implements `ports.Disk` in memory, with faults and crashes."""
+"""`SimDisk`: a `ports.Disk` in memory, with faults, latency and crashes.
+
+`disk_model.py` holds the data, and tracks which changes are *pending* (not yet durable). This
+module adds the system calls. Each operation may hit a crash point, takes virtual time, may fail
+(see `disk_faults.py`), and is recorded if a history is being kept.
+
+The disk is either running or dead (`_dead`). It dies when it reaches the crash point set by
+`crash_at`, and operations then raise `SimulatedCrash`. Any of these calls restarts it, whether it
+is dead or not:
+
+| call            | imitates             | pending changes                               |
+|-----------------|----------------------|-----------------------------------------------|
+| `kill`          | `kill -9`            | stay pending, since the page cache survives   |
+| `power_loss`    | a power cut          | are lost, applied, torn or zeroed at random   |
+| `lose_unsynced` | the worst power cut  | are all lost                                  |
+| `restore`       | a return to the past | are those of the snapshot                     |
+
+A restart increases `generation`, which invalidates every open file. It also releases all locks,
+clears the crash point and ends the history.
+
+A failed sync behaves as on Linux. The file's dirty pages are marked clean, although only a random
+part of them reached the disk. Readers still see the data, even after `kill`, and no later sync
+writes it. The loss shows only after `evict` or a power loss. This catches code that retries a
+failed sync and trusts the result.
+
+Operations return immediately. Each adds its duration to `elapsed_us`, and `SimExecutor` delays the
+job's result by that much.
+"""
 
 from __future__ import annotations
 
@@ -35,25 +62,30 @@ from barnabas.testing.sim.history import (
 )
 
 LATENCY_US = {"sync": 800, "sync_dir": 800, "read": 20, "write": 20}
-"""Usual time of an operation; what is not named takes OTHER_LATENCY_US."""
+"""The usual duration of each kind of operation. Other kinds take `OTHER_LATENCY_US`."""
 OTHER_LATENCY_US = 50
 LONGEST_STALL_US = 15_000_000
-"""All syncs of one job together stall no longer."""
+"""The longest that the stalled syncs of one executor job can take in total."""
 BLOCK_BYTES = 512
-"""A file that may not grow still fills its last block, so writes are torn."""
+"""The size of a block.
+
+A file that may not grow can still fill its last block, so a failing write may be partial.
+"""
 ENDLESS = 1 << 40
-"""Size of a disk without a capacity."""
+"""The size that `usage` reports for a disk without a `capacity`."""
 
 
 class SimDisk:
-    """One volume. `random` decides what is left to chance; `now_ms` dates the files.
+    """One simulated volume.
 
-    Crash points: every changing operation (create, write, truncate, sync, rename, unlink, mkdir,
-    sync_dir) is numbered from 1 in `op_count`; `crash_at(n)` makes the n-th raise
-    `SimulatedCrash`, as does everything after it, until `power_loss` or `kill`.
+    `random` makes all random choices, and `now_ms` gives the modification times of files.
 
-    With `windows_rules` it refuses to rename, replace or delete a file that is open, and to rename a
-    directory above one. Those are the strictest rules that Microsoft documents.
+    `op_count` numbers the changing operations from 1. These are create, write, truncate, sync,
+    rename, unlink, mkdir and sync_dir. `crash_at(n)` makes the n-th raise `SimulatedCrash`, and
+    later operations too, until `power_loss` or `kill` is called.
+
+    With `windows_rules`, the disk refuses to rename, replace or delete an open file, and to rename
+    a directory that contains one. Those are the strictest rules that Microsoft documents.
     """
 
     reserved_names: frozenset[str] = frozenset()
@@ -73,16 +105,17 @@ class SimDisk:
         self.faults = DiskFaults()
         self.op_count = 0
         self.elapsed_us = 0
-        """Time that operations would have taken; the executor reads and clears it."""
+        """The time that the operations would have taken. The executor resets it for each job."""
         self.generation = 0
-        """Grows at every crash; files opened before it are dead."""
+        """Increases at every restart. Files that were opened in an earlier generation are unusable.
+        """
         self.observer: Callable[[str, str], None] | None = None
         """Called with (kind, path) of every operation, for the trace."""
         self.on_dead: Callable[[], None] = lambda: None
         """Called when a crash point is reached."""
         self.windows_rules = False
         self.handles: Counter[int] = Counter()
-        """How often each file is open."""
+        """The number of open handles of each file, by node number."""
         self._locked: dict[int, object] = {}
         self._unreported: set[int] = set()
         self._dead = False
@@ -110,7 +143,7 @@ class SimDisk:
         return SimFile(self, number, self.model.files[number], path)
 
     def exists(self, path: str) -> bool:
-        """Whether a file or directory is there."""
+        """Whether `path` is an existing file or directory."""
         return self._find(path) is not None
 
     def is_dir(self, path: str) -> bool:
@@ -124,7 +157,7 @@ class SimDisk:
         return sorted(self.model.dirs[self._directory(path)].entries)
 
     def make_dirs(self, path: str) -> None:
-        """Create a directory and its parents; harmless when present."""
+        """Create a directory and its parents, unless they exist."""
         done = ""
         for part in path.strip("/").split("/"):
             done = f"{done}/{part}"
@@ -139,7 +172,10 @@ class SimDisk:
                 raise failure(errno.EEXIST if done == path else errno.ENOTDIR, done)
 
     def rename(self, source: str, target: str) -> None:
-        """Atomic rename that replaces `target`; durable only after `sync_dir` of the parent."""
+        """Rename atomically, replacing `target`.
+
+        The rename is durable only after `sync_dir` of the target's parent.
+        """
         node = self._existing(source)
         source_dir, source_name = self.model.find_parent(source)
         target_dir, target_name = self.model.find_parent(target)
@@ -159,11 +195,11 @@ class SimDisk:
         self.end()
 
     def unlink(self, path: str) -> None:
-        """Remove a file; harmless when absent."""
+        """Remove a file, if it exists."""
         number = self.model.find(path)
         if number is None:
             with suppress(FileNotFoundError):
-                self.model.find_parent(path)  # raises where a file stands in place of a directory
+                self.model.find_parent(path)  # raises ENOTDIR if the parent is a file
             return
         if number in self.model.dirs:
             raise failure(errno.EISDIR, path)
@@ -171,7 +207,7 @@ class SimDisk:
         self._remove_name("unlink", path, number)
 
     def remove_tree(self, path: str) -> None:
-        """Remove a directory and all below it; harmless when absent."""
+        """Remove a directory and its contents, if it exists."""
         number = self.model.find(path)
         if number is None:
             return
@@ -186,7 +222,7 @@ class SimDisk:
         self._remove_name("unlink", path, number)
 
     def sync_dir(self, path: str) -> None:
-        """fsync of the directory itself (names, not contents)."""
+        """Make the changes to a directory's entries durable. The files' contents are not synced."""
         number = self._directory(path)
         self.begin("sync_dir", path)
         self.model.sync_dir(number)
@@ -194,7 +230,7 @@ class SimDisk:
         self.end()
 
     def sync_files(self, files: Sequence[File]) -> None:
-        """Make the contents of all `files` durable, in any order; raises the first error."""
+        """Sync all `files` in a random order, and then raise the first error, if any."""
         order = list(cast(Sequence[SimFile], files))
         for file in order:
             file.check_not_failed()
@@ -223,9 +259,10 @@ class SimDisk:
         self._dated(self._existing(path)).modified_ms = when_ms
 
     def lock(self, path: str) -> Callable[[], None]:
-        """Take the lock on `path` (created if absent); returns the release.
+        """Lock the file `path`, and return a function that releases the lock.
 
-        Raises BlockingIOError when it is held. A crash releases it.
+        The file is created if necessary. Raises `BlockingIOError` if the lock is already held. A
+        crash releases the lock.
         """
         file = self.open(path, create=True)
         token = object()
@@ -241,27 +278,27 @@ class SimDisk:
         return release
 
     def file_id(self, path: str) -> tuple[int, int]:
-        """(device, inode) of a file: a copy has others, and a link has the same."""
+        """Return a file's (device, inode) pair. A copy of the file has a different pair."""
         return 0, self._existing(path)
 
     def inode_generation(self, path: str) -> int:
-        """This disk keeps none."""
+        """Return 0, because this disk has no inode generations."""
         self._existing(path)
         return 0
 
     def changed_ns(self, path: str) -> int:
-        """This disk keeps no ctime."""
+        """Return 0, because this disk keeps no ctime."""
         self._existing(path)
         return 0
 
     def usage(self, path: str) -> tuple[int, int]:
-        """(total, usable) bytes of the volume."""
+        """Return the total and the usable bytes of the volume."""
         self._existing(path)
         total = ENDLESS if self.capacity is None else self.capacity
         return (total, max(0, total - self.model.used_bytes()))
 
     def free_inodes(self, path: str) -> int:
-        """None while they have run out, else no limit."""
+        """Return 0 while inodes are exhausted, and otherwise -1, which means no limit."""
         self._existing(path)
         if self.faults.lacks("list"):
             raise failure(self.faults.exhausted, path)
@@ -277,43 +314,44 @@ class SimDisk:
     # -- crashes ----------------------------------------------------------------------------
 
     def crash_at(self, op: int, *, after: bool = False) -> None:
-        """Stop the machine at the `op`-th changing operation from the disk's start.
+        """Crash at the `op`-th changing operation, counted from the creation of the disk.
 
-        Before it takes effect, or right after: the caller never learns that it was done.
+        By default the operation has no effect. With `after` it takes effect first, but its caller
+        never learns that.
         """
         self._crash_before = None if after else op
         self._crash_after = op if after else None
 
     def power_loss(self, image: DiskModel | None = None) -> None:
-        """The page cache is gone: what was pending is lost, applied, torn or zeroed, by chance.
+        """Simulate a power cut. Each pending operation is lost, applied, torn or zeroed at random.
 
-        `image` (from `enumerate_crashes`) decides it instead.
+        If `image` is given (see `enumerate_crashes`), the disk takes that state instead.
         """
         self.model = random_image(self.model, self.random) if image is None else image
         self._unreported.clear()
         self._restarted()
 
     def lose_unsynced(self) -> None:
-        """The worst power loss: nothing is left of what was not synced."""
+        """Simulate the worst power cut, which loses everything that was not synced."""
         durable = {number: bytes(node.durable) for number, node in self.model.files.items()}
         self.power_loss(self.model.image(durable, ()))
 
     def kill(self) -> None:
-        """The process died, the machine did not: the page cache stays, handles and locks do not."""
+        """Simulate `kill -9`. The page cache survives, but open files and locks do not."""
         self._restarted()
 
     def snapshot(self) -> DiskModel:
-        """The whole state, pending operations included."""
+        """Return a copy of the disk's state, including the pending operations."""
         return self.model.copy()
 
     def restore(self, state: DiskModel) -> None:
-        """Go back to a snapshot (which stays usable); open files die, locks are released."""
+        """Go back to a snapshot, which can be used again. Open files and locks are invalidated."""
         self.model = state.copy()
         self._unreported.clear()
         self._restarted()
 
     def start_history(self) -> History:
-        """Record every change from now on."""
+        """Start to record every change, and return the history that receives them."""
         self._history = History(self.model.copy())
         return self._history
 
@@ -329,7 +367,7 @@ class SimDisk:
         node.pending.clear()
 
     def flip_bit(self, path: str, position: int, bit: int) -> None:
-        """Invert one bit."""
+        """Invert one bit of the byte at `position` of a file, durably."""
 
         def flip(content: bytearray) -> None:
             content[position] ^= 1 << bit
@@ -337,20 +375,26 @@ class SimDisk:
         self.damage(path, flip)
 
     def evict(self) -> None:
-        """Drop clean pages, so that what a failed sync lost is seen to be lost."""
+        """Drop all clean pages from the cache, so that readers see what a failed sync has lost."""
         for node in self.model.files.values():
             node.evict()
 
     def fail_writeback(self, path: str) -> None:
-        """The kernel fails to write a file's dirty pages in the background. They become clean, and only
-        the next sync of that file reports it, whichever process asks."""
+        """Simulate the kernel's failure to write a file's dirty pages in the background.
+
+        The pages are marked clean. Only the next sync of the file reports the error, whichever
+        process makes it.
+        """
         self._unreported.add(self._existing(path))
         self._lose_dirty_pages(self._existing(path))
 
     # -- for SimFile ------------------------------------------------------------------------
 
     def look(self, kind: str, path: str) -> None:
-        """An operation that changes nothing begins. Raises the fault that hits it."""
+        """Begin an operation without counting it as a crash point, as for a read.
+
+        This adds its latency, and raises `OSError` if a fault hits it.
+        """
         if self._dead:
             raise SimulatedCrash
         self._spend(kind, path)
@@ -360,17 +404,23 @@ class SimDisk:
             raise failure(fault.number, path)
 
     def begin(self, kind: str, path: str) -> None:
-        """A changing operation begins. Raises SimulatedCrash, or the fault that hits it."""
+        """Begin a changing operation.
+
+        Raises `SimulatedCrash` at a crash point, and `OSError` if a fault hits the operation.
+        """
         self._count()
         self.look(kind, path)
 
     def end(self) -> None:
-        """A changing operation has taken effect. May raise SimulatedCrash."""
+        """End a changing operation. Raises `SimulatedCrash` if a crash was set for just after it."""
         if self.op_count == self._crash_after:
             self._die()
 
     def write(self, file: SimFile, position: int, data: bytes) -> None:
-        """Write, or a part of it and then the error of a full disk or a fault."""
+        """Write `data` to the page cache.
+
+        With a fault or a full disk, this may write only a part of `data` and then raise.
+        """
         self._count()
         if self._dead:
             raise SimulatedCrash
@@ -399,7 +449,7 @@ class SimDisk:
         self.end()
 
     def truncate(self, file: SimFile, size: int) -> None:
-        """Cut or zero-extend."""
+        """Shorten a file to `size`, or extend it with zeros."""
         self.begin("truncate", file.path)
         file.content.apply(Cut(size))
         file.content.modified_ms = self.now_ms()
@@ -407,8 +457,11 @@ class SimDisk:
         self.end()
 
     def sync(self, file: SimFile) -> None:
-        """Make one file durable. On an error its dirty pages become clean, as on Linux: readers go on
-        seeing them, also after a `kill`, and no later sync writes them."""
+        """Make one file durable.
+
+        If the sync fails, the file's dirty pages are marked clean, as on Linux. Readers still see
+        them, even after a `kill`, and no later sync writes them.
+        """
         try:
             self.begin("sync", file.path)
         except OSError:
@@ -422,7 +475,7 @@ class SimDisk:
         self.end()
 
     def record(self, event: Event) -> None:
-        """Keep `event` when a history is being written."""
+        """Add `event` to the history, if one is being recorded."""
         if self._history is not None:
             self._history.events.append(event)
 

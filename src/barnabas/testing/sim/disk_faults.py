@@ -31,20 +31,27 @@ NEEDED_BY = {
     errno.EFBIG: ("grow",),
     errno.EBUSY: ("rename", "unlink"),
 }
-"""The operations that fail when a resource has run out. Here ENOSPC is the lack of inodes, since space has
-`SimDisk.capacity`. EBUSY is another program that holds files open on Windows."""
+"""For each errno of an exhausted resource, the kinds of operation that fail with it.
+
+ENOSPC here means a lack of inodes, since `SimDisk.capacity` simulates a lack of space. EBUSY means
+that another program holds files open on Windows.
+"""
 
 
 class SimulatedCrash(BaseException):
-    """The machine stops here. Not an Exception: no code under test may catch it and go on."""
+    """Raised where the simulated machine crashes.
+
+    It is not an `Exception`, so that the code under test does not catch it and carry on.
+    """
 
 
 @dataclass(slots=True)
 class DiskFault:
-    """One rule: the `skip`-th and the `times` - 1 following operations that match fail.
+    """A rule that makes some disk operations fail with the errno `number`.
 
-    `kind` is one of KINDS, `path` a part of the path ("" = any), `number` the errno raised.
-    `partial` bytes of a failing write still reach the file. `times` -1 means for ever.
+    An operation matches if it is of this `kind` (one of `KINDS`) and its path contains `path`. The
+    first `skip` matches succeed, and the next `times` fail. If `times` is -1, all later ones fail.
+    A failing write still puts its first `partial` bytes in the file.
     """
 
     kind: str
@@ -60,7 +67,10 @@ class DiskFault:
 
 
 class DiskFaults:
-    """The rules of one disk, and what chance does to it. All rates are per operation, 0 to 1."""
+    """The faults of one disk: explicit `rules`, random errors and delays, and exhausted resources.
+
+    Each rate is a probability per operation, from 0 to 1.
+    """
 
     __slots__ = (
         "cold_rate",
@@ -77,27 +87,30 @@ class DiskFaults:
     def __init__(self) -> None:
         self.rules: list[DiskFault] = []
         self.error_rate = 0.0
-        """EIO on a write, sync or read."""
+        """The probability that a write, sync or read fails with EIO."""
         self.exhausted = 0
         """The errno of a resource that has run out, or 0."""
         self.cold_rate = 0.0
-        """`pread_nowait` finds the page cold."""
+        """The probability that a non-blocking read finds that its page is not in the cache."""
         self.slow_rate = 0.0
-        """An operation takes `slow_us` instead of its usual time."""
+        """The probability that an operation takes `slow_us` instead of its usual time."""
         self.slow_us = 200_000
         self.stall_us = 0
-        """Added to every sync while it is set: a device that hangs."""
+        """Extra time for every sync of a file, to simulate a device that hangs."""
         self.stall_spares: str | tuple[str, ...] | None = None
-        """Paths that begin with this are on another device, and do not stall."""
+        """Prefixes of paths that are on another device, so that their syncs do not stall."""
         self.stalled = 0
-        """Syncs that have stalled so far."""
+        """The number of syncs that have stalled so far."""
 
     def lacks(self, kind: str) -> bool:
         """Whether this kind of operation needs a resource that has run out."""
         return kind in NEEDED_BY.get(self.exhausted, ())
 
     def match(self, kind: str, path: str, random: Random) -> DiskFault | None:
-        """The fault that hits this operation, if any; counts it."""
+        """Return the fault that hits this operation, if any.
+
+        The operation counts against the `skip` or `times` of the rules that it matches.
+        """
         if self.exhausted and self.lacks(kind):
             return DiskFault(kind, self.exhausted)
         for rule in self.rules:

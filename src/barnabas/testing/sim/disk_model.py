@@ -1,11 +1,28 @@
-"""What a disk holds: the page cache's view, the durable view, and what lies between them.
+"""The state of a simulated disk: what readers see, and what would survive a power loss.
 
-Rules of the model (stricter than any one file system, as strict as POSIX):
-- syncing a file makes its bytes and length durable, not its name;
-- syncing a directory makes the changes of its own names durable, not the files' bytes;
-- a rename is atomic, and becomes durable with the directory that holds the new name;
-- until then every operation may survive a power loss, or not, independently of all others.
-Modification times always survive.
+Every change is visible immediately, as it is in a page cache. It is *pending* until a sync makes it
+*durable*. The contents of files and the names in directories are tracked separately:
+
+|          | visible           | durable            | pending            | made durable by      |
+|----------|-------------------|--------------------|--------------------|----------------------|
+| contents | `FileNode.data`   | `FileNode.durable` | `FileNode.pending` | `FileNode.sync`      |
+| names    | `DirNode.entries` | `DirNode.durable`  | `DiskModel.names`  | `DiskModel.sync_dir` |
+
+Files and directories are *nodes*, which are identified by numbers, like inodes.
+
+The model promises only what POSIX does. That is less than any one file system promises, so code
+cannot pass by relying on a particular one.
+
+- Syncing a file makes its bytes and length durable, but not its name.
+- Syncing a directory makes the changes to its entries durable, but not the files' bytes.
+- A rename is atomic. It becomes durable when the directory that holds the new name is synced.
+- A pending operation may or may not survive a power loss, independently of all others.
+  `crash_choice.py` decides, and `DiskModel.image` builds the resulting disk.
+- Modification times always survive.
+
+A file's visible bytes normally equal its durable bytes with the pending operations applied. The
+exception is a failed sync (`FileNode.drop_pending`). After one, readers see bytes that are neither
+durable nor pending, until `FileNode.evict` or a power loss.
 """
 
 from __future__ import annotations
@@ -16,21 +33,24 @@ from collections.abc import Iterable
 from typing import NamedTuple, TypeAlias
 
 ROOT = 0
-"""Number of the root directory."""
+"""The node number of the root directory."""
 
 MAX_PENDING_OPS = 1024
-"""Per file: the kernel's writeback takes the oldest operation when more are waiting."""
+"""The most pending operations for one file.
+
+Beyond that the oldest becomes durable, as if the kernel had written it back.
+"""
 
 
 class Write(NamedTuple):
-    """Bytes written at a position."""
+    """An operation that writes `data` at `position`."""
 
     position: int
     data: bytes
 
 
 class Cut(NamedTuple):
-    """The file cut or zero-extended to a size."""
+    """An operation that shortens a file to `size`, or extends it with zeros."""
 
     size: int
 
@@ -39,7 +59,11 @@ FileOp: TypeAlias = Write | Cut
 
 
 class NameChange(NamedTuple):
-    """One entry of one directory: `node` put under `name`, or taken away if it is still there."""
+    """A change to one directory entry.
+
+    If `present`, `name` is set to `node`. Otherwise `name` is removed, provided that it still
+    refers to `node`.
+    """
 
     directory: int
     name: str
@@ -48,16 +72,19 @@ class NameChange(NamedTuple):
 
 
 class NameOp(NamedTuple):
-    """Changes of names that happen together; durable when directory `home` is synced."""
+    """Changes to directory entries that happen atomically, such as the two halves of a rename.
+
+    They become durable when the directory `home` is synced.
+    """
 
     home: int
     changes: tuple[NameChange, ...]
 
 
 class FileNode:
-    """A file. `data` is what a reader sees, `durable` what is surely on the platter.
+    """A file. `data` is what a reader sees, and `durable` is what has certainly reached the device.
 
-    Both may be shared immutable `bytes` (in a copy or a crash image) until the first write.
+    In a copy or a crash image, both may be shared, immutable `bytes` until the first write.
     """
 
     __slots__ = ("data", "durable", "modified_ms", "pending")
@@ -78,13 +105,13 @@ class FileNode:
             self._harden(self.pending.pop(0))
 
     def sync(self) -> None:
-        """Everything pending is durable now."""
+        """Make all pending operations durable."""
         for op in self.pending:
             self._harden(op)
         self.pending.clear()
 
     def copy(self) -> FileNode:
-        """An independent file with the same past; freezes the bytes of both until written again."""
+        """Return an independent copy. The two files share their bytes until one is written."""
         node = FileNode.__new__(FileNode)
         node.data = self.data = bytes(self.data)
         node.durable = self.durable = bytes(self.durable)
@@ -93,12 +120,15 @@ class FileNode:
         return node
 
     def drop_pending(self, survivors: bytes) -> None:
-        """Forget what is pending: `survivors` is durable, readers still see the cache."""
+        """Simulate a failed sync, which leaves `survivors` as the durable bytes.
+
+        The pending operations are forgotten, but readers still see the cached `data`.
+        """
         self.durable = survivors
         self.pending.clear()
 
     def evict(self) -> None:
-        """Drop the clean part of the cache: readers see the durable bytes and what is pending."""
+        """Drop the clean pages, so that readers see only durable bytes and pending operations."""
         data = bytearray(self.durable)
         for op in self.pending:
             apply_op(data, op)
@@ -111,7 +141,10 @@ class FileNode:
 
 
 class DirNode:
-    """A directory: name -> node number, as seen and as surely on the platter."""
+    """A directory, which maps names to node numbers.
+
+    `entries` is what a reader sees, and `durable` is what has certainly reached the device.
+    """
 
     __slots__ = ("durable", "entries", "modified_ms")
 
@@ -122,7 +155,7 @@ class DirNode:
 
 
 def apply_op(content: bytearray, op: FileOp) -> None:
-    """Change `content` as `op` says."""
+    """Apply a write or a truncation to `content`."""
     if isinstance(op, Write):
         position, data = op
         if position > len(content):
@@ -149,7 +182,10 @@ class DiskModel:
     # -- looking up -------------------------------------------------------------------------
 
     def find(self, path: str) -> int | None:
-        """Node number of `path`, or None. Raises NotADirectoryError below a file."""
+        """Return the node number of `path`, or None if it does not exist.
+
+        Raises `NotADirectoryError` if one of its parents is a file.
+        """
         node = ROOT
         for part in parts_of(path):
             directory = self.dirs.get(node)
@@ -162,7 +198,10 @@ class DiskModel:
         return node
 
     def find_parent(self, path: str) -> tuple[int, str]:
-        """(directory, last name) of `path`. Raises FileNotFoundError, NotADirectoryError."""
+        """Return the node number of the parent directory of `path`, and the last name in `path`.
+
+        Raises `FileNotFoundError` or `NotADirectoryError` if the parent is not a directory.
+        """
         parts = parts_of(path)
         if not parts:
             raise failure(errno.EBUSY, path)
@@ -174,34 +213,34 @@ class DiskModel:
         return parent, parts[-1]
 
     def used_bytes(self) -> int:
-        """Lengths of all files that have a name."""
+        """Return the total length of all files that have a name."""
         numbers = {n for directory in self.dirs.values() for n in directory.entries.values()}
         return sum(len(file.data) for number, file in self.files.items() if number in numbers)
 
     # -- changing ---------------------------------------------------------------------------
 
     def new_file(self, directory: int, name: str, now_ms: int) -> int:
-        """An empty file under a new name."""
+        """Create an empty file in `directory`, and return its node number."""
         number = self._take_number()
         self.files[number] = FileNode(modified_ms=now_ms)
         self.change_names(NameOp(directory, (NameChange(directory, name, number, True),)))
         return number
 
     def new_dir(self, directory: int, name: str) -> int:
-        """An empty directory under a new name."""
+        """Create an empty directory in `directory`, and return its node number."""
         number = self._take_number()
         self.dirs[number] = DirNode()
         self.change_names(NameOp(directory, (NameChange(directory, name, number, True),)))
         return number
 
     def change_names(self, op: NameOp) -> None:
-        """Carry out `op` in the cache; it stays pending."""
+        """Make `op` visible. It stays pending until its `home` directory is synced."""
         for change in op.changes:
             apply_change(self.dirs[change.directory].entries, change)
         self.names.append(op)
 
     def sync_dir(self, number: int) -> None:
-        """All changes at home in directory `number` are durable now."""
+        """Make durable all pending changes of names whose `home` is the directory `number`."""
         hardened = [op for op in self.names if op.home == number]
         if not hardened:
             return
@@ -227,10 +266,11 @@ class DiskModel:
         return model
 
     def image(self, contents: dict[int, bytes], names: Iterable[NameOp]) -> DiskModel:
-        """The disk after a power loss: nothing pending.
+        """Build the disk that a power loss leaves. It has no pending operations.
 
-        `contents` gives the bytes of those files that had pending operations, `names` those
-        pending changes that survived, in order; all else is taken from the durable view.
+        `contents` gives the bytes of the files that had pending operations. `names` gives the
+        pending changes of names that survived, in order. Everything else comes from the durable
+        state.
         """
         model = DiskModel()
         model.next_node = self.next_node
@@ -247,7 +287,7 @@ class DiskModel:
         return model
 
     def _forget_nameless(self) -> None:
-        """Drop nodes that no name leads to, now or after a power loss."""
+        """Drop the nodes that have no name, and could not get one back through a power loss."""
         named = {ROOT}
         for directory in self.dirs.values():
             named.update(directory.entries.values(), directory.durable.values())
@@ -269,7 +309,7 @@ class DiskModel:
 
 
 def apply_change(entries: dict[str, int], change: NameChange) -> None:
-    """Change one directory's entries; taking away spares a newer node of the same name."""
+    """Apply `change` to a directory's entries. A removal spares a newer node with the same name."""
     if change.present:
         entries[change.name] = change.node
     elif entries.get(change.name) == change.node:
@@ -277,7 +317,7 @@ def apply_change(entries: dict[str, int], change: NameChange) -> None:
 
 
 def parts_of(path: str) -> list[str]:
-    """Names along an absolute path. Raises ValueError for a relative one."""
+    """Split an absolute path into its names. Raises `ValueError` if it is relative or has `..`."""
     if not path.startswith("/"):
         raise ValueError(f"not an absolute path: {path!r}")
     parts = [part for part in path.split("/") if part not in ("", ".")]
@@ -287,5 +327,5 @@ def parts_of(path: str) -> list[str]:
 
 
 def failure(number: int, path: str) -> OSError:
-    """The OSError (of the fitting subclass) that the kernel would raise."""
+    """Build the `OSError`, of the matching subclass, for the errno `number`."""
     return OSError(number, os.strerror(number), path)

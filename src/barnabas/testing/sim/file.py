@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class SimSpan:
-    """`ports.Span`: outlives the file's descriptor and its name."""
+    """A `ports.Span`: a range of a file that stays readable after the file is closed or deleted."""
 
     __slots__ = ("_content", "_n", "_position")
 
@@ -27,7 +27,7 @@ class SimSpan:
         return self._n
 
     def read(self, start: int) -> bytes:
-        """The bytes from `start` to the end. Raises `EOFError` when the file has lost some."""
+        """Read from `start` to the span's end. Raises `EOFError` if the file is now too short."""
         end = self._position + self._n
         with memoryview(self._content.data) as view:
             data = bytes(view[self._position + start : end])
@@ -36,12 +36,12 @@ class SimSpan:
         return data
 
     def send(self, descriptor: int) -> int:
-        """Simulated sockets have no descriptors: they `read`."""
+        """Raise `OSError`. Simulated sockets have no descriptors, and use `read` instead."""
         raise OSError(errno.EBADF, f"no descriptor {descriptor} here")
 
 
 class SimFile:
-    """`ports.File`. Dead after a crash of its disk: every method raises OSError (EBADF)."""
+    """A `ports.File` on a `SimDisk`. After the disk restarts, its I/O raises `OSError` (EBADF)."""
 
     __slots__ = ("_disk", "_failed", "_generation", "_path", "content", "node")
 
@@ -56,7 +56,7 @@ class SimFile:
 
     @property
     def path(self) -> str:
-        """The absolute path it was opened under."""
+        """The absolute path with which the file was opened."""
         return self._path
 
     def size(self) -> int:
@@ -65,13 +65,13 @@ class SimFile:
         return len(self.content.data)
 
     def pread(self, n: int, position: int) -> bytes:
-        """Up to `n` bytes from `position`; fewer at the end of the file."""
+        """Read `n` bytes from `position`, or fewer at the end of the file."""
         self._check_open()
         self._disk.look("read", self._path)
         return self._cut(n, position)
 
     def pread_nowait(self, n: int, position: int) -> bytes | None:
-        """Like `pread`, but None when chance says that the page is cold."""
+        """Like `pread`, but return None at the disk's `cold_rate`, as if the page were not cached."""
         self._check_open()
         self._disk.look("read", self._path)
         faults = self._disk.faults
@@ -80,7 +80,7 @@ class SimFile:
         return self._cut(n, position)
 
     def span_nowait(self, n: int, position: int) -> SimSpan | None:
-        """The same bytes for `Transport.sendfile`, None when chance says that a page is cold."""
+        """Like `pread_nowait`, but return a span for `Transport.sendfile` instead of the bytes."""
         self._check_open()
         faults = self._disk.faults
         cold = faults.cold_rate > 0 and self._disk.random.random() < faults.cold_rate
@@ -95,14 +95,14 @@ class SimFile:
         return len(data)
 
     def truncate(self, size: int) -> None:
-        """Cut or zero-extend to `size`."""
+        """Shorten the file to `size`, or extend it with zeros."""
         self._check_open()
         if size < 0:
             raise failure(errno.EINVAL, self._path)
         self._disk.truncate(self, size)
 
     def sync(self) -> None:
-        """Make its bytes and length durable; after a failure every further call raises."""
+        """Make the bytes and the length durable. After a failed sync, every later one raises."""
         self._check_open()
         self.check_not_failed()
         try:
@@ -117,7 +117,7 @@ class SimFile:
             raise OSError(self._failed, "an earlier sync of this file failed", self._path)
 
     def close(self) -> None:
-        """Close; harmless twice."""
+        """Close the file. It is safe to call this twice."""
         if self._generation == self._disk.generation:
             self._disk.handles[self.node] -= 1
         self._generation = -1

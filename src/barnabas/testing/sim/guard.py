@@ -1,8 +1,8 @@
-"""While a simulated loop runs, the usual ways to the real world are closed.
+"""Blocks the usual access to real files, sockets, threads, time and randomness in a simulation.
 
-Not a sandbox: it catches what slips in by mistake. Imports still work, and so do files and
-threads that were opened before. Other threads of the process (a test broker at work) see the real
-world all the time.
+Such access would make a run differ from the next one with the same seed. The guard is not a
+sandbox, and only catches mistakes. Imports still work, and so do files and threads that were opened
+earlier. Other threads of the process, such as that of a test broker, are not affected.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ EPOCH_US = 1_700_000_000_000_000
 """Wall-clock time at which every simulated world begins (14 November 2023)."""
 
 _FILES: tuple[tuple[Any, str], ...] = ((builtins, "open"), (io, "open"), (os, "open"))
-"""Refused but to an import: pytest reads the modules that it rewrites by `open`."""
+"""The functions that open files, which are refused except during an import.
+
+The exception is for pytest, which uses `open` to read the modules that it rewrites.
+"""
 
 _REFUSED: tuple[tuple[Any, str], ...] = (
     (os, "urandom"),
@@ -46,7 +49,11 @@ _REFUSED: tuple[tuple[Any, str], ...] = (
 
 @contextmanager
 def no_outside(now_us: Callable[[], int]) -> Iterator[None]:
-    """Refuse the outside and let `time` tell virtual time (logging asks for it) for a while."""
+    """Within the block, make this thread's calls to the real world raise `OutsideWorldError`.
+
+    The clocks of the `time` module are not refused, because logging reads them. They return the
+    virtual time `now_us` instead.
+    """
     replaced: list[tuple[Any, str, Any]] = [
         (owner, name, refusal(f"{owner.__name__}.{name}")) for owner, name in _REFUSED
     ]
@@ -100,7 +107,7 @@ def _but_to_imports(real: Callable[..., Any], name: str) -> Callable[..., Any]:
 
 
 def _importing() -> bool:
-    """Whether an import is under way further up the stack."""
+    """Whether an import is in progress further up the call stack."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
         if frame.f_code.co_filename == "<frozen importlib._bootstrap>":

@@ -1,4 +1,4 @@
-"""The operations of a run on a simulated disk, kept so that crashes can be enumerated later."""
+"""The record of the operations on a simulated disk, which `crashes.py` replays to try crashes."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ from barnabas.testing.sim.disk_model import DirNode, DiskModel, FileNode, FileOp
 
 
 class FileChanged(NamedTuple):
-    """A write or cut of one file."""
+    """A write to a file, or a truncation of it."""
 
     node: int
     op: FileOp
 
 
 class FileSynced(NamedTuple):
-    """fdatasync of one file."""
+    """A successful fdatasync of one file."""
 
     node: int
 
 
 class FileDropped(NamedTuple):
-    """A failed fdatasync: nothing is pending any more, `durable` is what the platter has."""
+    """A failed sync or writeback. Nothing stays pending, and the device holds `durable`."""
 
     node: int
     durable: bytes
 
 
 class NodeMade(NamedTuple):
-    """A file or directory came to be; its name follows as `NamesChanged`."""
+    """A file or directory was created. The next event, a `NamesChanged`, gives it its name."""
 
     node: int
     is_dir: bool
@@ -41,13 +41,13 @@ class NamesChanged(NamedTuple):
 
 
 class DirSynced(NamedTuple):
-    """fsync of one directory."""
+    """An fsync of one directory."""
 
     node: int
 
 
 class Mark(NamedTuple):
-    """Something that the run promised to the outside at this instant, such as an acknowledgement."""
+    """A promise that the code under test made at this point, such as an acknowledgement."""
 
     label: object
 
@@ -58,7 +58,7 @@ Event: TypeAlias = (
 
 
 class History:
-    """`base` is the disk before the first event."""
+    """The `events` on a disk, in order. `base` is the state of the disk before the first one."""
 
     __slots__ = ("base", "events")
 
@@ -67,7 +67,7 @@ class History:
         self.events: list[Event] = []
 
     def mark(self, label: object) -> None:
-        """Note a promise."""
+        """Record a promise. Every crash image from after this point has `label` in its `marks`."""
         self.events.append(Mark(label))
 
 
@@ -75,7 +75,7 @@ def replay(model: DiskModel, event: Event) -> None:
     """Carry out `event` on `model`."""
     match event:
         case FileChanged(node, op):
-            if (file := model.files.get(node)) is not None:  # else: unlinked, only open handles
+            if (file := model.files.get(node)) is not None:  # a deleted file may still be written
                 file.apply(op)
         case FileSynced(node):
             if (file := model.files.get(node)) is not None:

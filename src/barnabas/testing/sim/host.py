@@ -1,4 +1,31 @@
-"""One machine of a simulated world: its ports, its crashes, its pauses."""
+"""One machine (*host*) of a simulated world, with its implementations of the ports.
+
+All hosts share one event loop. Each callback carries the `Gate` of its host in a context variable,
+and the gate holds the host's state:
+
+| state   | field         | its callbacks           | entered by                              |
+|---------|---------------|-------------------------|-----------------------------------------|
+| running |               | run                     | creation, `resume`, `restart`           |
+| paused  | `Gate.paused` | are queued for `resume` | `pause`, `suspend`                      |
+| dead    | `Gate.dead`   | are dropped             | `kill`, `power_loss`, a disk's crash    |
+
+A crash does not cancel the host's tasks. They simply never run again, because a killed process runs
+no clean-up code either. `restart` makes a new gate, so callbacks from before the crash stay
+blocked.
+
+The kinds of crash differ in what the disk keeps, and in what peers notice:
+
+| crash              | unsynced writes            | peers                                     |
+|--------------------|----------------------------|-------------------------------------------|
+| `kill`             | stay in the page cache     | see their connections close               |
+| `power_loss`       | may be lost or torn        | get no response until the host restarts   |
+| `SimDisk.crash_at` | depend on the next call    | see their connections close               |
+
+After a disk's crash point, the test must call `kill` or `power_loss` to revive the disk.
+
+The disk, the clock and the address survive a restart. The executor and the random generator are
+replaced.
+"""
 
 from __future__ import annotations
 
@@ -28,28 +55,31 @@ EXECUTOR_THREADS = 4
 
 
 class SimClock:
-    """`ports.Clock`: virtual time, plus what is wrong with this host's wall clock."""
+    """A host's `ports.Clock`. It shows the virtual time, and its wall clock may be skewed."""
 
     def __init__(self, loop: SimLoop, start_ms: int) -> None:
         self._loop = loop
         self._start_ms = start_ms
         self.skew_ms = 0
-        """Added to the wall clock; change it for a jump."""
+        """The error of this host's wall clock. Change it to make the clock jump."""
 
     def wall_ms(self) -> int:
         """Milliseconds since the epoch."""
         return (EPOCH_US + self._loop.now_us) // 1000 + self.skew_ms
 
     def monotonic_ms(self) -> int:
-        """Milliseconds since some start; never goes back."""
+        """Milliseconds since an arbitrary start. The value never goes back."""
         return self._start_ms + self._loop.now_us // 1000
 
     def hold_back(self, duration_ms: int) -> None:
-        """The monotonic clock did not count the last `duration_ms`, in which nothing has read it."""
+        """Take `duration_ms` off the monotonic clock, as if the machine had been suspended.
+
+        Nothing may have read the clock during that time, or it would appear to go back.
+        """
         self._start_ms -= duration_ms
 
     def monotonic_ns(self) -> int:
-        """Nanoseconds since the same start, as fine as virtual time is."""
+        """The monotonic time in nanoseconds, with a resolution of one microsecond."""
         return self._start_ms * 1_000_000 + self._loop.now_us * 1000
 
     def wall_ns(self) -> int:
@@ -66,7 +96,7 @@ class SimClock:
 
 
 class SimRandom:
-    """`ports.Random`, seeded."""
+    """A `ports.Random` that draws from a seeded generator."""
 
     def __init__(self, random: Random) -> None:
         self._random = random
@@ -81,10 +111,15 @@ class SimRandom:
 
 
 class SimExecutor:
-    """`ports.Executor`: a job runs on the loop at a later instant, as long as its disk takes."""
+    """A `ports.Executor` that simulates a pool of `EXECUTOR_THREADS` threads.
+
+    A job runs on the event loop in a single step, after a random delay. Its result is then delayed
+    by the time that its disk operations would have taken. While the disk may run out of a resource,
+    each job runs as a `PausableJob` instead, so that it can wait.
+    """
 
     def __init__(self, loop: SimLoop, fabric: Fabric, disk: SimDisk) -> None:
-        #: Shared with its dedicated executors.
+        #: The jobs that are paused. The dedicated executors share this collection.
         self._paused: dict[PausableJob, None] = {}
         self._loop = loop
         self._fabric = fabric
@@ -96,7 +131,7 @@ class SimExecutor:
     def submit(
         self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]
     ) -> None:
-        """Run `job` later, then `done(result, error)` later still."""
+        """Queue `job`. Some time after it has run, `done(result, error)` is called."""
         self._queue.append((job, done))
         self._start_jobs()
 
@@ -117,23 +152,27 @@ class SimExecutor:
 
     @property
     def unfinished(self) -> int:
-        """Jobs in the queue or running."""
+        """The number of jobs that are queued or running."""
         return len(self._queue) + self._busy
 
     def dedicated(self) -> SimExecutor:
-        """Another executor of the same host."""
+        """Return another executor of the same host, with its own queue."""
         other = SimExecutor(self._loop, self._fabric, self._disk)
         other._paused = self._paused
         return other
 
     def pause(self, delay_ms: int, meanwhile: Callable[[], None]) -> bool:
-        """See `ports.Executor`. Only a job that has begun while its disk `may_run_out` can."""
+        """Pause the calling job for `delay_ms`, and call `meanwhile` on the event loop.
+
+        Only a job that began while its disk's `may_run_out` was true can pause. Any other caller
+        gets False immediately.
+        """
         if (job := current_job()) is not None:
             job.pause(delay_ms, meanwhile)
         return job is not None
 
     def kill_paused(self) -> None:
-        """The process has died."""
+        """End all paused jobs, because their process has died."""
         while self._paused:
             self._paused.popitem()[0].kill()
 
@@ -145,7 +184,7 @@ class SimExecutor:
         *,
         bytes_per_second: float = 0,
     ) -> Callable[[], None]:
-        """Run each step of `job` as a job of its own, so that anything may come between."""
+        """Run each step of `job` as a separate job, so that other events can happen between steps."""
         del bytes_per_second
         return stream_inline(self, self._disk, job, item, done)
 
@@ -205,22 +244,25 @@ class SimMachine:
     """`ports.Machine` that reports nothing about the real process."""
 
     compiled_kernels = True
-    """Code takes no virtual time, so a seed runs the same with either form of the kernels."""
+    """Always true, so that a seed runs the same with or without compiled kernels.
+
+    Their speed does not matter here, because virtual time does not depend on it.
+    """
 
     def usage(self) -> Usage:
-        """Nothing is known."""
+        """Return -1, meaning unknown, for every figure."""
         return Usage(*[-1] * len(Usage._fields))
 
     def resize(self, data: bytearray, size: int) -> None:
-        """Resize with zeros, so that a seed always gives the same bytes."""
+        """Resize `data`, padding with zeros so that a seed always gives the same bytes."""
         data[size:] = bytes(max(size - len(data), 0))
 
     def loop_cpu_ns(self) -> int:
-        """Code takes no virtual time."""
+        """Return 0, because the simulator does not model processor time."""
         return 0
 
     def relax_gc(self, begins: bool) -> None:
-        """Nothing to do here."""
+        """Do nothing: the simulator controls garbage collection."""
 
     def keep(self) -> None:
         """Do nothing: the simulator controls garbage collection."""
@@ -228,7 +270,7 @@ class SimMachine:
 
 @dataclass(frozen=True, slots=True)
 class SimPorts:
-    """`ports.Ports` of one host, from a start to the next crash."""
+    """The `ports.Ports` of one host. They are valid from a start until the next crash."""
 
     clock: SimClock
     random: SimRandom
@@ -239,7 +281,7 @@ class SimPorts:
 
 
 class SimHost:
-    """A machine. `ports` are valid until it crashes: get new ones after `restart`."""
+    """A simulated machine. Its `ports` are valid until it crashes, and `restart` returns new ones."""
 
     def __init__(
         self, loop: SimLoop, fabric: Fabric, plan: FaultPlan, name: str, seed: str
@@ -267,48 +309,53 @@ class SimHost:
 
     @property
     def address(self) -> str:
-        """Its IP address."""
+        """The host's IP address."""
         return self.network.address
 
     @property
     def is_alive(self) -> bool:
-        """Whether it has not crashed since its last start."""
+        """Whether the host has not crashed since its last start."""
         return not self._gate.dead
 
     def spawn(self, coro: Coroutine[Any, Any, T], *, name: str | None = None) -> asyncio.Task[T]:
-        """Run `coro` as a process of this host: it ends, without clean-up, when the host crashes."""
+        """Run `coro` as a task of this host. If the host crashes, the task stops without clean-up."""
         label = None if name is None else f"{self.name}/{name}"
         return self._loop.create_task(coro, name=label, context=self._context.copy())
 
     def pause(self) -> None:
-        """SIGSTOP: its code stands still; its kernel goes on receiving."""
+        """Stop the host's code, as SIGSTOP does. Its sockets still receive data."""
         self._gate.paused = True
 
     def resume(self) -> None:
-        """SIGCONT: what came due meanwhile runs now."""
+        """Continue after `pause`, as SIGCONT does. The callbacks that fell due meanwhile now run."""
         self._loop.release(self._gate)
 
     async def suspend(self, duration_ms: int) -> None:
-        """Sleep as a laptop does: a pause that only the wall clock shows."""
+        """Suspend the host, as a laptop does. Only its wall clock counts the pause."""
         self.pause()
         await asyncio.sleep(duration_ms / 1000)
         self.ports.clock.hold_back(duration_ms)
         self.resume()
 
     def run_out(self, number: int) -> None:
-        """Calls that need the resource fail with this errno (`disk_faults.NEEDED_BY`), until it is 0."""
+        """Exhaust the resource whose errno is `number`. Call this with 0 to restore it.
+
+        Meanwhile the calls that need the resource (see `disk_faults.NEEDED_BY`) fail with that
+        errno.
+        """
         self.disk.faults.exhausted = number
         self.network.exhausted = number if "connect" in NEEDED_BY.get(number, ()) else 0
 
     def kill(self) -> None:
-        """kill -9: the process is gone, the page cache stays, peers see closed connections."""
+        """Simulate `kill -9`. The page cache survives, and peers see their connections close."""
         self._die(silently=False)
         self.disk.kill()
 
     def power_loss(self, image: DiskModel | None = None) -> None:
-        """The machine is gone with its page cache; peers get no notice.
+        """Cut the power. The page cache is lost, and peers get no notice.
 
-        `image` decides what the disk keeps; else chance does.
+        The disk is left in the state `image` if that is given, and otherwise in a random possible
+        state.
         """
         self._die(silently=True)
         self.network.up = False
@@ -326,7 +373,7 @@ class SimHost:
         return self.ports
 
     async def crashed(self) -> None:
-        """Return when the host has crashed, for instance at a `disk.crash_at`."""
+        """Wait until the host has crashed, for example at a crash point set by `disk.crash_at`."""
         await asyncio.shield(self._crashed)
 
     def _die(self, *, silently: bool) -> None:

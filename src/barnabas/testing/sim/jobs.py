@@ -1,7 +1,7 @@
-"""A job of a simulated executor that can pause in the middle.
+"""A job of a simulated executor that can pause part-way.
 
-It runs on a thread, since only that has a stack of its own. Either the loop or the job runs, never both,
-so a run stays deterministic.
+The job runs on a real thread, because it needs its own stack to pause in. Semaphores ensure that
+the event loop and the job never run at the same time, so the run stays deterministic.
 """
 
 from __future__ import annotations
@@ -18,36 +18,40 @@ _running = threading.local()
 
 
 def current_job() -> PausableJob | None:
-    """The job that the caller is a part of."""
+    """Return the pausable job that runs on this thread, if any."""
     return getattr(_running, "job", None)
 
 
 class PausableJob:
-    """After `run`, it has either `paused` or ended with its `result` or `error`."""
+    """A job on its own thread, which runs only during calls of `run`.
+
+    When `run` returns, either `paused` is set, or the job has ended with its `result` or `error`.
+    """
 
     def __init__(self, job: Callable[[], Any]) -> None:
         self.result: Any = None
         self.error: BaseException | None = None
-        #: The milliseconds of its pause, and what is to be called meanwhile.
+        #: While the job is paused: the length of the pause in milliseconds, and the function to
+        #: call on the event loop meanwhile.
         self.paused: tuple[int, Callable[[], None]] | None = None
         self._killed = False
         self._its_turn, self._loops_turn = threading.Semaphore(0), threading.Semaphore(0)
-        # The simulator refuses `Thread.start`.
+        # Use `_thread`, because `guard.py` refuses `Thread.start`.
         _thread.start_new_thread(contextvars.copy_context().run, (self._main, job))
 
     def run(self) -> None:
-        """Let it run until it pauses or ends."""
+        """Let the job run, and block until it pauses or ends."""
         self.paused = None
         self._its_turn.release()
         self._loops_turn.acquire()
 
     def kill(self) -> None:
-        """Its process has died while it was paused."""
+        """End a paused job whose process has died. Its call of `pause` raises `SimulatedCrash`."""
         self._killed = True
         self.run()
 
     def pause(self, delay_ms: int, meanwhile: Callable[[], None]) -> None:
-        """On the job's thread: return at the next `run`."""
+        """Give control back to the event loop until the next `run`. Call this on the job's thread."""
         if not self._killed:
             self.paused = delay_ms, meanwhile
             self._loops_turn.release()

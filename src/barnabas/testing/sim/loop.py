@@ -1,4 +1,15 @@
-"""An asyncio event loop without a real clock or I/O: virtual time, seeded order."""
+"""An asyncio event loop with virtual time, a seeded order of callbacks, and no I/O.
+
+The loop runs one callback per *step*. When no callback is ready, the time jumps to the next timer,
+so waiting takes no real time.
+
+To expose races, the loop can run ready callbacks in a random order. It keeps the order only within
+a *lane*. The steps of one task form a lane, and so do the methods of one object. All other
+callbacks share one lane.
+
+A callback that belongs to a simulated host passes that host's `Gate` first. The gate drops it if
+the host is dead, and holds it back if the host is paused.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +35,25 @@ Ts = TypeVarTuple("Ts")
 STEP_US = 1
 """Virtual time that a callback takes, so that a task that spins does not stop the clock."""
 COLLECT_STEPS = 1 << 18
-"""Garbage is collected at fixed points of a run, so that finalizers run at the same instants."""
+"""The number of steps between garbage collections.
+
+Collecting at fixed points makes finalizers run at the same time in every run.
+"""
 MAX_CLOSES = 100
-"""A coroutine that awaits in `finally` must be closed again for each of its awaits."""
+"""The most attempts to close or cancel a task at the end of a run.
+
+A coroutine that awaits in `finally` needs another attempt for each of those awaits.
+"""
 MAX_STEPS = 50_000_000
-"""A run that takes more callbacks than this is taken for a live-lock."""
+"""A run that takes more steps than this counts as a livelock."""
 
 
 class SimDeadlock(RuntimeError):
-    """Nothing is ready, no timer is set, and the run has not ended."""
+    """The run has not ended, but no callback is ready and no timer is set."""
 
 
 class SimLivelock(RuntimeError):
-    """The run took more steps than it may."""
+    """The run took more than `max_steps` steps."""
 
 
 class Gate:
@@ -51,15 +68,16 @@ class Gate:
 
 
 GATE: contextvars.ContextVar[Gate | None] = contextvars.ContextVar("gate", default=None)
-"""The gate of the host on whose behalf code runs; callbacks and tasks inherit it."""
+"""The gate of the host that the running code belongs to. Callbacks and tasks inherit it."""
 
 
 class SimLoop(RefusingLoop):
-    """Runs callbacks one by one; when none is ready, time jumps to the next timer.
+    """The event loop of a simulated world.
 
-    `fifo` keeps asyncio's order of arrival; else a seeded draw among lanes decides: the steps of
-    one task are a lane, the callbacks bound to one object are a lane, all others share one.
-    Unhandled errors are collected in `errors`; a run that leaves any has failed.
+    With `fifo`, ready callbacks run in order of arrival, as in asyncio. Otherwise each step draws a
+    lane at random (see `lane_of`), and runs that lane's oldest callback.
+
+    Unhandled errors are collected in `errors`. A run that leaves any has failed.
     """
 
     def __init__(self, seed: int | str = 0, *, fifo: bool = False, trace: Trace | None = None):
@@ -88,7 +106,7 @@ class SimLoop(RefusingLoop):
         *args: *Ts,
         context: contextvars.Context | None = None,
     ) -> asyncio.Handle:
-        """Run `callback` in its lane's turn."""
+        """Queue `callback` behind the other ready callbacks of its lane."""
         self._check_closed()
         handle = asyncio.Handle(callback, args, self, context)
         self._ready.add(lane_of(callback), handle)
@@ -131,7 +149,7 @@ class SimLoop(RefusingLoop):
         self._check_closed()
         timer = asyncio.TimerHandle(when_us / 1e6, callback, args, self, context)
         self._sequence += 1
-        # Timers of one instant run in any order, unless asyncio's is asked for.
+        # Timers for the same instant fire in a random order, unless `fifo` is set.
         tie = 0.0 if self._fifo else self._random.random()
         heapq.heappush(self._timers, (when_us, tie, self._sequence, timer))
         return timer
@@ -157,7 +175,7 @@ class SimLoop(RefusingLoop):
         context: contextvars.Context | None = None,
         **options: Any,
     ) -> asyncio.Task[T]:
-        """A task of this loop; without a name it gets one that is the same in every run."""
+        """Create a task. If it has no name, it gets one that is the same in every run."""
         self._check_closed()
         if name is None:
             self._task_count += 1
@@ -170,7 +188,7 @@ class SimLoop(RefusingLoop):
         return task
 
     def pending_tasks(self) -> list[asyncio.Task[Any]]:
-        """Tasks that are not done, oldest first; those of dead hosts left out."""
+        """Return the unfinished tasks, oldest first, except those of dead hosts."""
         tasks = self._tasks.items()
         return [task for task, gate in tasks if not task.done() and not (gate and gate.dead)]
 
@@ -190,7 +208,7 @@ class SimLoop(RefusingLoop):
                     continue
 
     def unretrieved_errors(self) -> list[BaseException]:
-        """Retrieve the unretrieved errors of finished tasks, oldest first."""
+        """Return the errors of finished tasks that nobody has awaited, oldest first."""
         failed = [task for task in self._tasks if task.done() and task._log_traceback]
         errors = [task.exception() for task in failed]
         return [e for e in errors if e is not None and not isinstance(e, SimulatedCrash)]
@@ -209,7 +227,7 @@ class SimLoop(RefusingLoop):
             self._run(waited)
         except BaseException:
             if own and waited.done() and not waited.cancelled():
-                waited.exception()  # it is not the error to report
+                waited.exception()  # retrieve it, so that it is not reported as well
             raise
         return waited.result()
 
@@ -300,7 +318,7 @@ class SimLoop(RefusingLoop):
         self.now_us += STEP_US
 
     def release(self, gate: Gate) -> None:
-        """Let a paused gate's callbacks run, in the order in which they came due."""
+        """Unpause `gate`, and queue the callbacks that it held back, in their original order."""
         gate.paused = False
         parked, gate.parked = gate.parked, []
         for handle in parked:
@@ -319,7 +337,7 @@ class SimLoop(RefusingLoop):
         return self._closed
 
     def close(self) -> None:
-        """Forget everything; harmless twice."""
+        """Close the loop and drop its callbacks and timers. It is safe to call this twice."""
         if self._running:
             raise RuntimeError("cannot close a running event loop")
         self._closed = True
@@ -344,7 +362,7 @@ class SimLoop(RefusingLoop):
     # -- errors -----------------------------------------------------------------------------
 
     def get_debug(self) -> bool:
-        """Always off."""
+        """Return False, because debug mode is always off."""
         return False
 
     def set_debug(self, enabled: bool) -> None:
@@ -353,17 +371,17 @@ class SimLoop(RefusingLoop):
     def get_exception_handler(
         self,
     ) -> Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None:
-        """The handler that replaces the collecting of errors."""
+        """Return the custom handler of unhandled errors, if one is set."""
         return self._handler
 
     def set_exception_handler(
         self, handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None
     ) -> None:
-        """Replace the collecting of errors."""
+        """Pass unhandled errors to `handler` instead of collecting them in `errors`."""
         self._handler = handler
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
-        """Keep the error: the run has failed."""
+        """Add the error to `errors`, which fails the run. A `SimulatedCrash` is ignored."""
         error = context.get("exception")
         if error is None:
             error = RuntimeError(context.get("message", "unknown error in the event loop"))
@@ -379,6 +397,10 @@ class SimLoop(RefusingLoop):
 
 
 def lane_of(callback: Any) -> Any:
-    """What must stay in order with `callback`: its task, its object, or all unbound callbacks."""
+    """Return the lane of `callback`. Callbacks in the same lane keep their order.
+
+    The lane is the id of the task or object that the callback is bound to, or None if it is
+    unbound.
+    """
     owner = getattr(callback, "__self__", None)
     return None if owner is None else id(owner)

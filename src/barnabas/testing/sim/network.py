@@ -1,4 +1,34 @@
-"""A simulated network: hosts with addresses, TCP connections between them, faults on the links."""
+"""A simulated network: hosts with addresses, TCP connections between them, and faulty links.
+
+`Fabric` is the whole network, and `SimNetwork` is one host's access to it. A connection has two
+ends (see `stream.py`), and one `Pipe` for each direction:
+
+    StreamEnd ──── Pipe ───► StreamEnd
+              ◄─── Pipe ────
+
+The model is TCP as an application sees it. A pipe carries *segments*, which are DATA, FIN or RESET.
+It never reorders, duplicates or corrupts them, because TCP would hide that. `FaultPlan` sets their
+sizes, the latency and the bandwidth. A fault either delays segments or breaks the connection:
+
+| fault                 | effect                                                               |
+|-----------------------|----------------------------------------------------------------------|
+| `Fabric.cut`          | Segments wait. After `send_timeout_us` the sender gets ETIMEDOUT.    |
+| `Fabric.clog`, spikes | Segments arrive late, and delay those behind them.                   |
+| `reset_rate`          | A DATA segment becomes a RESET, and both ends see ECONNRESET.        |
+| a killed host         | It closes its connections, and refuses new ones.                     |
+| a host without power  | Links to it count as cut. After its restart, old DATA gets a RESET.  |
+
+An `_Attempt` sets up a connection. It sends a SYN, with one of three results:
+
+- The SYN is dropped if the link is cut in either direction, the target has no power, or the
+  listener's backlog is full. It is sent again every second, until `connect_timeout_us`.
+- The connection is refused if nothing listens on the port, and at random with `refuse_rate`.
+- Otherwise the connection is established. The server may accept it later (`late_accept_us`), so the
+  client can write before the server has seen the connection.
+
+The network's timers belong to no host. Segments therefore keep moving while a process is paused or
+dead, as they do in a real kernel.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +54,11 @@ _SELF = ("localhost", "127.0.0.1", "::1")
 
 
 class Fabric:
-    """The cables between all hosts of a world, and what is broken about them.
+    """The links between all hosts of a world, and their faults.
 
-    `cut` stops one direction between two hosts (bytes wait, as TCP retransmits for ever);
-    `partition` and `heal` do that for sets of hosts; `clog` delays one direction until a time.
+    `cut` blocks one direction between two hosts, and `mend` restores it. Bytes wait meanwhile,
+    because TCP retransmits them. `partition` cuts both directions between two sets of hosts, `clog`
+    delays one direction, and `heal` removes all of these faults.
     """
 
     def __init__(self, loop: SimLoop, random: Random, plan: FaultPlan) -> None:
@@ -35,17 +66,20 @@ class Fabric:
         self.random = random
         self.plan = plan
         self.outside = contextvars.Context()
-        """Belongs to no host: the network works on while hosts are paused or dead."""
+        """A context of no host, so that the network runs while hosts are paused or dead."""
         self.addresses: dict[str, str] = {}
-        """Host name -> IP address."""
+        """The IP address of each host, by name."""
         self.hosts: dict[str, SimNetwork] = {}
-        """IP address -> host."""
+        """The network of each host, by IP address."""
         self.pipes: dict[Pipe, None] = {}
         self._cuts: set[tuple[str, str, int | None]] = set()
         self._clogs: dict[tuple[str, str], int] = {}
 
     def add(self, name: str, context: Callable[[], contextvars.Context]) -> SimNetwork:
-        """A new host; `context` gives the context that its callbacks run in."""
+        """Add a host, and return its network.
+
+        `context` returns the context in which the host's callbacks run.
+        """
         address = f"10.0.{len(self.hosts) // 250}.{len(self.hosts) % 250 + 1}"
         network = SimNetwork(self, name, address, context)
         self.addresses[name] = address
@@ -55,23 +89,26 @@ class Fabric:
     # -- faults -----------------------------------------------------------------------------
 
     def cut(self, source: str, target: str, port: int | None = None) -> None:
-        """Nothing gets from host `source` to host `target` (names), or to its `port`, until `mend`."""
+        """Block all traffic from the host named `source` to the host named `target`, until `mend`.
+
+        With `port`, only traffic to that port is blocked.
+        """
         self._cuts.add((self.addresses[source], self.addresses[target], port))
 
     def mend(self, source: str, target: str, port: int | None = None) -> None:
-        """Undo `cut`; what waited arrives."""
+        """Undo a `cut`, and deliver the segments that were waiting."""
         self._cuts.discard((self.addresses[source], self.addresses[target], port))
         self.wake()
 
     def partition(self, left: list[str], right: list[str]) -> None:
-        """Nothing gets through between the two sets, in both directions."""
+        """Block all traffic between the hosts in `left` and those in `right`, in both directions."""
         for a in left:
             for b in right:
                 self.cut(a, b)
                 self.cut(b, a)
 
     def clog(self, source: str, target: str, duration_us: int) -> None:
-        """What goes from `source` to `target` arrives after `duration_us` at the earliest."""
+        """Delay new segments from `source` to `target` until `duration_us` from now."""
         link = (self.addresses[source], self.addresses[target])
         self._clogs[link] = self.loop.now_us + duration_us
 
@@ -82,12 +119,16 @@ class Fabric:
         self.wake()
 
     def is_cut(self, source: str, target: str, port: int | None = None) -> bool:
-        """Whether nothing gets from address `source` to address `target`, or to its `port`."""
+        """Whether traffic from the address `source` to the address `target` is blocked.
+
+        It is also blocked if `target` has no power. With `port`, a cut of only that port counts
+        too.
+        """
         cut = (source, target, None) in self._cuts or (source, target, port) in self._cuts
         return cut or not self.hosts[target].up
 
     def delay_us(self, source: str, target: str) -> int:
-        """How long one segment takes from now on."""
+        """Draw the travel time of a segment that is sent now, including any spike or clog."""
         plan = self.plan
         delay = self.between(plan.latency_us)
         if plan.spike_rate > 0 and self.random.random() < plan.spike_rate:
@@ -95,22 +136,22 @@ class Fabric:
         return max(delay, self._clogs.get((source, target), 0) - self.loop.now_us)
 
     def between(self, bounds: tuple[int, int]) -> int:
-        """A number drawn from a closed range."""
+        """Draw an integer between the two `bounds`, inclusive."""
         low, high = bounds
         return low if low >= high else self.random.randint(low, high)
 
     def after(self, delay_us: int, callback: Callable[..., object], *args: Any) -> None:
-        """Run `callback` outside of all hosts."""
+        """Run `callback` after `delay_us`, in the context that belongs to no host."""
         self.outside.run(self.loop.call_later_us, delay_us, callback, *args)
 
     def wake(self) -> None:
-        """Something was mended: let waiting bytes try again."""
+        """Make every pipe retry its waiting segments, after a link or a host was restored."""
         for pipe in list(self.pipes):
             pipe.arm()
 
 
 class Pipe:
-    """`stream.Wire`: one direction of one connection; segments arrive in order."""
+    """One direction of one connection (a `stream.Wire`). It delivers segments in order."""
 
     __slots__ = ("_arrival", "_fabric", "_free_us", "_source", "_stalled_us", "_target", "_wire")
 
@@ -125,19 +166,22 @@ class Pipe:
         fabric.pipes[self] = None
 
     def window(self) -> int:
-        """Bytes that may be sent and unread."""
+        """The most bytes that may have been sent and not yet read by the peer."""
         return self._fabric.plan.window
 
     def segment_size(self) -> int:
-        """Bytes of the next segment."""
+        """Draw the size of the next segment."""
         return self._fabric.between(self._fabric.plan.segment)
 
     def read_size(self) -> int:
-        """Most bytes of the next read."""
+        """Draw the most bytes that the next read returns."""
         return self._fabric.between(self._fabric.plan.read)
 
     def send(self, kind: int, data: bytes) -> None:
-        """Put a segment on the wire, behind all others."""
+        """Queue a segment behind all earlier ones.
+
+        With the probability `FaultPlan.reset_rate`, a DATA segment breaks the connection instead.
+        """
         fabric, plan = self._fabric, self._fabric.plan
         now = fabric.loop.now_us
         if kind == DATA and plan.reset_rate > 0 and fabric.random.random() < plan.reset_rate:
@@ -151,7 +195,7 @@ class Pipe:
         self.arm()
 
     def arm(self) -> None:
-        """Wait for the first segment's arrival."""
+        """Set a timer for the arrival of the oldest segment, unless one is set already."""
         if self._arrival is None and self._wire:
             delay = max(0, self._wire[0][0] - self._fabric.loop.now_us)
             self._arrival = self._fabric.outside.run(
@@ -159,7 +203,7 @@ class Pipe:
             )
 
     def close(self) -> None:
-        """The connection is forgotten by both ends."""
+        """Remove the pipe from the fabric, once both ends of its connection are closed."""
         self._fabric.pipes.pop(self, None)
 
     def _arrive(self) -> None:
@@ -198,7 +242,7 @@ class Pipe:
 
 
 class SimListener:
-    """`ports.Listener`, and the queue of connections that wait to be accepted."""
+    """A `ports.Listener`. `waiting` counts the established connections not yet accepted."""
 
     __slots__ = ("_address", "_network", "backlog", "factory", "waiting")
 
@@ -217,7 +261,7 @@ class SimListener:
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port it listens on."""
+        """The host and port on which the listener accepts connections."""
         return self._address
 
     def close(self) -> None:
@@ -226,7 +270,11 @@ class SimListener:
 
 
 class SimNetwork:
-    """`ports.Network` of one host."""
+    """One host's `ports.Network`.
+
+    `up` is false while the host has no power. `life` counts its crashes, so that an attempt to
+    connect can tell that its process has died.
+    """
 
     def __init__(
         self,
@@ -249,7 +297,7 @@ class SimNetwork:
 
     @property
     def connections(self) -> list[StreamEnd]:
-        """Open ends on this host, oldest first."""
+        """This host's ends of its open connections, oldest first."""
         return list(self._ends)
 
     async def listen(
@@ -295,19 +343,19 @@ class SimNetwork:
         return self._fabric.loop.call_later_us(max(0, delay_ms) * 1000, callback)
 
     def stop_listening(self, port: int, listener: SimListener) -> None:
-        """Forget a listener."""
+        """Remove `listener`, unless another listener has taken its port since."""
         if self._listeners.get(port) is listener:
             del self._listeners[port]
 
     def crash(self, *, silently: bool) -> None:
-        """All sockets of this host are gone; peers are notified unless `silently` (power loss)."""
+        """Close all of the host's sockets. With `silently` (power loss), peers get no notice."""
         self.life += 1
         self._listeners.clear()
         for end in self.connections:
             end.vanish(silently=silently)
 
     def power_on(self) -> None:
-        """The machine answers again; what was sent before its crash is answered with resets."""
+        """Make the host reachable again. Data for connections from before the crash gets a reset."""
         self.up = True
         self._fabric.wake()
 
@@ -347,7 +395,7 @@ class SimNetwork:
         def accept() -> None:
             listener.waiting -= 1
             if self.exhausted:
-                end.abort()  # as libuv does, with a descriptor that it keeps for that
+                end.abort()  # libuv does the same, using a spare descriptor
             elif not end.is_lost():
                 end.attach(listener.factory())
 
@@ -370,7 +418,7 @@ class SimNetwork:
 
 
 class _Attempt:
-    """One attempt to connect: SYN there, answer back, again when one of them is lost."""
+    """One attempt to connect. It resends its SYN until it gets a response or reaches its deadline."""
 
     __slots__ = ("_answer", "_deadline", "_fabric", "_life", "_port", "_source", "_target")
 
@@ -415,7 +463,7 @@ class _Attempt:
         fabric, target = self._fabric, self._target
         listener = target.listener(self._port)
         if not target.up or (listener is not None and listener.waiting > listener.backlog):
-            self._send_again()  # dropped in silence
+            self._send_again()  # the SYN is dropped without a response
             return
         delay = fabric.delay_us(target.address, self._source.address)
         rate = fabric.plan.refuse_rate

@@ -8,51 +8,56 @@ from random import Random
 
 @dataclass(frozen=True, slots=True)
 class FaultPlan:
-    """Parameters of one world. The defaults are a calm one: fixed times, no faults, asyncio's order.
+    """The parameters of one simulated world.
 
-    Rates are probabilities per event, 0 to 1. `swarm` draws them all from a seed, each fault on
-    or off by itself, because a world with every fault on hides what only some together show.
+    The defaults give fixed timing, no faults, and asyncio's order of callbacks. Each rate is a
+    probability per event, from 0 to 1. A pair is a range from which values are drawn.
+
+    `swarm` draws a plan from a seed, and switches each kind of fault on or off independently. A
+    world with every fault on would hide the bugs that appear only with certain combinations.
     """
 
     fifo: bool = True
-    """Callbacks in asyncio's order of arrival instead of by chance."""
+    """Whether callbacks run in order of arrival, as in asyncio, instead of in a random order."""
     latency_us: tuple[int, int] = (200, 200)
-    """One way, drawn per segment."""
+    """The one-way latency, drawn for each segment."""
     bandwidth: int = 100_000_000
-    """Bytes per second of one direction of one connection."""
+    """The bytes per second of one direction of one connection."""
     window: int = 262_144
-    """Bytes sent and not yet read by the peer's process: both kernels' buffers together."""
+    """The most bytes that may be sent and not yet read, as in both kernels' buffers together."""
     segment: tuple[int, int] = (65_536, 65_536)
-    """Bytes that travel together, drawn per segment."""
+    """The size of a TCP segment, drawn for each segment."""
     read: tuple[int, int] = (65_536, 65_536)
-    """At most this many bytes are handed over per read, drawn per read."""
+    """The most bytes that one read returns, drawn for each read."""
     late_accept_us: tuple[int, int] = (0, 0)
     """The delay between a connection being established and the server accepting it."""
     reset_rate: float = 0.0
-    """Per segment: the connection breaks instead."""
+    """The probability that the connection is reset when a segment is sent."""
     refuse_rate: float = 0.0
-    """Per attempt to connect."""
+    """The probability that an attempt to connect is refused."""
     spike_rate: float = 0.0
-    """Per segment: it takes `spike_us` longer."""
+    """The probability that a segment takes `spike_us` longer."""
     spike_us: int = 500_000
     connect_timeout_us: int = 127_000_000
-    """Linux gives up a connection attempt after this long without an answer."""
+    """How long an attempt to connect waits for a response. The default is Linux's."""
     send_timeout_us: int = 924_000_000
-    """Linux gives up a connection whose bytes are unacknowledged for this long (tcp_retries2)."""
+    """How long a connection survives with unacknowledged bytes (Linux's tcp_retries2)."""
     executor_delay_us: tuple[int, int] = (90, 90)
-    """From submission of a job to its start, and again from its end to its callback."""
+    """The delay from a job's submission to its start, and again from its end to its callback."""
     disk_error_rate: float = 0.0
     disk_cold_rate: float = 0.0
     disk_slow_rate: float = 0.0
     windows_disks: bool = False
-    """Disks have Windows' rules on open files, and are used through the layer that Windows has."""
+    """Whether disks follow Windows' rules on open files, and are used through `ReopeningDisk`."""
     clock_skew_ms: tuple[int, int] = (0, 0)
-    """Of each host's wall clock, drawn per host."""
+    """The error of a host's wall clock, drawn for each host."""
 
     @classmethod
     def swarm(cls, random: Random) -> FaultPlan:
-        """A rough world. Never with disk errors: they end a log directory, so a test adds them
-        (`dataclasses.replace`) where it expects that.
+        """Draw a plan with random timing and a random selection of faults.
+
+        It never has disk errors, because they take a log directory offline. A test that expects
+        that can add them with `dataclasses.replace`.
         """
 
         def sometimes(value: float, calm: float = 0.0, odds: int = 2) -> float:

@@ -1,4 +1,4 @@
-"""What a simulated loop must not offer: every way of asyncio to the real world."""
+"""A base class for the simulated event loop, which refuses asyncio's real I/O and threads."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Any
 
 
 class OutsideWorldError(RuntimeError):
-    """Code under simulation reached for a real socket, file, thread, process or signal."""
+    """Simulated code tried to use a real socket, file, thread, process or signal."""
 
 
 def refusal(name: str) -> Any:
-    """A function that raises OutsideWorldError whenever it is called."""
+    """Return a function that raises `OutsideWorldError` whenever it is called."""
 
     def refuse(*_args: Any, **_options: Any) -> Any:
         raise OutsideWorldError(f"{name} in a simulated world: go through the ports instead")
@@ -57,4 +57,4 @@ class RefusingLoop(asyncio.AbstractEventLoop):
     set_task_factory: Any = refusal("set_task_factory")
 
     def get_task_factory(self) -> None:
-        """Always None: tasks are asyncio's."""
+        """Return None, because the loop always uses asyncio's own `Task` class."""

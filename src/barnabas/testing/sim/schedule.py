@@ -1,4 +1,8 @@
-"""Which of the callbacks that are ready runs next."""
+"""The ready queues of the simulated event loop, which decide which callback runs next.
+
+A *lane* is a group of callbacks that must keep their order, such as the steps of one task. See
+`loop.lane_of`.
+"""
 
 from __future__ import annotations
 
@@ -9,19 +13,19 @@ from typing import Any, Protocol
 
 
 class Schedule(Protocol):
-    """The ready queue of a loop."""
+    """The queue of the callbacks that are ready to run."""
 
     def add(self, lane: Any, handle: asyncio.Handle) -> None:
         """Put a callback at the end of its lane."""
 
     def take(self) -> asyncio.Handle:
-        """The next callback. Raises IndexError when none is ready."""
+        """Remove and return the next callback. Raises `IndexError` if none is ready."""
 
     def __len__(self) -> int: ...
 
 
 class FifoSchedule:
-    """In the order of arrival, as a real loop does it."""
+    """Runs callbacks in order of arrival, as a real event loop does."""
 
     __slots__ = ("_ready",)
 
@@ -29,11 +33,11 @@ class FifoSchedule:
         self._ready: deque[asyncio.Handle] = deque()
 
     def add(self, lane: Any, handle: asyncio.Handle) -> None:  # noqa: ARG002
-        """Put a callback at the end."""
+        """Put a callback at the end of the queue, whatever its lane."""
         self._ready.append(handle)
 
     def take(self) -> asyncio.Handle:
-        """The oldest callback."""
+        """Remove and return the oldest callback."""
         return self._ready.popleft()
 
     def __len__(self) -> int:
@@ -41,7 +45,7 @@ class FifoSchedule:
 
 
 class RandomSchedule:
-    """A lane drawn by chance, then the oldest callback of it: a task's own steps stay in order."""
+    """Runs the lanes in a random order, and the callbacks of each lane in order of arrival."""
 
     __slots__ = ("_count", "_lanes", "_random", "_ready")
 
@@ -62,7 +66,7 @@ class RandomSchedule:
         self._count += 1
 
     def take(self) -> asyncio.Handle:
-        """The oldest callback of a lane drawn by chance."""
+        """Remove and return the oldest callback of a random lane."""
         ready = self._ready
         index = int(self._random.random() * len(ready)) if len(ready) > 1 else 0
         lane = ready[index]

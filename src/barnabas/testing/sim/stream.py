@@ -1,4 +1,30 @@
-"""One end of a simulated TCP connection."""
+"""One end of a simulated TCP connection: an asyncio transport, and the kernel's socket below it.
+
+Bytes pass through three stages:
+
+    write ─► `_out` ─► the wire (`network.Pipe`) ─► the peer's `inbox` ─► the peer's protocol
+
+`_out` is the process's write buffer. Bytes leave it only while `unread`, the count of bytes on the
+wire or in the peer's `inbox`, is below the window. A peer that stops reading therefore fills
+`_out`, and the writer's protocol gets `pause_writing`.
+
+| state       | field          | entered by                 | meaning                            |
+|-------------|----------------|----------------------------|------------------------------------|
+| open        |                | connecting                 | reads and writes                   |
+| half-closed | `_half_closed` | `write_eof`                | flushes and sends FIN; still reads |
+| closing     | `_closing`     | `close`                    | flushes `_out`; no longer reads    |
+| lost        | `_lost`        | the flush ending, `abort`, | closed for good                    |
+|             |                | an error, the host's crash |                                    |
+
+The wire sets `eof` when a FIN arrives, and `reset` when a RESET does. A reading protocol learns of
+either only after it has read the `inbox`. A write notices a reset straight away.
+
+An end that closes with bytes in its `inbox` sends RESET instead of FIN, as Linux does. The
+protocol's `connection_lost` is called once, unless its host has crashed.
+
+Calls to the protocol and the flushing of `_out` are the work of the process. They run in the host's
+context, so they wait while the host is paused. The `inbox` still fills meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +39,8 @@ from barnabas.ports import Buffer, Span, StreamProtocol
 from barnabas.testing.sim.loop import SimLoop
 
 HIGH_WATER = 65_536
-"""`pause_writing` above this many bytes not yet taken by the kernel (asyncio's default)."""
+"""`pause_writing` is called when more bytes than this wait for the kernel. It is asyncio's default.
+"""
 LOW_WATER = HIGH_WATER // 4
 READ_SIZE_HINT = 65_536
 
@@ -21,27 +48,26 @@ DATA, FIN, RESET = range(3)
 
 
 class Wire(Protocol):
-    """What carries segments to the other end; made by the network."""
+    """Carries segments to the other end of the connection. `network.Pipe` implements it."""
 
     def send(self, kind: int, data: bytes) -> None:
-        """Put a segment on the wire, behind all others."""
+        """Queue a segment behind all earlier ones. `kind` is DATA, FIN or RESET."""
 
     def segment_size(self) -> int:
-        """Bytes of the next segment."""
+        """Draw the size of the next segment."""
 
     def read_size(self) -> int:
-        """Most bytes of the next read."""
+        """Draw the most bytes that the next read returns."""
 
     def window(self) -> int:
-        """Bytes that may be sent and unread."""
+        """The most bytes that may have been sent and not yet read by the peer."""
 
 
 class StreamEnd:
-    """`ports.Transport`, and the kernel's part of one end.
+    """One end of a connection, which implements `ports.Transport`. The module describes its states.
 
-    What belongs to the process (protocol calls, flushing) runs in the host's context and waits
-    while the host is paused. As with uvloop, `write` gives the kernel at once what fits, and keeps
-    the rest by reference: a buffer that is changed before that leaves is sent changed.
+    As in uvloop, `write` immediately gives the kernel what fits, and keeps the rest by reference.
+    If the caller changes a buffer before it has been sent, the peer receives the changed bytes.
     """
 
     __slots__ = (
@@ -95,7 +121,7 @@ class StreamEnd:
         self.inbox_size = 0
         self.eof = self.reset = False
         self.unread = 0
-        """Bytes sent from here that the other process has not read."""
+        """The bytes that this end has sent and the peer's process has not read yet."""
         self.wire: Wire
         self.other: StreamEnd
         self.on_lost: Callable[[StreamEnd], None]
@@ -138,12 +164,12 @@ class StreamEnd:
         self.write(span.read(0))
 
     def write_eof(self) -> None:
-        """Half-close: flush, then end this direction only (for clients that do so)."""
+        """Flush, and then close only the sending direction. This imitates clients that half-close."""
         self._half_closed = True
         self._schedule_pump()
 
     def pause_reading(self) -> None:
-        """Stop delivering received bytes; a reset or end of stream is not noticed either."""
+        """Stop delivering received bytes. Reading then notices no reset or end of stream either."""
         self._reading_paused = True
 
     def resume_reading(self) -> None:
@@ -171,7 +197,7 @@ class StreamEnd:
         return self._out_size
 
     def expect(self, n: int) -> None:
-        """Deliver `n` bytes or more, or what comes before the end."""
+        """Deliver nothing until `n` bytes have arrived, the window is full or the stream has ended."""
         self._expected = n
         self.wake()
 
@@ -182,20 +208,20 @@ class StreamEnd:
     # -- process side -----------------------------------------------------------------------
 
     def attach(self, protocol: StreamProtocol) -> None:
-        """Give the connection to its protocol; run it in the host's context."""
+        """Attach the connection's protocol. Call this in the host's context."""
         self._protocol = protocol
         protocol.connection_made(self)
         self.wake()
 
     def wake(self) -> None:
-        """Something may be there to deliver."""
+        """Schedule the delivery of any bytes, end of stream or reset that has arrived."""
         if self._delivering or self._lost or self._protocol is None:
             return
         self._delivering = True
         self._loop.call_soon(self._deliver, context=self._context)
 
     def window_opened(self, nbytes: int) -> None:
-        """The other process has read `nbytes` of ours."""
+        """Note that the peer's process has read `nbytes`, so that more can be sent."""
         self.unread -= nbytes
         if self._out or self._closing:
             self._schedule_pump()
@@ -209,7 +235,7 @@ class StreamEnd:
         self._pumping = False
         if self._lost:
             return
-        if self.reset:  # writing finds out, even when reading is paused
+        if self.reset:  # a write notices a reset even while reading is paused
             self._break()
             return
         self._send_what_fits()
@@ -293,7 +319,10 @@ class StreamEnd:
         self._protocol.buffer_updated(taken)
 
     def _guarded(self, call: Callable[[], None]) -> None:
-        """asyncio closes a connection whose protocol raises, and reports the error."""
+        """Call into the protocol.
+
+        If it raises, report the error and drop the connection, as asyncio does.
+        """
         try:
             call()
         except Exception as error:
@@ -306,10 +335,10 @@ class StreamEnd:
         self._drop_queue()
         self.lose(ConnectionResetError(errno.ECONNRESET, os.strerror(errno.ECONNRESET)))
 
-    # -- both -------------------------------------------------------------------------------
+    # -- closing ----------------------------------------------------------------------------
 
     def lose(self, error: BaseException | None) -> None:
-        """The connection is over for this end; notifies the protocol once."""
+        """Close this end, and call the protocol's `connection_lost` with `error`, only once."""
         if self._lost:
             return
         self._lost = True
@@ -320,11 +349,11 @@ class StreamEnd:
             self._loop.call_soon(self._protocol.connection_lost, error, context=self._context)
 
     def is_lost(self) -> bool:
-        """Whether this end is closed: what arrives now is answered with a reset."""
+        """Whether this end is closed. Data that arrives for a closed end gets a reset."""
         return self._lost
 
     def vanish(self, *, silently: bool) -> None:
-        """The process died. Its kernel notifies the peer, except after a power loss."""
+        """Close this end because its process has died. The peer is notified unless `silently`."""
         if self._lost:
             return
         self._lost = True
@@ -335,7 +364,7 @@ class StreamEnd:
             self.wire.send(RESET if self.inbox else FIN, b"")
 
     def _say_goodbye(self) -> None:
-        # Linux resets a connection that is closed over unread bytes.
+        # Linux sends a reset if a socket is closed while it has unread bytes.
         self.wire.send(RESET if self.inbox else FIN, b"")
 
     def _drop_queue(self) -> None:

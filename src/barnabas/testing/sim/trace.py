@@ -1,4 +1,4 @@
-"""The record of a run: a hash that tells two runs apart, and the last events for the reader."""
+"""The trace of a run: a hash for comparing runs, and the latest events for failure reports."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _FLUSH_EVENTS = 1024
 
 
 class Trace:
-    """Hash over (time, lane, label) of every event of a world."""
+    """Hashes the time, lane and label of every event in a world, and keeps the `recent` events."""
 
     __slots__ = ("_hash", "_waiting", "count", "full", "recent")
 
@@ -21,10 +21,10 @@ class Trace:
         self.count = 0
         self.recent: deque[str] = deque(maxlen=RECENT_EVENTS)
         self.full: list[str] | None = None
-        """Set to a list to keep every event: two such lists show where two runs part."""
+        """Set this to a list to keep every event. Two such lists show where two runs diverge."""
 
     def event(self, time_us: int, lane: str, label: str) -> None:
-        """Add one event."""
+        """Add one event. `lane` names its source, such as a host."""
         line = f"{time_us} {lane} {label}\n"
         self.count += 1
         self.recent.append(line)

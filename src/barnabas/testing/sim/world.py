@@ -1,4 +1,4 @@
-"""A whole deterministic world: loop, network, hosts with disks, one seed."""
+"""`SimWorld`: one simulated run, with its event loop, network and hosts, all from one seed."""
 
 from __future__ import annotations
 
@@ -15,18 +15,21 @@ from barnabas.testing.sim.plan import FaultPlan
 T = TypeVar("T")
 
 END_US = 60_000_000
-"""Virtual time that leftover tasks have to end when the world does."""
+"""The virtual time that leftover tasks get to finish after they are cancelled at the end of a run.
+"""
 
 
 class SimFailure(ExceptionGroup[Exception]):
-    """The run had unhandled errors, so it failed whatever its result."""
+    """The run had unhandled errors, so it failed regardless of its result."""
 
 
 class SimWorld:
-    """Everything of one simulated run. Same seed and plan, same run, same `trace_hash`.
+    """One simulated run. The same seed and plan give the same run, with the same `trace_hash`.
 
-    `faults` None is a calm world; see `FaultPlan.swarm` for a rough one. A test makes hosts,
-    spawns coroutines on them that use `host.ports`, and does to them what it likes::
+    Without `faults`, nothing fails by itself. `FaultPlan.swarm` draws a plan with random faults.
+
+    A test creates hosts, and spawns coroutines on them that use `host.ports`. It can then pause the
+    hosts, crash them or cut their links::
 
         world = SimWorld(seed, faults=FaultPlan.swarm(Random(seed)))
 
@@ -45,12 +48,12 @@ class SimWorld:
         self.plan = FaultPlan() if faults is None else faults
         self.loop = SimLoop(seed, fifo=self.plan.fifo)
         self.random = Random(f"{seed}/world")
-        """For the test's own choices."""
+        """A seeded generator for the test's own random choices."""
         self.network = Fabric(self.loop, Random(f"{seed}/network"), self.plan)
         self.hosts: dict[str, SimHost] = {}
 
     def host(self, name: str) -> SimHost:
-        """The host of that name, made at the first call."""
+        """Return the host with this name, creating it at the first call."""
         found = self.hosts.get(name)
         if found is None:
             found = SimHost(self.loop, self.network, self.plan, name, f"{self.seed}")
@@ -58,12 +61,14 @@ class SimWorld:
         return found
 
     def run(self, main: Coroutine[Any, Any, T]) -> T:
-        """Run `main` (outside of all hosts), then end all other tasks, and the world.
+        """Run `main` and return its result. Then end all other tasks, and close the event loop.
 
-        Raises what `main` raises, or SimFailure when a task, callback or protocol failed with an
-        unhandled error.
+        `main` belongs to no host, so no crash or pause stops it. This raises whatever `main`
+        raises, or `SimFailure` if a task, callback or protocol had an unhandled error.
         """
-        gc.freeze()  # what is there already, perhaps a whole test session, is not looked at each time
+        # Keep the run's garbage collections from scanning the objects that already exist, which may
+        # be those of a whole test session.
+        gc.freeze()
         try:
             result = self.loop.run_until_complete(main)
         finally:
@@ -79,11 +84,11 @@ class SimWorld:
         return result
 
     def trace_hash(self) -> str:
-        """Tells two runs apart: hash over the time and label of every event so far."""
+        """Return a hash of every event so far. Two runs that differ have different hashes."""
         return self.loop.trace.digest()
 
     def _end(self) -> None:
-        """Cancel what still runs, bury what crashed."""
+        """Cancel the tasks that still run, close those of crashed hosts, and close the event loop."""
         for host in self.hosts.values():
             host.resume()
         self.loop.end_tasks(END_US)

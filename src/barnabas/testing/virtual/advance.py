@@ -1,4 +1,9 @@
-"""Moves the time in steps, letting the node and its clients do the work that falls due."""
+"""Moves the virtual time in steps, letting the node and its clients do the work that falls due.
+
+The time is stopped during an advance. Each step jumps to the next timers and runs them. It then
+waits until the node and all clients are idle, so that no timeout expires merely because a response
+was still in flight. Clients' timers run before the node's timers of the same step.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +15,15 @@ from barnabas.testing.virtual.watched import Watch, at_rest
 
 LATE_SHARE = 50
 MOST_LATE_NS = 60_000_000_000
-"""What the node has to do may be late by a fiftieth of what time is moved by, at most a minute: so
-that a week takes no million steps. It never is early, and clients are never late."""
+"""The node's timers may run late by 1/`LATE_SHARE` of an advance, and by `MOST_LATE_NS` at most.
+
+That groups them into fewer steps, so advancing by a week does not take a million. No timer runs
+early, and clients' timers never run late.
+"""
 PATIENCE_S = 10.0
 """Real seconds to wait for idleness before `NeverAtRest` is raised."""
 HANDLER_S = 1.0
-"""Real seconds for which the code of an application, a rebalance listener, is waited for."""
+"""Real seconds to wait for application code, such as a rebalance listener, before moving on."""
 LOOK_S = 0.05
 
 
@@ -24,10 +32,14 @@ class NeverAtRest(TimeoutError):
 
 
 class Advance:
-    """Runs on the node's loop. One at a time."""
+    """Moves the virtual time. It runs on the node's event loop, and does one advance at a time."""
 
     def __init__(self, watch: Watch, node: LoopClock, hurry: Callable[[], bool]) -> None:
-        """`hurry` ends waits for data that other requests queue behind, and returns whether it did."""
+        """Set up for the node whose clock is `node`.
+
+        `hurry` completes the waiting fetches that block later requests, and returns whether there
+        were any.
+        """
         self._hurry = hurry
         self._watch = watch
         self._time = watch.time
@@ -36,7 +48,7 @@ class Advance:
         self._settled: dict[LoopClock, int] = {}
 
     async def by(self, span_ns: int) -> None:
-        """Move the time. Raises `NeverAtRest`."""
+        """Move the time forward by `span_ns`. Raises `NeverAtRest`."""
         async with self._turn:
             self._time.hold()
             self._settled.clear()
@@ -70,7 +82,11 @@ class Advance:
                 return
 
     async def _rest(self) -> None:
-        """Return when nothing is left to do, but for what waits for time or for the application."""
+        """Wait until the node and all clients are idle.
+
+        Work that waits for a timer counts as idle. So does application code that has run for longer
+        than `HANDLER_S`.
+        """
         loop = asyncio.get_running_loop()
         began = loop.time()
         handlers_until = began + HANDLER_S
@@ -89,6 +105,7 @@ class Advance:
                 raise NeverAtRest(self._complaint(turned))
 
     def _busy_executors(self, *, tired: bool) -> bool:
+        """Whether any executor has jobs to wait for. If `tired`, give up on the clients' jobs."""
         busy = [each for each in self._watch.executors() if each.busy]
         for each in busy:
             if tired and each.clock is not self._node:

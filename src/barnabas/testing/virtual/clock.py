@@ -1,4 +1,9 @@
-"""A time shared by several event loops. It runs like the machine's, and jumps on request."""
+"""A virtual time that several event loops share.
+
+The time normally runs at the speed of the machine's clock. To make it jump, `Advance` *holds*
+(stops) it, moves it forward, and releases it. Each event loop has a `LoopClock` with its own
+timers.
+"""
 
 from __future__ import annotations
 
@@ -13,20 +18,24 @@ from threading import Lock
 
 MS_NS = 1_000_000
 TURNS = 16
-"""Turns of a loop in which nothing came, went or was timed: then what began there is done.
+"""How many iterations an event loop must run without activity before it counts as idle.
 
-A chain of tasks that wake each other without any of these is shorter.
+Activity is whatever `LoopClock.changes` counts. Tasks that only wake each other cause none, but
+such a chain is shorter than this.
 """
 FORGET = 64
-"""Cancelled timers that a clock keeps before it looks whether most of them are."""
+"""A clock purges cancelled timers once it has more than this many, and they are the majority."""
 
 
 class VirtualTime:
-    """What the clocks show. While it is held it stands still and no timer runs by itself."""
+    """The time that all `LoopClock`s show.
+
+    While it is held, it stands still and no timer fires by itself.
+    """
 
     def __init__(self) -> None:
         self.lock = Lock()
-        """Over the timers of all clocks: their loops have threads of their own."""
+        """Guards the timers of all clocks, because their event loops run in different threads."""
         self._epoch_ns = time.time_ns() - time.monotonic_ns()
         self._ahead_ns = 0
         self._held_ns: int | None = None
@@ -51,7 +60,7 @@ class VirtualTime:
         self._held_ns = self.now_ns()
 
     def move(self, to_ns: int) -> None:
-        """Show a later time; only while it is held."""
+        """Move the time forward to `to_ns`. The time must be held."""
         assert self._held_ns is not None
         self._held_ns = max(self._held_ns, to_ns)
 
@@ -64,7 +73,7 @@ class VirtualTime:
             clock.from_outside(clock.rearm)
 
     def clock_of(self, loop: asyncio.AbstractEventLoop) -> LoopClock:
-        """The clock of a loop, the same each time."""
+        """Return the clock of an event loop, creating it at the first call."""
         with self.lock:
             for clock in self._clocks:
                 if clock.loop is loop:
@@ -74,7 +83,7 @@ class VirtualTime:
             return clock
 
     def clocks(self) -> list[LoopClock]:
-        """Those whose loops are not closed."""
+        """Return the clocks whose event loops are not closed."""
         with self.lock:
             self._clocks = [each for each in self._clocks if not each.loop.is_closed()]
             return list(self._clocks)
@@ -86,7 +95,7 @@ def _end(sleep: asyncio.Future[None]) -> None:
 
 
 class VirtualTimer:
-    """`ports.Timer`."""
+    """The `ports.Timer` of a callback that is scheduled on a `LoopClock`."""
 
     __slots__ = ("_callback", "_clock", "context")
 
@@ -97,11 +106,11 @@ class VirtualTimer:
 
     @property
     def cancelled(self) -> bool:
-        """Whether there is nothing left to do."""
+        """Whether the timer was cancelled or has already run."""
         return self._callback is None
 
     def cancel(self) -> None:
-        """Forget the call; harmless when it already ran."""
+        """Cancel the timer, unless it has already run."""
         if self._callback is not None:
             self._callback = None
             self._clock.cancelled()
@@ -114,12 +123,12 @@ class VirtualTimer:
 
 
 class LoopClock:
-    """`ports.Clock` of one loop."""
+    """The `ports.Clock` of one event loop. It shows the shared time, and keeps that loop's timers."""
 
     def __init__(self, shared: VirtualTime, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self.changes = 0
-        """Counts what came, went or was timed on this loop."""
+        """Counts this event loop's socket events, executor jobs, and timers set or fired."""
         self.monotonic_ns = shared.now_ns
         self.wall_ns = shared.wall_ns
         self._time = shared
@@ -142,7 +151,7 @@ class LoopClock:
     def call_later(
         self, delay_ms: int, callback: Callable[[], None]
     ) -> VirtualTimer | asyncio.Handle:
-        """Run `callback` on the event loop after `delay_ms`, or when the time is moved past that."""
+        """Run `callback` on the event loop after `delay_ms`, or once the time jumps past that."""
         self.changes += 1
         if delay_ms <= 0:
             return self.loop.call_soon(callback)
@@ -165,7 +174,7 @@ class LoopClock:
     # -- timers --
 
     def next_ns(self) -> int | None:
-        """When the next timer is due. From any thread."""
+        """Return the time at which the next timer is due, if any. Any thread may call this."""
         with self._time.lock:
             heap = self._heap
             while heap and heap[0][2].cancelled:
@@ -187,7 +196,7 @@ class LoopClock:
         self.arm()
 
     def cancelled(self) -> None:
-        """A timer of this clock was cancelled."""
+        """Count a cancelled timer, and purge the cancelled ones if there are many."""
         self._cancelled += 1
         if self._cancelled > FORGET and self._cancelled * 2 > len(self._heap):
             with self._time.lock:
@@ -196,7 +205,7 @@ class LoopClock:
                 self._cancelled = 0
 
     def arm(self) -> None:
-        """See that the loop wakes when the next timer is due, if time runs."""
+        """Schedule a real wake-up of the event loop for the next timer, unless the time is held."""
         at_ns = self.next_ns()
         if at_ns is None or self._time.held:
             return
@@ -209,7 +218,7 @@ class LoopClock:
         self._handle = self.loop.call_later(wait_ms / 1000, self._due)
 
     def rearm(self) -> None:
-        """The time was moved: what the loop waits for may be due earlier."""
+        """Schedule the wake-up again after a jump, because the next timer may now be due sooner."""
         if self._handle is not None:
             self._handle.cancel()
             self._handle = None
@@ -217,13 +226,13 @@ class LoopClock:
 
     def _due(self) -> None:
         self._handle = None
-        if not self._time.held:  # else the holder fires the timers
+        if not self._time.held:  # while it is held, `Advance` fires the timers
             self.fire()
 
     # -- from other threads --
 
     def from_outside(self, callback: Callable[[], object]) -> bool:
-        """Call `callback` on the loop; False when it is closed."""
+        """Schedule `callback` on the event loop from any thread. Return False if it is closed."""
         try:
             self.loop.call_soon_threadsafe(callback)
         except RuntimeError:
@@ -231,8 +240,9 @@ class LoopClock:
         return True
 
     def when_at_rest(self, callback: Callable[[int], object]) -> bool:
-        """Call `callback`, on the loop, with `changes` when nothing was done there for `TURNS`
-        turns; False when it is closed.
+        """Call `callback(changes)` on the event loop after `TURNS` iterations without activity.
+
+        Returns False if the event loop is closed.
         """
         return self.from_outside(lambda: self._turn(TURNS, self.changes, callback))
 

@@ -1,4 +1,9 @@
-"""Sockets and executors that track what is in flight between a node and its clients."""
+"""Sockets and executors that track what is in flight between a node and its clients.
+
+The virtual time may jump only when nothing is in flight. The sockets are real, so each end of a
+connection counts its bytes. Data is in flight while one end has sent more than the other has
+received.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +19,11 @@ from barnabas.wire.addresses import Address
 
 T = TypeVar("T")
 CLIENT_THREADS = 4
-"""As `open_ports` gives them."""
+"""The threads of a client's executor. This is the same number that `open_ports` uses."""
 
 
 class _End:
-    """One end of a connection, in bytes."""
+    """The state of one end of a connection, with the bytes that it has sent and received."""
 
     __slots__ = ("open", "paused", "received", "sent")
 
@@ -29,27 +34,28 @@ class _End:
 
 
 class Ledger:
-    """All connections of which this process has the end of the node, the client, or both.
+    """Tracks the node's connections, by the address of the client.
 
-    Each end is written by its own loop; any thread may read.
+    A connection has up to two ends, under the keys True (the node's) and False (the client's). Each
+    end is updated only by its own event loop. Any thread may read.
     """
 
     def __init__(self) -> None:
         self.ports: set[int] = set()
-        """Where the node listens."""
+        """The ports on which the node listens."""
         self._connections: dict[Address, dict[bool, _End]] = {}
 
     def opened(self, client: Address, *, node: bool) -> _End:
-        """An end of the connection whose client has this address."""
+        """Register and return the node's or the client's end of the connection from `client`."""
         ends = self._connections.get(client)
-        # A port is used again: what was known of it is over.
+        # If this end exists already, the client's port was reused. Forget the old connection.
         if ends is None or node in ends:
             ends = self._connections[client] = {}
         ends[node] = end = _End()
         return end
 
     def closed(self, client: Address, end: _End) -> None:
-        """That end is gone."""
+        """Mark `end` as closed, and forget the connection once all of its ends are closed."""
         end.open = False
         ends = self._connections.get(client)
         known = ends is not None and end in ends.values()
@@ -64,7 +70,7 @@ class Ledger:
 
 def _on_its_way(ends: dict[bool, _End]) -> bool:
     client, node = ends.get(False), ends.get(True)
-    if client is None:  # a client that is not watched
+    if client is None:  # the client is not on the virtual clock
         return False
     if node is None:  # the node has not accepted it yet
         return client.open
@@ -146,7 +152,10 @@ class _Stream:
 
 
 class WatchedNetwork:
-    """The real `ports.Network`, recorded in a `Ledger`. Waits for peers take real time."""
+    """Wraps the real `ports.Network`, and records its connections in a `Ledger`.
+
+    Timers that wait for a peer (`call_later`) run in real time.
+    """
 
     def __init__(self, inner: Network, ledger: Ledger, clock: LoopClock) -> None:
         self._inner = inner
@@ -156,7 +165,7 @@ class WatchedNetwork:
     async def listen(
         self, host: str, port: int, factory: Callable[[], StreamProtocol], *, backlog: int = 50
     ) -> Listener:
-        """See `ports.Network`."""
+        """Listen, and track each accepted connection as the node's end."""
         listener = await self._inner.listen(
             host,
             port,
@@ -167,7 +176,7 @@ class WatchedNetwork:
         return listener
 
     async def connect(self, host: str, port: int, factory: Callable[[], StreamProtocol]) -> None:
-        """See `ports.Network`."""
+        """Connect, and track the connection as a client's end."""
         self._clock.changes += 1
         try:
             await self._inner.connect(
@@ -177,12 +186,12 @@ class WatchedNetwork:
             self._clock.changes += 1
 
     def call_later(self, delay_ms: int, callback: Callable[[], None]) -> Timer:
-        """See `ports.Network`."""
+        """Run `callback` after `delay_ms` of real time."""
         return self._inner.call_later(delay_ms, callback)
 
 
 class WatchedExecutor(HostExecutor):
-    """`ports.Executor` whose clock notes when jobs begin and end."""
+    """A `ports.Executor` that counts the start and end of each job as activity on its clock."""
 
     __slots__ = ("clock", "ended", "waited_for")
 
@@ -190,13 +199,14 @@ class WatchedExecutor(HostExecutor):
         super().__init__(loop, max_threads)
         self.clock = clock
         self.ended = 0
-        #: The count of ended jobs when a wait for the next one timed out.
+        #: The value of `ended` when `Advance` last gave up waiting for a job. The executor does not
+        #: count as busy again until another job has ended.
         self.waited_for = -1
 
     def submit(
         self, job: Callable[[], T], done: Callable[[T | None, BaseException | None], None]
     ) -> None:
-        """See `ports.Executor.submit`."""
+        """Submit a job as `ports.Executor.submit` does, and count its start and end."""
         self.clock.changes += 1
 
         def noted(result: T | None, error: BaseException | None) -> None:
@@ -207,7 +217,7 @@ class WatchedExecutor(HostExecutor):
         super().submit(job, noted)
 
     def dedicated(self) -> WatchedExecutor:
-        """Itself: time may move only when the jobs of all threads have ended."""
+        """Return this executor itself, because the time may move only when all jobs have ended."""
         return self
 
     @property
@@ -233,17 +243,17 @@ class Watch:
         return WatchedNetwork(inner, self.ledger, clock)
 
     def executor(self, executor: WatchedExecutor) -> WatchedExecutor:
-        """Watch this executor too."""
+        """Register `executor`, so that an advance waits for its jobs, and return it."""
         self._executors.append(executor)
         return executor
 
     def executors(self) -> list[WatchedExecutor]:
-        """Those that still may have jobs."""
+        """Return the registered executors whose event loops are not closed."""
         self._executors = [e for e in self._executors if not e.clock.loop.is_closed()]
         return self._executors
 
     def client_ports(self, loop: asyncio.AbstractEventLoop, ports: HostPorts) -> HostPorts:
-        """The ports of a Barnabas client: on this clock, watched."""
+        """Return a client's `ports` with the virtual clock, and with tracked sockets and jobs."""
         clock = self.time.clock_of(loop)
         ports.executor.close()
         executor = self.executor(WatchedExecutor(loop, CLIENT_THREADS, clock))
@@ -252,7 +262,10 @@ class Watch:
 
 
 def at_rest(clock: LoopClock) -> asyncio.Future[int]:
-    """Done, on the running loop, when nothing is left to do on `clock`'s; its `changes` by then."""
+    """Return a future that completes when the event loop of `clock` is idle.
+
+    The future belongs to the caller's event loop. Its result is `clock.changes` at that time.
+    """
     loop = asyncio.get_running_loop()
     rest: asyncio.Future[int] = loop.create_future()
 
