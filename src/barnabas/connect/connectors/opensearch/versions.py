@@ -14,6 +14,7 @@ has read offset N. No offset commit moves past it in the meantime.
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -23,8 +24,10 @@ from barnabas.connect.connector import Offsets
 from barnabas.connect.connectors.opensearch.documents import Write
 from barnabas.wire.partitions import TopicPartition
 
+_log = logging.getLogger("barnabas.connect")
+
 MAX_WAITING: Final = 100_000
-"""The most blocked records that may wait. Any further ones are assumed to be replays.
+"""The most blocked records that may wait. Any further ones are assumed to be replays, with a warning.
 
 This bounds memory when an entire topic is read again.
 """
@@ -50,6 +53,7 @@ class Versions:
     def __init__(self) -> None:
         self._waiting: dict[TopicPartition, dict[int, list[Blocked]]] = {}
         self._count = 0
+        self._warned: set[TopicPartition] = set()
 
     def wait(self, write: Write, version: int) -> None:
         """Keep a refused write until the task has read the record at offset `version`."""
@@ -58,6 +62,15 @@ class Versions:
             waiting = self._waiting.setdefault(write.record.origin, {})
             waiting.setdefault(version, []).append(Blocked(light, version))
             self._count += 1
+        elif write.record.origin is not None and write.record.origin not in self._warned:
+            self._warned.add(write.record.origin)
+            _log.warning(
+                "%s-%d: too many records have a version conflict to check them all. From offset %s on, "
+                "some are skipped as repeats, unchecked. That is right if the topic is being read "
+                "again. Otherwise write to a new index.",
+                *write.record.origin,
+                write.record.offset,
+            )
 
     def conflicts(self, sent: Iterable[Write]) -> Iterator[Blocked]:
         """Release the records that waited for the offsets in `sent`, and yield real conflicts.
