@@ -43,7 +43,7 @@ async def end_offset(s: Session):
     return answer.topics[0].partitions[0]
 
 
-def test_the_end_of_an_only_replica_includes_what_was_acknowledged() -> None:
+def test_the_end_offset_of_an_only_replica_includes_acknowledged_records() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await s.produce("t", s.batch(b"first"))

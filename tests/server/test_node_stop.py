@@ -19,7 +19,7 @@ pytestmark = pytest.mark.simulated
 VERSION = 12
 
 
-def test_nothing_is_appended_behind_what_a_clean_stop_has_settled(
+def test_no_record_is_appended_after_the_final_flush_of_a_clean_stop(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A client may be accepted in the very turn in which the listener is closed. An event of its behind

@@ -26,7 +26,7 @@ MEMORY_BYTES = 256 << 20
 PARTITIONS = 8
 
 
-def test_connections_do_not_take_the_files_of_the_logs(tmp_path: Path) -> None:
+def test_connections_do_not_use_up_the_file_descriptors_of_the_logs(tmp_path: Path) -> None:
     """However many clients come: a log that cannot open its file fails, and the node with it."""
     node = Node(tmp_path / "data", open_files=160)
     shell = Shell(node.address)
@@ -52,7 +52,7 @@ def test_connections_do_not_take_the_files_of_the_logs(tmp_path: Path) -> None:
     assert node.stop() == 0
 
 
-def test_many_partitions_are_made_with_few_files(tmp_path: Path) -> None:
+def test_many_partitions_are_created_with_few_file_descriptors(tmp_path: Path) -> None:
     node = Node(tmp_path / "data", open_files=256)
     shell = Shell(node.address)
     shell("topics", "create", "wide", "--partitions", "1000")
@@ -63,7 +63,7 @@ def test_many_partitions_are_made_with_few_files(tmp_path: Path) -> None:
     assert node.stop() == 0
 
 
-def test_a_limit_on_files_that_is_lowered_and_raised_under_a_running_node(tmp_path: Path) -> None:
+def test_a_node_recovers_when_its_open_file_limit_is_lowered_and_raised(tmp_path: Path) -> None:
     node = Node(tmp_path / "data")
     shell = Shell(node.address)
     shell("topics", "create", "t", "--config", "segment.bytes=1048576")
@@ -89,7 +89,7 @@ def test_segments_stay_below_the_limit_on_the_size_of_files(tmp_path: Path) -> N
     assert len([*node.data.glob("t-0/*.log")]) > 1
 
 
-def test_a_request_that_gets_no_memory_costs_only_its_connection(tmp_path: Path) -> None:
+def test_a_request_that_runs_out_of_memory_closes_only_its_connection(tmp_path: Path) -> None:
     node = Node(tmp_path / "data")
     shell, pid = Shell(node.address), node.process.pid
     host, port = node.address.rsplit(":", 1)
@@ -144,7 +144,7 @@ def read_slowly(address: str, ended: threading.Event) -> None:
 
 
 @pytest.mark.soak
-def test_a_node_lives_within_a_cgroups_memory(tmp_path: Path, memory_cgroup: Path) -> None:
+def test_a_node_stays_within_a_cgroup_memory_limit(tmp_path: Path, memory_cgroup: Path) -> None:
     """It writes four times its memory, compacts two million keys, and has 40 readers that lag."""
     enter = ["/bin/sh", "-c", f'echo $$ > {memory_cgroup}/cgroup.procs && exec "$@"', "sh"]
     node = Node(tmp_path / "data", "--override", "log.cleaner.backoff.ms=500", before=enter)

@@ -81,7 +81,7 @@ def test_a_group_commits_no_record_that_it_did_not_print(broker):
     assert run(broker, consume, "shared", "-g", "g").stdout == '{"n": 1}\n{"n": 2}\n'
 
 
-def test_a_window_slides_over_unordered_records(broker, session, monkeypatch):
+def test_a_relative_time_range_selects_the_right_unordered_records(broker, session, monkeypatch):
     times = [3000, 1000, 5000, 2000, 4000]
     stamped(broker, "sliding", times)
     for now in range(3000, 9000, 1000):
@@ -116,7 +116,9 @@ def test_declared_types_hold_for_nan_whole_numbers_and_nulls(broker, session):
 
 
 @pytest.mark.parametrize("order", [1, -1])
-def test_a_double_stays_one_beside_records_that_declare_less(broker, session, order):
+def test_a_double_column_stays_double_when_other_records_declare_int_or_no_type(
+    broker, session, order
+):
     def declaring(kind, x):
         return {
             "schema": {"type": "struct", "fields": [{"field": "x", "type": kind}]},
@@ -225,7 +227,7 @@ def test_a_terminal_gets_guessed_formats(broker):
     assert b"read as long" in done.stderr
 
 
-def test_consume_decodes_on_request_and_says_what_did_not_decode(broker):
+def test_consume_decodes_on_request_and_reports_decoding_failures(broker):
     stored = [struct.pack(">q", 2**63 - 1), b"odd"]
     send(broker, "longs", stored)
     assert run(broker, consume, "longs").stdout_bytes == b"\n".join([*stored, b""])
@@ -239,7 +241,7 @@ def test_consume_decodes_on_request_and_says_what_did_not_decode(broker):
 
 @pytest.mark.parametrize("large", [2**53 + 1, -(2**63), 2**64 - 1, 10**30 + 1])
 @pytest.mark.parametrize("step", [1, -1])
-def test_a_large_integer_beside_a_fraction_keeps_its_digits(broker, session, large, step):
+def test_a_large_integer_in_a_column_with_fractions_keeps_its_digits(broker, session, large, step):
     topic, values = f"beside_{abs(large)}_{step + 1}", [1, large, 0.5][::step]
     send(broker, topic, [{"a": each, "b": [each]} for each in values])
     found = rows(session, f"select a, b from {topic} order by _offset")
@@ -254,7 +256,7 @@ def test_topics_that_differ_in_case_are_not_confused(broker, session):
         session.execute('from twin, "Twin"')
 
 
-def test_a_query_is_warned_of_a_field_that_its_name_misses(broker, session):
+def test_a_query_warns_of_a_field_renamed_by_a_name_collision(broker, session):
     send(broker, "spellings", [b'{"amount": 1, "n": 1}', b'{"AMOUNT": 2, "_key": "own"}'])
     (warning,) = session.execute("select sum(amount) from spellings").warnings
     assert "the field 'AMOUNT' is the column 'AMOUNT_1'" in warning

@@ -153,7 +153,7 @@ def test_avros_unions_maps_and_recursion_keep_their_values(broker, url, session)
         ("untrue", {"type": "number"}, "ten", None),
     ],
 )
-def test_json_that_its_type_would_change_stays(
+def test_a_json_value_is_kept_if_its_declared_type_would_change_it(
     broker, url, session, topic, schema, given, expected
 ):
     number = Calls(url).register(
@@ -163,7 +163,7 @@ def test_json_that_its_type_would_change_stays(
     assert rows(session, f"select x from {topic}") == [{"x": expected or given}]
 
 
-def test_numbers_in_text_are_named_where_their_order_counts(broker, session):
+def test_a_query_that_orders_numbers_stored_as_text_gets_a_warning(broker, session):
     send(
         broker, "csv", [{"Price": n, "item": "tea", "n": 1, "o": {"p": n}} for n in ("9", "10", "")]
     )

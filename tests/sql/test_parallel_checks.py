@@ -60,7 +60,7 @@ def test_usual_values_match(options):
     assert all_match(pa.array(texts, pa.binary()), pattern_of(schema_of(USUAL).fields))
 
 
-def test_what_matches_fits(seed):
+def test_values_that_match_the_pattern_fit_the_schema(seed):
     schema, random = schema_of(USUAL), Random(seed)
     pattern, before = pattern_of(schema.fields), copy.deepcopy(schema.fields)
     names = [*USUAL, "N", "éx|", "é.", ""]

@@ -129,7 +129,7 @@ def test_a_limit_changes_no_type_or_value(session, what):
 
 
 @pytest.mark.parametrize("sql", ["from t limit 1", "describe t", "show t"])
-def test_a_peek_says_where_its_columns_come_from_and_the_advice_shows_all(session, sql):
+def test_a_peek_warns_of_partial_columns_and_the_advised_query_shows_all(session, sql):
     [warning] = session.execute(sql).warnings
     assert "only_mid" in run(session, warning.split("`")[1])[0]
     assert session.execute(sql).warnings == []

@@ -4,7 +4,7 @@ from barnabas.sql import Session
 from tests.sql.querying import send
 
 
-def test_a_position_counts_the_columns_of_the_star(fresh_kafka):
+def test_order_by_position_counts_the_columns_that_a_star_expands_to(fresh_kafka):
     send(fresh_kafka, "Sales", [{"item": "tea", "Price": price} for price in ("9", "10")])
     send(fresh_kafka, "stock", [{"item": "tea", "price": 1, "box": {"n": 1, "size": "9"}}])
     with Session({"bootstrap.servers": fresh_kafka.bootstrap_servers}) as session:

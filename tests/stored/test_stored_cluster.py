@@ -14,7 +14,7 @@ from tests.stored.reopening import (
 )
 
 
-def test_a_killed_node_of_86d7f97(tmp_path):
+def test_the_directory_of_a_killed_node_of_86d7f97_opens(tmp_path):
     unpack("node-86d7f97", tmp_path)
     with Broker(NEVER_EXPIRE, directory=tmp_path / "nodes") as node:
         client = {"bootstrap_servers": node.bootstrap_servers}
@@ -24,7 +24,7 @@ def test_a_killed_node_of_86d7f97(tmp_path):
 
 @pytest.mark.parametrize("stopped", [None, 1, 2, 3])
 @pytest.mark.slow
-def test_three_nodes_of_de954c2d(stopped, tmp_path):
+def test_the_directories_of_three_nodes_of_de954c2d_open(stopped, tmp_path):
     unpack("raft-de954c2d", tmp_path)
     with Cluster(3, WITH_LOGINS, directory=tmp_path / "nodes") as cluster:
         check_contents(login(cluster, "root"), tmp_path)

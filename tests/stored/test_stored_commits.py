@@ -12,5 +12,5 @@ from barnabas.client.processing.completed_ranges import decode
         ("barnabas1b:agM=", 110, (100, 102, 104, 107)),
     ],
 )
-def test_both_forms_are_read(metadata, frontier, missing):
+def test_both_forms_of_commit_metadata_are_decoded(metadata, frontier, missing):
     assert decode(100, metadata) == (frontier, missing)

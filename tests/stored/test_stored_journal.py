@@ -71,7 +71,7 @@ ACKNOWLEDGED_TRANSACTIONS = {
 
 
 @pytest.mark.parametrize("tails", TAILS)
-def test_all_that_was_acknowledged_is_recovered(tails, stored, tmp_path):
+def test_all_acknowledged_records_are_recovered(tails, stored, tmp_path):
     data, records = tmp_path / "node", stored["records"]
     cut_power(data, stored["synced"], tails)
     with Broker(CONFIG, directory=data) as node:

@@ -15,7 +15,7 @@ from tests.stored.lineage_data import ORDERS, departures
 
 
 @pytest.mark.parametrize("moved", [False, True], ids=["in place", "moved"])
-def test_departures_are_kept_and_judge_positions_of_the_original(moved, tmp_path):
+def test_stored_restores_and_rollbacks_are_kept_and_classify_old_positions(moved, tmp_path):
     unpack("lineage-c7c208be", tmp_path, moved=moved)
     stored = json.loads((tmp_path / "contents.json").read_text())
     with (

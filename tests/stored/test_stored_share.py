@@ -28,7 +28,7 @@ def progress(client):
     return [(found[name].start_offset, found[name].lag) for name in JOBS]
 
 
-def test_only_unfinished_jobs_are_delivered_and_their_counts_go_on(node, tmp_path):
+def test_only_unfinished_jobs_are_delivered_and_keep_their_delivery_counts(node, tmp_path):
     client, stored = client_of(node), json.loads((tmp_path / "contents.json").read_text())
     assert read(client, JOBS + LETTERS) == rows(stored["jobs"] + stored["letters"])
     assert progress(client) == [(2, 3)] * 2
@@ -53,7 +53,7 @@ def test_the_dead_letters_are_redriven(node):
 
 
 @pytest.mark.parametrize(("days", "due"), [(0.5, []), (1.5, [0]), (2.5, [0, 1])])
-def test_the_delayed_jobs_of_c7c208be_come_when_they_are_due(days, due, tmp_path, monkeypatch):
+def test_the_delayed_jobs_of_c7c208be_are_delivered_when_due(days, due, tmp_path, monkeypatch):
     unpack("delays-c7c208be", tmp_path)
     written_ms = json.loads((tmp_path / "contents.json").read_text())["written_ms"]
     true_time = time.time_ns

@@ -18,7 +18,7 @@ def stored(tmp_path):
     return json.loads((tmp_path / "contents.json").read_text())
 
 
-def test_both_tiers_are_read_and_tiering_goes_on(stored, tmp_path):
+def test_both_tiers_are_read_and_tiering_continues(stored, tmp_path):
     records = stored["records"]
     (segment,) = tmp_path.glob("node/tiered-0/*.log")
     assert int(segment.stem) == stored["local start"] > 50

@@ -22,7 +22,7 @@ def test_the_rehearsal_lists_the_stored_offsets(tmp_path, monkeypatch, capsys):
     assert {"orders [20, 20, 20]", "prices [61]"} <= set(capsys.readouterr().out.splitlines())
 
 
-def test_the_levels_go_up_and_not_down(tmp_path, capsys):
+def test_feature_levels_can_be_raised_but_not_lowered(tmp_path, capsys):
     unpack("node-86d7f97", tmp_path)
     commands = re.findall(r"(?m)^\$ barnabas (cluster features .*)", PAGE)
     with (

@@ -19,7 +19,7 @@ def owner_of(tasks, instance="a", generation=1):
     return MemberState(instance, generation, frozenset(tasks), frozenset(tasks))
 
 
-def test_a_task_is_given_up_before_it_is_handed_over():
+def test_a_task_is_revoked_before_it_is_reassigned():
     members = {"a": owner_of(TASKS), "b": MemberState("b")}
     first = assign(dict.fromkeys(TASKS), members, CONFIG)
     assert (len(first["a"].active), first["a"].rejoin, first["b"].active) == (2, True, set())

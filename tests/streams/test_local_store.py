@@ -20,7 +20,7 @@ CHECKPOINT = Checkpoint("id", {3: 17}, 5)
 
 
 @pytest.mark.parametrize("engine", ["memory", "rocksdb"])
-def test_reads_see_what_a_dict_would(engine, tmp_path):
+def test_reads_match_a_dict_model(engine, tmp_path):
     random = Random(7)
     storage = MemoryStorage() if engine == "memory" else RocksDbEngine(1 << 20)(str(tmp_path))
     store, committed, model = LocalStore(lambda _: storage), {}, {}
@@ -98,7 +98,7 @@ def test_a_damaged_store_is_wiped_only_if_it_has_a_changelog(directory, tmp_path
     store.close()
 
 
-def test_processes_take_slots_and_find_their_identity_again(directory, tmp_path):
+def test_processes_lock_separate_state_slots_and_keep_their_process_ids(directory, tmp_path):
     first, second = directory(), directory()
     assert (first.slot, second.slot) == (0, 1)
     assert first.process_id != second.process_id

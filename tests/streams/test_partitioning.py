@@ -70,7 +70,7 @@ async def test_a_grown_table_keeps_its_rows_by_the_advice(shop):
 
 
 @in_shop
-async def test_state_that_crc32_has_placed_needs_a_reset_before_a_repartition(shop):
+async def test_state_partitioned_by_crc32_needs_a_reset_before_a_repartition(shop):
     await shop.sell(by=crc32)
     await shop.run(count)
     await shop.admin("create_partitions", {"in": 3})
@@ -113,7 +113,7 @@ async def test_one_split_key_is_found_outside_the_sample(shop, name, monkeypatch
 
 @pytest.mark.parametrize("rekeyed", [False, True])
 @in_shop
-async def test_a_join_of_two_hashes_is_refused_until_it_is_repartitioned(shop, rekeyed):
+async def test_a_join_across_two_partitioners_is_refused_until_it_is_repartitioned(shop, rekeyed):
     def version(through):
         builder = StreamsBuilder()
         sales, rows = (through(builder.stream(topic, **JSON)) for topic in ("in", "rows"))
@@ -143,7 +143,7 @@ async def test_a_key_in_all_partitions_is_harmless_if_a_filter_drops_it(shop):
 
 @pytest.mark.parametrize("by", [crc32, len])
 @in_shop
-async def test_a_query_never_denies_a_key_that_another_instance_has(shop, by):
+async def test_a_query_never_returns_none_for_a_key_that_another_instance_has(shop, by):
     await shop.sell(by=by)
     await shop.run(count)
     apps = [shop.start(count), shop.start(count)]

@@ -14,14 +14,14 @@ RESTORING = [
 ]
 
 
-def test_without_a_terminal_it_is_logged(caplog):
+def test_progress_is_logged_without_a_terminal(caplog):
     with caplog.at_level(logging.INFO, "barnabas.streams"):
         RestoreDisplay().show(RESTORING[1:])
         RestoreDisplay().show(RESTORING)
     assert caplog.messages == ["Restoring counts: 80 of 150 offsets."]
 
 
-def test_a_terminal_gets_a_bar(capsys, monkeypatch):
+def test_a_terminal_gets_a_progress_bar(capsys, monkeypatch):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setenv("TERM", "xterm")
     monkeypatch.setenv("COLUMNS", "100")

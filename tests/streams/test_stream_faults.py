@@ -60,7 +60,7 @@ async def test_a_crash_in_a_transaction_replays_no_committed_record(sim):
 
 
 @simulated
-async def test_a_restart_does_not_wait_for_the_session_of_its_earlier_life(sim):
+async def test_a_restart_does_not_wait_for_its_previous_session_to_expire(sim):
     app = await counted(sim, 1, EOS | {"session.timeout.ms": 60_000})
     app.kill()
     app.start()
@@ -316,7 +316,7 @@ def test_records_that_the_output_refuses_go_to_the_production_handler(compressio
 
 
 @simulated
-async def test_a_cluster_that_stays_away_stops_the_application_after_the_task_timeout(sim):
+async def test_an_unreachable_cluster_stops_the_application_after_the_task_timeout(sim):
     timeouts = {"task.timeout.ms": 10_000, "max.block.ms": 2_000, "delivery.timeout.ms": 5_000}
     app = await counted(sim, 1, EOS | timeouts | {"commit.interval.ms": 2_000})
     await sim.send("in", ROUND)

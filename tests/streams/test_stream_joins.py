@@ -125,7 +125,7 @@ def test_an_open_transaction_in_the_input_of_the_table_does_not_stop_the_stream(
 
 
 @pytest.mark.parametrize("way", ["refused", "repartition", "no wait", "grace", "foreign key"])
-def test_a_task_that_feeds_its_own_table_finds_its_rows_or_is_refused_with_a_way_on(way):
+def test_a_task_that_feeds_its_own_table_finds_its_rows_or_is_refused_with_advice(way):
     builder = StreamsBuilder()
     stream, grace = builder.stream("in", **TEXT), way == "grace"
     if way == "foreign key":

@@ -94,7 +94,7 @@ async def test_a_busy_task_whose_filter_lets_nothing_through_does_not_hold_windo
 
 
 @pytest.mark.parametrize("stall", ["pause", "slow step"])
-def test_idle_windows_close_only_when_nothing_is_left_to_read(stall):
+def test_idle_windows_close_only_when_all_input_is_read(stall):
     async def step(value):
         await asyncio.sleep(8 if stall == "slow step" and value == b"5" else 0)
         return value
@@ -131,7 +131,7 @@ async def test_a_restore_keeps_the_windows_that_the_last_commit_left_open(sim):
 
 
 @simulated
-async def test_it_stops_when_drained_after_the_last_windows_have_closed(sim):
+async def test_stop_when_drained_stops_after_the_last_windows_have_closed(sim):
     await sim.create("in", 3)
     await send_at(sim, 0, 0, 70, 130)
     await send_at(sim, 1, 5)

@@ -141,7 +141,7 @@ def test_the_http_endpoint_finds_the_instance_that_owns_a_key(node, app):
     assert first.state is State.NOT_RUNNING
 
 
-def test_async_with_runs_steps_on_the_callers_loop_and_raises_what_stops_it(node, app):
+def test_async_with_runs_steps_on_the_callers_loop_and_raises_fatal_errors(node, app):
     async def main():
         loop, states = asyncio.get_running_loop(), []
 
@@ -188,7 +188,7 @@ streams.wait()
 """
 
 
-def test_processes_share_the_tasks_answer_together_and_end_together(node, app, tmp_path):
+def test_worker_processes_share_tasks_serve_queries_and_exit_together(node, app, tmp_path):
     send(node, app.topic, [(key, 1) for key in KEYS])
     command = [sys.executable, "-c", WORKERS, app.topic, node.bootstrap_servers]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, timeout=110, check=False)
@@ -197,7 +197,7 @@ def test_processes_share_the_tasks_answer_together_and_end_together(node, app, t
     assert sorted(os.listdir(tmp_path / "barnabas-streams" / app.topic)) == ["0", "1"]
 
 
-def test_start_raises_what_is_wrong(node, tmp_path, free_port):
+def test_start_raises_for_a_missing_input_or_an_unreachable_broker(node, tmp_path, free_port):
     builder = StreamsBuilder()
     builder.stream("no-such-input").to("anywhere")
     settings = {"application.id": "refused", "state.dir": tmp_path}

@@ -162,7 +162,7 @@ KILLS = [3, pytest.param(12, marks=pytest.mark.soak)]
 @pytest.mark.timeout(600)
 @pytest.mark.soak
 @pytest.mark.parametrize("kills", KILLS)
-def test_on_apache_kafka(kills, tmp_path, seed):
+def test_exactly_once_survives_kills_on_apache_kafka(kills, tmp_path, seed):
     from tests.support.served import kafka_alone
 
     kafka = kafka_alone(tmp_path / "kafka")
@@ -173,7 +173,7 @@ def test_on_apache_kafka(kills, tmp_path, seed):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("kills", KILLS)
-def test_on_three_nodes_that_are_killed_too(kills, tmp_path, seed):
+def test_exactly_once_survives_kills_of_applications_and_nodes(kills, tmp_path, seed):
     nodes = [Member(tmp_path, node_id) for node_id in (1, 2, 3)]
     voters = {node.node_id: (HOST, node.port + 1) for node in nodes}
 

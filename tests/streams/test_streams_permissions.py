@@ -58,7 +58,9 @@ def run(broker, tmp_path, name, **settings):
     ],
 )
 @pytest.mark.slow
-def test_a_regrouped_table_runs(broker, tmp_path, name, settings, remedy):
+def test_a_regrouped_table_runs_with_transactions_or_allow_repeated_subtraction(
+    broker, tmp_path, name, settings, remedy
+):
     if remedy is not None:
         with pytest.raises(StreamsError, match=f"{remedy}.*allow.repeated.subtraction=true"):
             run(broker, tmp_path, name, **settings)
@@ -69,6 +71,6 @@ def test_a_regrouped_table_runs(broker, tmp_path, name, settings, remedy):
     assert used == (name == "allowed")
 
 
-def test_exactly_once_is_never_given_up(broker, tmp_path):
+def test_exactly_once_fails_without_the_right_to_use_transactions(broker, tmp_path):
     with pytest.raises(StreamsError, match="TRANSACTIONAL_ID_AUTHORIZATION_FAILED"):
         run(broker, tmp_path, "exact", processing_guarantee="exactly_once_v2")

@@ -16,7 +16,7 @@ from tests.streams.streams_upgrade import NODE, SHOPS, application, order_from_e
 
 
 @pytest.mark.parametrize("lost", ["second", "first"])
-def test_counts_go_on_behind_a_repartition_of_keys_without_defaults(lost, tmp_path, caplog):
+def test_counts_continue_after_a_repartition_of_keys_without_defaults(lost, tmp_path, caplog):
     with tarfile.open(Path(__file__).with_name("streams-0.1.0.tar.gz")) as archive:
         archive.extractall(tmp_path, filter="data")
     with Broker(NODE, directory=tmp_path / "node") as node:

@@ -109,12 +109,12 @@ def test_an_application_whose_own_clock_is_behind_skips_nothing(minutes, extract
     assert copied(times, behind_ms=minutes * MINUTE, extracts=extracts, settings=handler) == times
 
 
-def test_a_limit_that_the_user_has_set_goes_by_the_applications_clock():
+def test_an_explicit_timestamp_limit_uses_the_applications_clock():
     with pytest.raises(AssertionError, match="TooFarAhead"):
         copied([0], behind_ms=61 * MINUTE, settings={"timestamp.after.max.ms": 60 * MINUTE})
 
 
-def test_a_record_that_only_its_input_accepts_is_skipped():
+def test_a_record_too_far_ahead_for_the_output_topic_is_skipped():
     times = [0, 9_000 * MINUTE, 1]
     assert copied(times, message_timestamp_after_max_ms=str(2**62)) == [0, 1]
 
@@ -128,7 +128,7 @@ def test_a_handler_that_the_user_has_named_decides_on_a_record_far_ahead():
         )
 
 
-def test_a_larger_skew_waits_for_a_slow_partition_and_says_so(caplog):
+def test_a_larger_skew_waits_for_a_slow_partition_and_reports_it(caplog):
     settings = {"timestamp.skew.max.ms": 30 * MINUTE}
     counts = run("repartition", lambda _: [-20 * MINUTE, 0], settings)
     assert list(counts) == ["wrong"]

@@ -62,7 +62,7 @@ def test_start_produce_consume_in_a_group_stop() -> None:
         assert probe.connect_ex(("127.0.0.1", port)) != 0
 
 
-def test_what_was_there_is_there_after_a_restart() -> None:
+def test_records_offsets_port_and_cluster_id_survive_a_restart() -> None:
     with Broker() as broker:
         produce(broker, "t", b"a", b"b")
         assert consume(broker, "t", 1) == [b"a"]
@@ -80,7 +80,7 @@ def test_a_directory_outlives_the_broker(tmp_path: Path) -> None:
         assert consume(broker, "t", 1) == [b"kept"]
 
 
-def test_two_brokers_know_nothing_of_each_other() -> None:
+def test_two_brokers_share_no_state() -> None:
     with Broker() as one, Broker() as two:
         assert one.port != two.port
         one.create_topic("t")
@@ -92,7 +92,7 @@ def test_two_brokers_know_nothing_of_each_other() -> None:
             one.delete_topic("t")
 
 
-def test_it_is_an_async_context_manager_too() -> None:
+def test_the_broker_is_an_async_context_manager() -> None:
     async def main() -> str:
         async with Broker({"num.partitions": "2"}) as broker:
             return broker.bootstrap_servers
@@ -101,7 +101,7 @@ def test_it_is_an_async_context_manager_too() -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux can reserve a port")
-def test_its_port_is_not_given_away_while_it_is_stopped() -> None:
+def test_the_port_stays_reserved_while_the_broker_is_stopped() -> None:
     with Broker() as broker, socket.socket() as other:
         address = ("127.0.0.1", broker.port)
         broker.stop()
@@ -112,7 +112,7 @@ def test_its_port_is_not_given_away_while_it_is_stopped() -> None:
         other.bind(address)
 
 
-def test_what_keeps_it_from_starting_is_raised() -> None:
+def test_start_raises_if_the_port_is_in_use() -> None:
     with Broker() as one:
         taken = Broker(port=one.port)
         with pytest.raises(OSError, match="in use"):
@@ -124,7 +124,7 @@ def test_what_keeps_it_from_starting_is_raised() -> None:
 
 
 @pytest.mark.parametrize("value", [3, "3"])
-def test_configs_may_be_numbers_as_python_writes_them(value: object) -> None:
+def test_config_values_may_be_python_numbers_and_booleans(value: object) -> None:
     with Broker({"num.partitions": value, "log.cleaner.enable": False}) as broker:
         produce(broker, "made", b"x")
         found = AdminClient({"bootstrap.servers": broker.bootstrap_servers}).list_topics()
@@ -142,7 +142,9 @@ def test_an_invalid_config_raises_at_once() -> None:
         Broker({"num.partitions": None})
 
 
-def test_what_fails_before_the_node_is_there_is_raised(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_start_raises_errors_that_occur_before_the_node_is_created(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def no_files(*_: object) -> None:
         raise OSError("Too many open files")
 
@@ -157,7 +159,7 @@ def test_a_misspelt_config_is_reported_with_the_nearest_name() -> None:
 
 
 @pytest.mark.processes
-def test_it_is_there_without_an_import_of_its_own() -> None:
+def test_barnabas_testing_is_available_after_import_barnabas() -> None:
     code = "import barnabas; print(barnabas.testing.Broker.__name__)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, text=True)
     assert done.stdout == "Broker\n"
@@ -187,7 +189,7 @@ def test_compaction_works_on_a_disk_in_memory() -> None:
 
 @pytest.mark.slow
 @pytest.mark.processes
-def test_the_plugin(pytester: pytest.Pytester) -> None:
+def test_the_pytest_plugin_provides_broker_and_topic_fixtures(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
         import pytest
@@ -221,7 +223,7 @@ def test_the_plugin(pytester: pytest.Pytester) -> None:
 
 @pytest.mark.slow
 @pytest.mark.processes
-def test_a_fixture_of_that_name_may_be_anything_else(pytester: pytest.Pytester) -> None:
+def test_a_users_own_kafka_fixture_overrides_the_plugins(pytester: pytest.Pytester) -> None:
     """A user's own `kafka` fixture, such as one from containers, is left alone."""
     pytester.makepyfile(
         """

@@ -153,7 +153,7 @@ def test_a_breach_is_named(breach: Callable[[History], None], rule: str) -> None
     assert rule in {violation.rule for violation in check(history)}
 
 
-def test_a_power_cut_excuses_only_what_was_not_promised_to_survive_it() -> None:
+def test_a_power_cut_excuses_only_losses_of_records_without_the_power_guarantee() -> None:
     history = sound()
     history.synced.clear()
     for sent in history.sends:
@@ -166,7 +166,7 @@ def test_a_power_cut_excuses_only_what_was_not_promised_to_survive_it() -> None:
     assert {violation.rule for violation in check(history)} == {"lost"}
 
 
-def test_a_register_takes_either_value_after_a_change_without_answer() -> None:
+def test_a_register_takes_either_value_after_a_change_without_a_response() -> None:
     register = Register("r", 1)
     register.attempt(2)
     assert register.possible == {1, 2}
@@ -181,7 +181,7 @@ def test_a_register_takes_either_value_after_a_change_without_answer() -> None:
 
 
 @pytest.mark.parametrize("killed", ["before", "between", "after"])
-def test_what_retention_had_taken_comes_back_only_across_a_kill(killed: str) -> None:
+def test_records_deleted_by_retention_may_reappear_only_after_a_kill(killed: str) -> None:
     history = sound()
     history.expiring.add(TOPIC)
     ticks = {"before": history.tick()}

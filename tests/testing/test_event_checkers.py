@@ -28,7 +28,7 @@ def rules(events: list[Event]) -> set[str]:
 
 
 @given(SEEDS)
-def test_nothing_is_wrong_with_a_clean_history(seed: int) -> None:
+def test_a_clean_history_has_no_violations(seed: int) -> None:
     assert check_events(clean_history(seed)) == []
 
 
@@ -55,7 +55,7 @@ def test_faults_at_random_are_found(seed: int, name: str, chance: int) -> None:
 
 
 @given(SEEDS)
-def test_a_history_survives_its_lines(seed: int) -> None:
+def test_a_history_round_trips_through_json_lines(seed: int) -> None:
     events = clean_history(seed)
     assert read_events([to_json(event) for event in events]) == events
 
@@ -75,12 +75,12 @@ def test_a_history_survives_its_lines(seed: int) -> None:
         '{"event":"revoked","client":"c","at":1,"group":"g","partitions":[["t"]]}',
     ],
 )
-def test_what_is_no_event_is_told(line: str) -> None:
+def test_a_line_that_is_not_an_event_is_refused(line: str) -> None:
     with pytest.raises(ValueError, match="no event of a client"):
         from_json(line)
 
 
-def test_a_history_that_goes_on_is_not_held_to_what_nobody_has_reached() -> None:
+def test_unread_records_are_not_lost_in_an_incomplete_history() -> None:
     events = clean_history(3)
     last = max(event.at for event in events)
     lines = [
@@ -104,7 +104,7 @@ def test_a_history_that_goes_on_is_not_held_to_what_nobody_has_reached() -> None
         ([["A1", "A2"], ["B1", "C1"]], {"phantom"}),
     ],
 )
-def test_the_output_of_a_loop_is_exactly_that_of_its_input(
+def test_check_transformed_requires_the_output_to_match_the_input_exactly(
     outputs: list[list[str]], found: set[str]
 ) -> None:
     inputs = [["a1", "b1"], ["a2"]]
@@ -112,7 +112,7 @@ def test_the_output_of_a_loop_is_exactly_that_of_its_input(
     assert {violation.rule for violation in checked} == found
 
 
-def test_who_learns_that_it_lost_all_may_have_given_back_what_was_lost() -> None:
+def test_a_late_revocation_is_excused_if_the_member_then_reports_lost_partitions() -> None:
     """An answer of before it was put out came late; a commit in between shows that it was in."""
     lines = [
         '{"event":"assigned","client":"a","at":1,"group":"g","generation":1,"partitions":[["t",0],["t",1]]}',
@@ -127,7 +127,7 @@ def test_who_learns_that_it_lost_all_may_have_given_back_what_was_lost() -> None
     assert "owned twice" in rules(read_events([*lines, commit]))
 
 
-def test_who_joins_as_another_member_may_have_given_back_what_was_lost() -> None:
+def test_a_late_revocation_is_excused_if_the_client_rejoins_as_a_new_member() -> None:
     """It learnt that it had been put out when it had nothing left to lose."""
     lines = [
         '{"event":"assigned","client":"a","at":1,"group":"g","partitions":[["t",0]]}',
@@ -140,7 +140,7 @@ def test_who_joins_as_another_member_may_have_given_back_what_was_lost() -> None
     assert rules(read_events([*lines[:3], lines[4]])) == {"owned twice"}
 
 
-def test_who_is_killed_may_have_been_put_out_before() -> None:
+def test_a_killed_member_may_have_been_evicted_before_its_crash() -> None:
     """It had no time to learn it; that it was a member still is shown by a commit alone."""
     mine = '"group":"g","partitions":[["t",0]]'
     lines = [
@@ -187,7 +187,7 @@ def test_an_evicted_member_may_take_up_its_old_partitions_again() -> None:
     assert rules(read_events(lines)) == {"owned twice"}
 
 
-def test_a_commit_without_an_answer_may_come_into_effect_behind_a_later_one() -> None:
+def test_a_commit_without_a_response_may_take_effect_after_a_later_one() -> None:
     """That very offset, once its client has given up waiting."""
 
     def committed(at: int, offset: int) -> str:

@@ -29,7 +29,7 @@ def test_a_dropped_connection_fails_one_request_and_not_the_next() -> None:
         assert sent(broker, "t") == [None]
 
 
-def test_an_error_is_seen_as_often_as_asked_and_then_no_more() -> None:
+def test_an_injected_error_occurs_exactly_the_requested_number_of_times() -> None:
     with Broker() as broker:
         settings = {"bootstrap.servers": broker.bootstrap_servers, "transactional.id": "x"}
         broker.faults.fail("InitProducerId", ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
@@ -40,7 +40,7 @@ def test_an_error_is_seen_as_often_as_asked_and_then_no_more() -> None:
 
 
 @pytest.mark.parametrize("restart", [False, True])
-def test_a_cleared_fault_and_one_before_a_restart_are_gone(restart: bool) -> None:
+def test_clear_and_restart_remove_faults(restart: bool) -> None:
     with Broker() as broker:
         broker.create_topic("t")
         broker.faults.drop("Produce", times=100)
@@ -51,7 +51,7 @@ def test_a_cleared_fault_and_one_before_a_restart_are_gone(restart: bool) -> Non
         assert sent(broker, "t") == [None]
 
 
-def test_what_cannot_be_is_refused() -> None:
+def test_invalid_fault_arguments_are_refused() -> None:
     with Broker() as broker:
         with pytest.raises(ValueError, match="no API"):
             broker.faults.drop("Prodoose")

@@ -109,7 +109,7 @@ def test_an_existing_fetch_session_gets_the_error_too() -> None:
         theirs.close()
 
 
-def test_what_is_answered_too_late_is_written_and_their_producer_cannot_know() -> None:
+def test_a_produce_with_a_delayed_response_is_stored_although_the_producer_fails() -> None:
     with Broker() as broker:
         broker.create_topic("t")
         broker.faults.delay("Produce", 3)
@@ -127,7 +127,7 @@ def test_what_is_answered_too_late_is_written_and_their_producer_cannot_know() -
         assert log_of(broker, "t", 1) == [b"v"]
 
 
-def test_our_producer_sends_again_what_was_answered_too_late_and_it_is_there_once() -> None:
+def test_our_producer_retries_after_a_delayed_response_without_a_duplicate() -> None:
     with Broker() as broker:
         broker.create_topic("t")
         broker.faults.delay("Produce", 3)
@@ -139,7 +139,7 @@ def test_our_producer_sends_again_what_was_answered_too_late_and_it_is_there_onc
 
 
 @pytest.mark.parametrize("api", ["Metadata", "Fetch", "Heartbeat", "OffsetCommit", "JoinGroup"])
-def test_a_late_answer_is_the_same_answer(api: str) -> None:
+def test_a_delay_does_not_change_the_response(api: str) -> None:
     with Broker() as broker:
         broker.create_topic("t")
         broker.faults.delay(api, 0.05, times=3)

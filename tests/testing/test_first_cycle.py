@@ -50,7 +50,7 @@ def test_the_first_event_of_a_consumer_group_needs_no_second_try() -> None:
     assert {name: asked.get(name) for name in wanted} == wanted
 
 
-def test_a_producer_asks_once_for_the_metadata_of_a_topic_that_is_not_there() -> None:
+def test_a_producer_sends_one_metadata_request_for_a_new_topic() -> None:
     with Broker() as broker:
         with Producer({"bootstrap.servers": broker.bootstrap_servers}) as producer:
             before = asked_of(broker).get("Metadata", 0)

@@ -87,7 +87,7 @@ def test_our_client_follows_the_leader() -> None:
 
 @pytest.mark.parametrize("end", ["clear", "restart", "kill"])
 @pytest.mark.slow
-def test_clients_find_back_when_there_is_one_node_again(end: str) -> None:
+def test_clients_return_to_the_first_node_when_the_second_is_removed(end: str) -> None:
     with Broker() as broker:
         broker.create_topic("t")
         theirs = TheirProducer({"bootstrap.servers": broker.bootstrap_servers})
@@ -108,7 +108,7 @@ def test_clients_find_back_when_there_is_one_node_again(end: str) -> None:
         assert nodes(broker) == [1]
 
 
-def test_other_faults_hold_at_both_nodes() -> None:
+def test_other_faults_apply_to_both_nodes() -> None:
     with Broker() as broker, Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
         broker.create_topic("t")
         broker.faults.fail("Produce", ErrorCode.INVALID_RECORD, times=2)
@@ -120,7 +120,7 @@ def test_other_faults_hold_at_both_nodes() -> None:
 
 
 @pytest.mark.slow
-def test_a_virtual_clock_knows_both_addresses() -> None:
+def test_a_moved_leader_works_on_a_virtual_clock() -> None:
     with Broker(clock="virtual") as broker, broker.on_its_clock():
         broker.create_topic("t")
         broker.faults.move_leader("t")
@@ -135,7 +135,7 @@ def test_a_virtual_clock_knows_both_addresses() -> None:
             assert next(iter(consumer)).value == b"2"
 
 
-def test_what_cannot_move_is_refused() -> None:
+def test_move_leader_refuses_unknown_and_internal_topics() -> None:
     with Broker() as broker:
         with pytest.raises(KafkaError, match="UNKNOWN_TOPIC_OR_PARTITION"):
             broker.faults.move_leader("t")

@@ -6,7 +6,7 @@ pytest_plugins = ["pytester"]
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
 
-def test_they_keep_their_order_and_a_clash_is_explained(pytester):
+def test_project_fixtures_keep_their_order_and_a_name_clash_is_explained(pytester):
     pytester.makepyfile(
         test_order="""
         import pytest

@@ -40,7 +40,7 @@ def codes(message: Message) -> Iterator[int]:
 
 
 @pytest.mark.parametrize("api", FAILING, ids=lambda api: api.name)
-def test_the_error_is_in_the_answer_of_each_version(api: Api, seed: int) -> None:
+def test_the_error_is_in_the_response_of_each_version(api: Api, seed: int) -> None:
     random = Random(seed)
     for version in range(max(api.min_version, SILENT.get(api.name, 0)), api.max_version + 1):
         request = random_message(random, api.request, version)

@@ -77,7 +77,7 @@ def test_an_abandoned_transaction_is_aborted(broker: Broker) -> None:
 
 
 @pytest.mark.slow
-def test_old_records_go_in_their_time() -> None:
+def test_retention_deletes_old_records_on_the_virtual_clock() -> None:
     config = {"log.retention.hours": "24", "log.segment.bytes": "1048576"}
     with Broker(config, clock="virtual") as broker, broker.on_its_clock():
         broker.create_topic("t", configs={"segment.ms": "3600000"})
@@ -101,7 +101,7 @@ def test_timestamps_are_those_of_the_clock(broker: Broker) -> None:
     assert 86_400_000 <= second.timestamp - first.timestamp < 86_700_000
 
 
-def test_asyncio_clients_are_on_it_too() -> None:
+def test_asyncio_clients_run_on_the_virtual_clock() -> None:
     async def main() -> None:
         async with Broker(clock="virtual") as broker:
             broker.create_topic("t")
@@ -131,7 +131,7 @@ def test_invalid_uses_of_the_clock_raise() -> None:
 
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.slow
-def test_time_goes_on_over_a_restart_and_data_stays(clean: bool) -> None:
+def test_virtual_time_and_data_survive_a_restart(clean: bool) -> None:
     with Broker(clock="virtual") as broker, broker.on_its_clock():
         broker.create_topic("t", 4)
         with Producer({"bootstrap.servers": broker.bootstrap_servers}) as producer:

@@ -78,5 +78,5 @@ def test_the_table_imports_no_message() -> None:
     assert done.stdout.strip() == "[]"
 
 
-def test_text_of_an_api() -> None:
+def test_repr_of_an_api() -> None:
     assert repr(API[1]) == "Api(1, 'Fetch', 4-18)"

@@ -92,7 +92,7 @@ FULL = Sample(
 )
 
 
-def test_old_forms() -> None:
+def test_non_flexible_versions_encode_to_the_expected_bytes() -> None:
     message = Sample(name="né", blob=b"\1\2", numbers=[1, -1], points=[Point(1)], label="L")
     data = bytes.fromhex(
         "0003 6ec3a9"
@@ -161,7 +161,7 @@ def test_tagged_fields_come_in_any_order_but_once() -> None:
 
 
 @pytest.mark.parametrize("tags", ["01 01 02 0800", "01 01 00", "01 00 03 0265", "01 00 01 0265"])
-def test_a_tagged_field_has_the_size_it_says(tags: str) -> None:
+def test_a_tagged_field_with_a_wrong_size_is_refused(tags: str) -> None:
     start = encode(Sample(), 3)[:-1]
     with pytest.raises(ProtocolError):
         decode(Sample, 3, start + bytes.fromhex(tags))
@@ -176,7 +176,7 @@ def test_nulls() -> None:
 
 
 @pytest.mark.parametrize("field", ["name", "numbers"])
-def test_null_in_a_version_without_it(field: str) -> None:
+def test_encoding_null_in_a_non_nullable_version_is_refused(field: str) -> None:
     with pytest.raises(UnsupportedVersion, match=f"Sample.{field} cannot be written in version 0"):
         encode(Sample(**{field: None}), 0)
 
@@ -192,12 +192,14 @@ def test_null_in_a_version_without_it(field: str) -> None:
         (2, "00 01 00 00", "points"),
     ],
 )
-def test_null_where_there_is_none(version: int, data: str, field: str) -> None:
+def test_decoding_null_in_a_non_nullable_field_is_refused(
+    version: int, data: str, field: str
+) -> None:
     with pytest.raises(ProtocolError, match=f"Sample.{field}"):
         decode(Sample, version, bytes.fromhex(data))
 
 
-def test_a_field_that_the_version_lacks() -> None:
+def test_encoding_a_field_that_the_version_lacks_is_refused() -> None:
     with pytest.raises(
         UnsupportedVersion, match=r"Sample\.near cannot be written in version 0"
     ) as e:
@@ -215,7 +217,7 @@ def test_an_ignorable_field_that_the_version_lacks_is_dropped() -> None:
     assert decode(Sample, 2, encode(Sample(mark=99), 2)).mark == 7
 
 
-def test_rules_of_real_messages() -> None:
+def test_real_messages_refuse_values_that_their_version_cannot_encode() -> None:
     with pytest.raises(UnsupportedVersion, match="group_instance_id"):
         encode(JoinGroupRequest(group_instance_id="me"), 4)
     with pytest.raises(UnsupportedVersion, match="replica_state"):
@@ -229,7 +231,7 @@ def test_rules_of_real_messages() -> None:
 
 
 @pytest.mark.parametrize("version", [-1, 4])
-def test_versions_that_do_not_exist(version: int) -> None:
+def test_unknown_versions_are_refused(version: int) -> None:
     for wants in (reader, writer, gatherer):
         with pytest.raises(UnsupportedVersion, match=f"versions 0 to 3, not {version}"):
             wants(Sample, version)
@@ -380,7 +382,7 @@ def test_size_of_an_unknown_tagged_field() -> None:
         decode(Sample, 3, start + b"\x01\x07\x81\x80\x08" + bytes(128 * 1024 + 1))
 
 
-def test_equality_and_text() -> None:
+def test_equality_and_repr_of_messages() -> None:
     assert Point(1, 2) == Point(1, 2)
     assert Point(1, 2) != Point(1, 3)
     assert Point(1, 2) != (1, 2)

@@ -25,7 +25,7 @@ def test_codes_have_no_gap() -> None:
         (ErrorCode.SHARE_SESSION_LIMIT_REACHED, 133),
     ],
 )
-def test_numbers(code: ErrorCode, number: int) -> None:
+def test_error_codes_have_the_expected_numbers(code: ErrorCode, number: int) -> None:
     assert code == number
 
 
@@ -38,12 +38,12 @@ def test_retriable_and_refreshing() -> None:
     assert all(code.retriable for code in ErrorCode if code.refreshes_metadata)
 
 
-def test_text_of_an_error() -> None:
+def test_str_of_an_error_has_its_code_and_message() -> None:
     assert str(KafkaError(ErrorCode.INVALID_REQUEST)) == "INVALID_REQUEST"
     assert str(KafkaError(ErrorCode.INVALID_REQUEST, "too much")) == "INVALID_REQUEST: too much"
 
 
-def test_unsupported_version_is_answerable_and_a_protocol_error_is_not() -> None:
+def test_unsupported_version_is_a_kafka_error_and_a_protocol_error_is_not() -> None:
     error = UnsupportedVersion("v9")
     assert isinstance(error, KafkaError)
     assert error.code is ErrorCode.UNSUPPORTED_VERSION

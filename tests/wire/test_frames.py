@@ -29,7 +29,7 @@ def test_any_split(step: int) -> None:
     assert frames == [b"abc", b"", b"de"]
 
 
-def test_frames_stay_when_more_arrives() -> None:
+def test_a_returned_frame_is_unchanged_by_later_bytes() -> None:
     reader = FrameReader(10)
     (first,) = reader.feed(b"\0\0\0\3abc\0\0")
     assert reader.pending == 2
@@ -48,7 +48,7 @@ def test_a_frame_too_large_or_negative(size: bytes) -> None:
         FrameReader(3).feed(size)
 
 
-def test_a_bad_size_behind_a_good_frame() -> None:
+def test_a_bad_size_after_a_good_frame_raises_on_the_next_call() -> None:
     """The answer that came whole is its caller's; the stream is lost with the next call."""
     reader = FrameReader(3)
     assert reader.feed(b"\0\0\0\1a\x80\0\0\0") == [b"a"]
@@ -63,7 +63,7 @@ def test_a_size_alone_takes_no_memory() -> None:
 
 
 @pytest.mark.parametrize("step", [1_000, LARGE_BYTES, 700_001, 1 << 24])
-def test_the_rest_of_a_large_frame_is_read_to_where_it_stays(step: int) -> None:
+def test_the_rest_of_a_large_frame_is_read_directly_into_its_buffer(step: int) -> None:
     reader, large = FrameReader(1 << 24, resize), Random(step).randbytes(3 * ROOM_BYTES + 7)
     rest = memoryview(len(large).to_bytes(4, "big") + large + STREAM)
     frames: list[memoryview] = []
@@ -86,7 +86,7 @@ def test_the_rest_of_a_large_frame_is_read_to_where_it_stays(step: int) -> None:
     assert placed > len(large) - 2 * LARGE_BYTES
 
 
-def test_a_promise_of_much_takes_little_memory() -> None:
+def test_a_huge_declared_size_allocates_little_memory() -> None:
     reader = FrameReader(2**31 - 1, resize)
     reader.feed(b"\x7f\xff\xff\xff" + bytes(LARGE_BYTES))
     space = reader.space()
@@ -116,7 +116,7 @@ def with_spares() -> FrameReader:
 
 
 @pytest.mark.parametrize("sizes", [(100_000, 3_000_000), (3_000_000, 70_000), (500_000, 500_000)])
-def test_a_large_frame_takes_the_memory_of_one_that_is_done_with(sizes: tuple[int, int]) -> None:
+def test_a_large_frame_reuses_the_buffer_of_a_released_frame(sizes: tuple[int, int]) -> None:
     reader, (first, second) = with_spares(), map(Random(1).randbytes, sizes)
     memory = arrive(reader, first).obj
     frame = arrive(reader, second)
@@ -124,7 +124,7 @@ def test_a_large_frame_takes_the_memory_of_one_that_is_done_with(sizes: tuple[in
     assert frame == second
 
 
-def test_no_frame_changes_while_any_part_of_it_is_looked_at() -> None:
+def test_a_buffer_is_not_reused_while_a_view_of_it_exists() -> None:
     reader, chance = with_spares(), Random(2)
     held: list[tuple[memoryview, bytes]] = []
     for _ in range(100):
@@ -134,7 +134,7 @@ def test_no_frame_changes_while_any_part_of_it_is_looked_at() -> None:
         held = [each for each in held if chance.random() < 0.9]
 
 
-def test_spares_that_the_next_frame_does_not_need_are_let_go() -> None:
+def test_spare_buffers_that_the_next_frame_does_not_need_are_freed() -> None:
     spares = Spares()
     for _ in range(3):
         spares.lent(bytearray(10))
@@ -142,7 +142,7 @@ def test_spares_that_the_next_frame_does_not_need_are_let_go() -> None:
     assert spares.take() is None
 
 
-def test_a_promise_is_believed_as_far_as_the_last_one_was_kept() -> None:
+def test_preallocation_is_bounded_by_the_size_of_the_previous_frame() -> None:
     reader = FrameReader(2**31 - 1, resize)
     arrive(reader, bytes(2 * ROOM_BYTES))
     reader.feed(b"\x7f\xff\xff\xff" + bytes(LARGE_BYTES))

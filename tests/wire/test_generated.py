@@ -31,7 +31,7 @@ def structs_of(cls: type[Message]) -> Iterator[type[Message]]:
             yield from structs_of(field.struct)
 
 
-def test_everything_is_there() -> None:
+def test_generated_classes_have_unique_names_and_include_headers_and_control_records() -> None:
     names = {cls.NAME for cls in classes()}
     assert len(classes()) == len(names)
     assert names >= CONTROL | BLOBS | {"RequestHeader", "ResponseHeader", "NoOpRecord"}
@@ -50,7 +50,7 @@ def test_slots_table_and_constructor_agree(cls: type[Message]) -> None:
 
 
 @pytest.mark.parametrize("cls", classes(), ids=lambda cls: cls.NAME)
-def test_defaults_of_every_version_come_back(cls: type[Message]) -> None:
+def test_defaults_round_trip_in_every_version(cls: type[Message]) -> None:
     for version in versions_of(cls):
         message = cls()
         assert decode(cls, version, encode(message, version), exact=True) == message

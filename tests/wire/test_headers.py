@@ -62,7 +62,7 @@ def test_cut_off_request_headers() -> None:
             headers.parse_request_header(memoryview(data)[:size])
 
 
-def test_client_id_that_is_no_text() -> None:
+def test_a_client_id_that_is_not_utf8_is_refused() -> None:
     data = encode(RequestHeader(METADATA, 1, 1, "me"), 1).replace(b"me", b"\xff\xfe")
     with pytest.raises(ProtocolError, match="UTF-8"):
         headers.parse_request_header(data)
@@ -105,7 +105,7 @@ def test_response_frame() -> None:
     assert frame == b"\0\0\0\x0c" + b"\0\0\0\3\0" + b"\0\0\0\4\0\0\0"
 
 
-def test_large_records_leave_without_a_copy() -> None:
+def test_large_records_are_sent_without_a_copy() -> None:
     large, small = bytes(10_000), b"few"
     message = FetchResponse(
         responses=[

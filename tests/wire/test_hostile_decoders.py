@@ -74,7 +74,7 @@ def test_every_truncation_is_a_protocol_error(cls: type[Message], seed: int) -> 
 
 @pytest.mark.parametrize("cls", classes(), ids=lambda cls: cls.NAME)
 @pytest.mark.slow
-def test_hostile_lengths_at_any_place(cls: type[Message], seed: int) -> None:
+def test_hostile_lengths_at_any_position(cls: type[Message], seed: int) -> None:
     random = Random(seed)
     for version in edges(cls):
         data = sample(cls, version, seed)
@@ -90,7 +90,7 @@ def test_hostile_lengths_at_any_place(cls: type[Message], seed: int) -> None:
 
 
 @pytest.mark.parametrize("fill", [0x00, 0x01, 0x02, 0x7F, 0x80, 0xFF])
-def test_one_byte_repeated(fill: int) -> None:
+def test_a_repeated_byte_decodes_or_raises_a_protocol_error(fill: int) -> None:
     data = bytes([fill]) * 2000
     for cls in classes():
         for version in edges(cls):

@@ -36,7 +36,7 @@ from tests.wire.samples import classes, every_version, random_message
         (PartitionChangeRecord, 2, 21),
     ],
 )
-def test_least_sizes(cls: type[Message], version: int, size: int) -> None:
+def test_minimum_sizes_of_messages(cls: type[Message], version: int, size: int) -> None:
     assert least_size(cls, version) == size
 
 
@@ -55,7 +55,7 @@ def test_defaults_of_messages_without_lists_come_close_to_the_least_size() -> No
             assert len(encode(cls(), version)) == least_size(cls, version)
 
 
-def test_least_elements() -> None:
+def test_minimum_sizes_of_array_elements() -> None:
     topics = {p.field.name: p for p in place(FetchRequest, 17)}["forgotten_topics_data"]
     assert least_element(topics, 17) == 18
     assert topics.field.struct is not None
@@ -63,7 +63,7 @@ def test_least_elements() -> None:
     assert least_element(numbers, 17) == 4
 
 
-def test_places() -> None:
+def test_a_field_is_absent_tagged_or_plain_depending_on_the_version() -> None:
     def placed(version: int) -> dict[str, Where]:
         return {p.field.name: p.where for p in place(FetchRequest, version)}
 

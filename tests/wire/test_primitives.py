@@ -21,7 +21,7 @@ from barnabas.wire.errors import ProtocolError
         (2**32 - 1, "ffffffff0f"),
     ],
 )
-def test_unsigned(value: int, data: str) -> None:
+def test_unsigned_varints_encode_to_the_expected_bytes(value: int, data: str) -> None:
     out = bytearray(b"x")
     primitives.write_uvarint(out, value)
     assert out == b"x" + bytes.fromhex(data)
@@ -30,13 +30,13 @@ def test_unsigned(value: int, data: str) -> None:
 
 
 @pytest.mark.parametrize("data", ["", "80", "ffffff"])
-def test_cut_off(data: str) -> None:
+def test_a_truncated_varint_is_refused(data: str) -> None:
     with pytest.raises(ProtocolError, match="cut off"):
         primitives.read_uvarint(bytes.fromhex(data), 0)
 
 
 @pytest.mark.parametrize("data", ["ffffffff10", "808080808000", "ffffffffff01"])
-def test_too_large(data: str) -> None:
+def test_an_oversized_varint_is_refused(data: str) -> None:
     with pytest.raises(ProtocolError):
         primitives.read_uvarint(bytes.fromhex(data), 0)
 

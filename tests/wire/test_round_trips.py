@@ -20,7 +20,7 @@ chance = st.randoms(use_true_random=False)
 
 
 @pytest.mark.parametrize("cls", classes(), ids=lambda cls: cls.NAME)
-def test_every_version_comes_back(cls: type[Message], seed: int) -> None:
+def test_every_message_round_trips_in_every_version(cls: type[Message], seed: int) -> None:
     random = Random(f"{seed} {cls.NAME}")
     for version in versions_of(cls):
         message = random_message(random, cls, version)
@@ -32,7 +32,7 @@ def test_every_version_comes_back(cls: type[Message], seed: int) -> None:
 
 @settings(max_examples=100)
 @given(chance, st.sampled_from(VERSIONS), st.binary(max_size=8), st.binary(max_size=8))
-def test_there_and_back(
+def test_messages_round_trip_at_an_offset_in_a_buffer(
     random: Random, which: tuple[type[Message], int], before: bytes, after: bytes
 ) -> None:
     cls, version = which
@@ -46,7 +46,7 @@ def test_there_and_back(
 
 @settings(max_examples=100)
 @given(chance, st.sampled_from(VERSIONS), st.data())
-def test_what_is_read_from_damaged_bytes_can_be_written(
+def test_a_message_decoded_from_damaged_bytes_can_be_encoded(
     random: Random, which: tuple[type[Message], int], draw: st.DataObject
 ) -> None:
     """Reading gives a protocol error or a message; writing that message settles after one turn."""

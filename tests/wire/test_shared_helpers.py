@@ -10,7 +10,7 @@ from barnabas.security.basic_auth import is_own_host
 from barnabas.wire.addresses import format_address, is_loopback, parse_address
 
 
-def test_a_name_that_only_looks_like_loopback_is_not():
+def test_a_name_that_only_looks_like_loopback_is_not_loopback():
     assert all(map(is_loopback, ["localhost", "127.0.0.1", "127.8.9.1", "::1"]))
     assert not any(map(is_loopback, ["127.example.com", "127.", "0.0.0.0", "::", "", None]))
 

@@ -7,14 +7,14 @@ import pytest
 from barnabas.wire import uuids
 
 
-def test_known_texts() -> None:
+def test_known_uuids_have_the_expected_text() -> None:
     assert uuids.to_text(uuids.ZERO) == "AAAAAAAAAAAAAAAAAAAAAA"
     assert uuids.to_text(uuids.ONE) == "AAAAAAAAAAAAAAAAAAAAAQ"
     assert uuids.to_text(b"\xff" * 16) == "_____________________w"
 
 
 @pytest.mark.parametrize("raw", [uuids.ZERO, uuids.ONE, bytes(range(16)), b"\xfb\xff" * 8])
-def test_there_and_back(raw: bytes) -> None:
+def test_uuids_round_trip_through_text(raw: bytes) -> None:
     assert uuids.from_text(uuids.to_text(raw)) == raw
 
 
@@ -31,7 +31,7 @@ def test_there_and_back(raw: bytes) -> None:
         "A" * 21 + "\xe9",
     ],
 )
-def test_what_is_no_uuid(text: str) -> None:
+def test_text_that_is_not_a_uuid_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="UUID"):
         uuids.from_text(text)
 
@@ -42,7 +42,7 @@ def test_bytes_of_a_wrong_length(raw: bytes) -> None:
         uuids.to_text(raw)
 
 
-def test_random_bytes_as_a_random_uuid() -> None:
+def test_to_hyphenated_formats_bytes_as_a_version_4_uuid() -> None:
     text = uuids.to_hyphenated(bytes(range(16)))
     assert text == "00010203-0405-4607-8809-0a0b0c0d0e0f"
     with pytest.raises(ValueError, match="16 bytes"):

@@ -79,7 +79,7 @@ def served(scenario: Callable[[Site], Awaitable[None]]) -> None:
     world.run(main())
 
 
-def test_pages() -> None:
+def test_get_serves_small_and_large_pages_and_404_for_unknown_paths() -> None:
     async def scenario(site: Site) -> None:
         answer = await site.get("/small")
         assert (answer.status, answer.body) == (200, b"small\n")
@@ -97,7 +97,7 @@ def test_pages() -> None:
     served(scenario)
 
 
-def test_a_head_has_no_body() -> None:
+def test_a_head_response_has_no_body() -> None:
     async def scenario(site: Site) -> None:
         for path in (b"/small", b"/large"):
             data = await site.raw(b"HEAD %b HTTP/1.1\r\nHost: x\r\n\r\n" % path)
@@ -144,7 +144,7 @@ def test_a_malformed_request_gets_an_error(data: bytes, status: int) -> None:
     served(scenario)
 
 
-def test_what_follows_a_request_is_not_read_for_ever() -> None:
+def test_excess_bytes_after_a_request_close_the_connection() -> None:
     async def scenario(site: Site) -> None:
         exchange = await dial(site.ports, site.address, PORT)
         assert exchange.transport is not None
@@ -174,7 +174,7 @@ def test_a_client_that_does_not_read_is_disconnected() -> None:
     served(scenario)
 
 
-def test_a_silent_client_is_cut_off() -> None:
+def test_a_silent_client_is_disconnected() -> None:
     async def scenario(site: Site) -> None:
         exchange = await dial(site.ports, site.address, PORT)
         assert exchange.transport is not None

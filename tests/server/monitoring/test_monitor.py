@@ -70,7 +70,7 @@ async def scrape(s: Session) -> Metrics:
     return Metrics(answer.body)
 
 
-def test_groups_show_under_kafkas_names() -> None:
+def test_group_metrics_use_kafkas_names() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         assert not [name for name in await scrape(s) if "coordinator" in name], "nobody needs one"
@@ -114,7 +114,7 @@ def test_groups_show_under_kafkas_names() -> None:
 
 
 @pytest.mark.effect_of("barnabas.metrics.listener")
-def test_traffic_shows_under_kafkas_names() -> None:
+def test_traffic_metrics_use_kafkas_names() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         data = s.batch(b"a", b"b", b"c")
@@ -164,7 +164,7 @@ def test_a_node_without_a_metrics_listener_opens_no_port() -> None:
     calm(scenario)
 
 
-def test_sizes_of_unopened_segments() -> None:
+def test_log_size_metrics_include_unopened_segments() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", segment_bytes="1048576")
         data = s.batch(b"x" * 400_000)
@@ -180,7 +180,7 @@ def test_sizes_of_unopened_segments() -> None:
     calm(scenario, ON)
 
 
-def test_a_node_is_alive_before_it_is_ready_and_until_it_is_gone() -> None:
+def test_livez_passes_while_readyz_fails_during_startup_and_shutdown() -> None:
     async def scenario(s: Session) -> None:
         assert (await ask(s, "/livez")).status == 200
         ready = await ask(s, "/readyz")
@@ -200,7 +200,7 @@ def test_a_node_is_alive_before_it_is_ready_and_until_it_is_gone() -> None:
     calm(scenario, ON)
 
 
-def test_a_node_whose_metadata_failed_is_neither(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_metadata_failure_fails_livez_and_readyz(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(s: Session) -> None:
         node = s.node.node
         assert node is not None
@@ -239,7 +239,7 @@ def test_one_failed_directory_of_two_is_reported_and_counted() -> None:
     calm(scenario, ON | {"log.dirs": "/data,/more"})
 
 
-def test_the_last_cleaning_under_the_names_of_kafka() -> None:
+def test_log_cleaner_metrics_use_kafkas_names() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", cleanup_policy="compact", segment_ms="1")
         begin = await scrape(s)
@@ -284,7 +284,7 @@ def test_pieces_are_bounded_even_without_lines() -> None:
     assert found == [b"", b"a\n"]
 
 
-def test_a_part_that_was_never_timed_took_no_time() -> None:
+def test_a_summary_counts_untimed_phases_as_zero() -> None:
     whole, part = Times(), Times()
     for _ in range(9):
         whole.add(5_000_000)
@@ -300,7 +300,7 @@ def test_label_values_are_escaped() -> None:
     assert text('a"b\\c\nd') == r'"a\"b\\c\nd"'
 
 
-def test_the_loops_idle_share_follows_its_processor_time() -> None:
+def test_the_loop_idle_ratio_follows_its_cpu_time() -> None:
     now = cpu = 0
     watch = LoopWatch(lambda: now, lambda: cpu)
     for _ in range(10 * AVERAGE_NS // 250_000_000):

@@ -48,7 +48,7 @@ def test_metrics_and_health_of_a_real_process(tmp_path: Path) -> None:
     assert node.stop() == Exit.OK
 
 
-def test_metrics_that_cannot_be_offered_stop_the_start(tmp_path: Path) -> None:
+def test_an_unavailable_metrics_port_fails_startup(tmp_path: Path) -> None:
     node = Node(tmp_path / "first", "--metrics-port", "0")
     port = node.facts["metrics"].rpartition(":")[2]
     code, said = Shell(node.address).fail(
@@ -71,7 +71,7 @@ def test_metrics_that_cannot_be_offered_stop_the_start(tmp_path: Path) -> None:
     assert node.stop() == Exit.OK
 
 
-def test_the_port_that_is_taken_is_named(tmp_path: Path) -> None:
+def test_a_port_in_use_is_named_in_the_error(tmp_path: Path) -> None:
     """All addresses were named, with advice that moved another listener than the one in the way."""
     port = free_port()  # the controller takes the next one, and takes it first
     with socket.create_server(("127.0.0.1", port)):
@@ -88,7 +88,7 @@ def test_the_port_that_is_taken_is_named(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "nobody.invalid", "a..b"])
-def test_an_address_of_another_machine_stops_the_start(host: str, tmp_path: Path) -> None:
+def test_an_address_of_another_machine_fails_startup(host: str, tmp_path: Path) -> None:
     done = run("", "start", "--data", str(tmp_path / "data"), "--port", "0", "--host", host)
     said = done.stderr.decode()
     assert done.returncode == Exit.CANNOT_START
@@ -107,7 +107,7 @@ def test_health_as_a_command(tmp_path: Path) -> None:
     assert "--metrics-port" in said
 
 
-def test_a_dump_goes_to_the_log_and_the_node_goes_on(tmp_path: Path) -> None:
+def test_sigquit_logs_a_dump_and_the_node_keeps_running(tmp_path: Path) -> None:
     node = Node(tmp_path / "data")
     node.process.send_signal(signal.SIGQUIT)
     while "end of the dump" not in node.log.read_text():
@@ -166,7 +166,7 @@ def test_a_dump_during_the_stop_does_not_end_the_process(tmp_path: Path) -> None
     assert (tmp_path / "data" / ".kafka_cleanshutdown").exists()
 
 
-def test_a_service_manager_hears_of_start_and_stop(tmp_path: Path) -> None:
+def test_systemd_is_notified_of_start_and_stop(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
         channel.settimeout(PATIENCE_S)
         channel.bind(str(tmp_path / "notify"))
@@ -182,7 +182,7 @@ def test_a_service_manager_hears_of_start_and_stop(tmp_path: Path) -> None:
         assert process.wait(PATIENCE_S) == Exit.OK
 
 
-def test_a_node_from_the_variables_of_a_container(tmp_path: Path) -> None:
+def test_a_node_is_configured_from_kafka_environment_variables(tmp_path: Path) -> None:
     environment = {
         "KAFKA_NODE_ID": "7",
         "KAFKA_PROCESS_ROLES": "broker,controller",
@@ -225,7 +225,7 @@ def test_a_node_from_the_variables_of_a_container(tmp_path: Path) -> None:
     assert "the data belongs to cluster 4L6g3nShT-eMCtK--X86sw, not to 5L6g3nShT" in log
 
 
-def test_a_container_about_which_nothing_is_said(tmp_path: Path) -> None:
+def test_start_with_env_works_with_defaults(tmp_path: Path) -> None:
     clean = {name: value for name, value in os.environ.items() if not name.startswith("KAFKA_")}
     process = subprocess.Popen(
         [*BARNABAS, "start", "--env", "--log-format", "json", "--port", "0"],
@@ -262,7 +262,7 @@ def test_ipv6_from_end_to_end(tmp_path: Path) -> None:
     assert node.stop() == Exit.OK
 
 
-def test_every_address_is_told_as_the_one_that_was_reached(tmp_path: Path) -> None:
+def test_a_wildcard_listener_advertises_the_address_that_the_client_used(tmp_path: Path) -> None:
     properties = tmp_path / "server.properties"
     properties.write_text(
         "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n"
@@ -278,7 +278,7 @@ def test_every_address_is_told_as_the_one_that_was_reached(tmp_path: Path) -> No
     assert node.stop() == Exit.OK
 
 
-def test_the_doctor_before_a_start_and_beside_a_node(tmp_path: Path) -> None:
+def test_doctor_works_before_startup_and_with_a_running_node(tmp_path: Path) -> None:
     def doctor(*arguments: str) -> tuple[int, dict[str, list[str]]]:
         done = run("", "doctor", *arguments, "-o", "json")
         found = json.loads(done.stdout)
@@ -315,7 +315,7 @@ def test_the_doctor_before_a_start_and_beside_a_node(tmp_path: Path) -> None:
     assert run("", "doctor", "-b", node.address).returncode == Exit.CANNOT_CONNECT
 
 
-def test_benchmarks_measure_what_they_did(tmp_path: Path) -> None:
+def test_bench_commands_report_correct_record_counts(tmp_path: Path) -> None:
     node = Node(tmp_path / "data")
     sh = Shell(node.address)
     sh("topics", "create", "t", "--partitions", "3")

@@ -53,27 +53,27 @@ def failures(checks: list[Check]) -> list[str]:
     return [check.text for check in checks if not check.ok]
 
 
-def test_a_replica_that_is_behind_holds_back_its_own_readiness_and_the_others_stops() -> None:
+def test_a_lagging_replica_fails_in_sync_on_its_node_and_can_stop_on_the_others() -> None:
     behind = ["1 out of sync: orders-0 on broker 3"]
     nodes = [node(own, isr=(1, 2)) for own in (1, 2, 3)]
     assert [failures(restart_checks.in_sync(each)) for each in nodes] == [[], [], behind]
     assert [failures(can_stop(each)) for each in nodes] == [behind, behind, []]
 
 
-def test_a_partition_without_a_leader_makes_no_node_unready_and_lets_none_stop() -> None:
+def test_a_leaderless_partition_passes_in_sync_but_fails_can_stop() -> None:
     for own in (1, 2, 3):
         assert not failures(restart_checks.in_sync(node(own, isr=(), leader=-1)))
         assert failures(can_stop(node(own, isr=(), leader=-1)))
 
 
-def test_a_replica_that_is_being_added_holds_back_nothing() -> None:
+def test_a_replica_that_is_being_added_fails_no_check() -> None:
     for own in (1, 2, 3):
         moving = node(own, isr=(1, 2), adding=(3,))
         assert not failures(restart_checks.in_sync(moving) + can_stop(moving))
 
 
 @pytest.mark.parametrize("state", ["fenced", "in_controlled_shutdown"])
-def test_no_node_stops_while_another_is_away(state: str) -> None:
+def test_no_node_can_stop_while_another_is_down(state: str) -> None:
     asking = node(1, isr=(1, 2, 3))
     setattr(asking.metadata.image.cluster.brokers[2], state, True)
     assert failures(can_stop(asking)) == ["down or stopping: 2"]
@@ -88,7 +88,7 @@ def test_without_a_controller_only_a_node_that_does_not_serve_can_stop() -> None
     assert not failures(asyncio.run(restart_checks.can_stop(asking)))
 
 
-def test_a_removed_broker_holds_back_stops_only_while_it_is_a_voter():
+def test_a_removed_broker_blocks_stops_only_while_it_is_a_voter():
     asking = node(1, isr=(1, 2, 3))
     asking.metadata.image.cluster.brokers[4] = Stub(id=4, fenced=True)
     assert not failures(can_stop(asking, voters=(1, 2, 3)))
@@ -98,7 +98,7 @@ def test_a_removed_broker_holds_back_stops_only_while_it_is_a_voter():
 @pytest.mark.parametrize(
     ("voters", "may"), [((1, 7, 8), False), ((6, 7, 8), True), ((1, 5, 6, 7, 8), True)]
 )
-def test_a_dead_controller_holds_back_the_stops_that_would_end_the_quorum(voters, may):
+def test_a_dead_controller_blocks_stops_that_would_lose_the_quorum(voters, may):
     assert (not failures(can_stop(node(1, isr=(1, 2, 3)), voters, silent=(8,)))) == may
 
 
@@ -119,7 +119,7 @@ def test_no_node_can_stop_from_the_moment_that_another_dies(victim):
 
 
 @pytest.mark.simulated
-def test_a_node_serves_both() -> None:
+def test_a_node_serves_the_in_sync_and_can_stop_routes() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 2)
         for path, line in (("/in-sync", b"own replicas"), ("/can-stop", b"their replicas")):
@@ -160,7 +160,7 @@ def responding(*statuses: int) -> Iterator[tuple[str, list[str]]]:
         (["--can-stop", "--wait=200"], [404], Exit.FAILED),
     ],
 )
-def test_the_command_asks_until_the_answer_is_final(
+def test_the_health_command_polls_until_the_status_is_final(
     options: list[str], statuses: list[int], code: Exit, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(health_command, "POLL_MS", 1)
@@ -170,5 +170,5 @@ def test_the_command_asks_until_the_answer_is_final(
     assert paths == [f"/{options[0].removeprefix('--')}"] * len(statuses)
 
 
-def test_the_command_asks_one_question() -> None:
+def test_the_health_command_refuses_two_checks_at_once() -> None:
     assert main.run(["health", "--live", "--can-stop"]) == Exit.USAGE

@@ -20,7 +20,7 @@ def shown(counters: TopicCounters) -> dict[str, int]:
     return {name: value for name in FIELDS if (value := getattr(counters, name))}
 
 
-def test_what_goes_through_a_topic_is_counted() -> None:
+def test_produces_and_fetches_are_counted_per_topic() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", max_message_bytes="1000")
         assert s.node.node is not None

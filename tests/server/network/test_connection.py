@@ -40,7 +40,7 @@ def test_frames_are_found_however_the_bytes_arrive(chunk: int | None) -> None:
     assert server.connection.client_id == "abc"
 
 
-def test_a_promised_frame_costs_what_has_arrived() -> None:
+def test_a_partial_frame_takes_memory_for_its_received_bytes_not_its_declared_size() -> None:
     server = Server()
     server.feed(struct.pack(">i", MAX_REQUEST) + b"\0\x03\0\x05" + bytes(100_000))
     assert 100_000 <= server.memory.used <= 2 * 100_108 + FRAME_FIRST_BYTES
@@ -74,7 +74,7 @@ def test_an_unknown_api_closes_the_connection(caplog: pytest.LogCaptureFixture) 
     assert len(caplog.records) == 1
 
 
-def test_answers_keep_the_order_of_requests() -> None:
+def test_responses_keep_the_order_of_requests() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(b"".join(frame(PRODUCE, i) for i in range(3)))
@@ -86,7 +86,7 @@ def test_answers_keep_the_order_of_requests() -> None:
     assert server.answers() == [0, 1, 2]
 
 
-def test_an_immediate_answer_waits_for_earlier_ones() -> None:
+def test_an_immediate_response_waits_for_earlier_ones() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(PRODUCE, 0))
@@ -127,7 +127,7 @@ def test_an_exclusive_produce_is_not_overtaken() -> None:
     assert [c for _, c, _ in server.seen] == [0, 1]
 
 
-def test_a_request_without_answer_frees_its_place() -> None:
+def test_a_request_without_a_response_does_not_block_later_responses() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(PRODUCE, 0) + frame(PRODUCE, 1))
@@ -159,7 +159,7 @@ def test_a_client_that_does_not_read_is_not_read_from() -> None:
     assert server.transport.reading
 
 
-def test_a_bug_of_ours_closes_the_connection_and_is_logged(
+def test_an_internal_error_closes_the_connection_and_is_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     server = Server()
@@ -173,7 +173,7 @@ def test_a_bug_of_ours_closes_the_connection_and_is_logged(
     assert "a bug of ours" in caplog.text
 
 
-def test_late_answers_to_a_lost_connection_are_dropped() -> None:
+def test_late_responses_to_a_lost_connection_are_dropped() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(PRODUCE, 0))
@@ -184,7 +184,9 @@ def test_late_answers_to_a_lost_connection_are_dropped() -> None:
 
 
 @pytest.mark.parametrize("leave", [end_of_stream, reset])
-def test_what_a_client_sent_before_it_left_is_carried_out(leave: Callable[[Server], None]) -> None:
+def test_queued_produces_run_after_a_disconnect_and_queued_reads_are_skipped(
+    leave: Callable[[Server], None],
+) -> None:
     server = Server()
     server.answer_at_once = False
     requests = [(METADATA, 0), (PRODUCE, 1), (PRODUCE, 2), (FETCH, 3), (METADATA, 4), (PRODUCE, 5)]
@@ -202,7 +204,7 @@ def test_what_a_client_sent_before_it_left_is_carried_out(leave: Callable[[Serve
     assert server.context.connections == {}
 
 
-def test_a_failure_ends_what_a_client_left_behind() -> None:
+def test_a_failure_drops_the_queued_requests_of_a_disconnected_client() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(METADATA, 0) + frame(PRODUCE, 1) + frame(PRODUCE, 2) + frame(METADATA, 3))
@@ -213,7 +215,7 @@ def test_a_failure_ends_what_a_client_left_behind() -> None:
     assert server.memory.used == 0
 
 
-def test_a_parked_request_does_not_hold_up_what_is_left_behind() -> None:
+def test_a_parked_request_does_not_block_queued_requests_after_eof() -> None:
     class Waiting:
         def __init__(self, request: Request) -> None:
             self.request = request
@@ -272,7 +274,7 @@ def test_heartbeats_and_commits_overlap_each_other_and_nothing_else() -> None:
     assert [seen[1] for seen in server.seen] == [1, 2, 3, 4, 5]
 
 
-def test_a_commit_that_is_decided_the_normal_path_is_not_overtaken() -> None:
+def test_a_commit_on_the_normal_path_is_not_overtaken() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(COMMIT, 1) + frame(HEARTBEAT, 2) + frame(COMMIT, 3))

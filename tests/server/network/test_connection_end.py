@@ -8,7 +8,7 @@ from barnabas.server.requests.limits import BACKLOG_FRAMES, MEMBER_GONE_MS, REQU
 from tests.server.network.harness import COMMIT, JOIN, METADATA, Server, frame
 
 
-def test_what_was_asked_before_the_end_of_the_stream_is_answered() -> None:
+def test_requests_sent_before_eof_get_responses() -> None:
     server = Server()
     server.answer_at_once = False
     count = 3 * REQUESTS_AT_ONCE
@@ -59,7 +59,7 @@ class Polling:
         raise AssertionError("nobody left")
 
 
-def test_a_waiting_fetch_is_answered_at_the_end_of_the_stream() -> None:
+def test_a_waiting_fetch_gets_its_response_at_eof() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(METADATA, 0))
@@ -70,7 +70,7 @@ def test_a_waiting_fetch_is_answered_at_the_end_of_the_stream() -> None:
     assert server.transport.closed
 
 
-def test_a_fetch_waits_for_events_whatever_one_read_brings_behind_it() -> None:
+def test_requests_queued_behind_a_fetch_do_not_cut_its_wait_short() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(METADATA, 0))
@@ -81,7 +81,7 @@ def test_a_fetch_waits_for_events_whatever_one_read_brings_behind_it() -> None:
     assert server.reading()
 
 
-def test_a_member_that_is_gone_does_not_wait_for_the_others() -> None:
+def test_a_pending_join_keeps_its_connection_only_for_a_limited_time_after_eof() -> None:
     """A rebalance lasts as long as its members allow: 24 days if one means harm."""
     server = Server()
     server.answer_at_once = False
@@ -100,7 +100,7 @@ def test_a_member_that_is_gone_does_not_wait_for_the_others() -> None:
     assert server.answers() == [0]
 
 
-def test_a_new_group_is_answered_after_the_end_of_the_stream() -> None:
+def test_a_join_of_a_new_group_gets_its_response_after_eof() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(JOIN, 0))
@@ -111,7 +111,7 @@ def test_a_new_group_is_answered_after_the_end_of_the_stream() -> None:
     assert server.closed()
 
 
-def test_what_a_member_sent_before_it_broke_off_waits_for_no_others() -> None:
+def test_a_commit_queued_behind_a_join_runs_after_a_connection_reset() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(JOIN, 0) + frame(JOIN, 1) + frame(COMMIT, 2))
@@ -122,7 +122,7 @@ def test_what_a_member_sent_before_it_broke_off_waits_for_no_others() -> None:
     assert server.memory.used == 0
 
 
-def test_a_member_that_is_not_read_may_be_gone() -> None:
+def test_a_paused_connection_with_a_pending_join_is_closed_when_idle() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(JOIN, 0))

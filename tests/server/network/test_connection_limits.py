@@ -60,7 +60,7 @@ class Gate(Server):
 
 
 @pytest.mark.parametrize("prefix", ["", "listener.name.plaintext."])
-def test_connections_that_come_too_fast_wait_for_their_turn(prefix: str) -> None:
+def test_connections_above_the_creation_rate_are_queued(prefix: str) -> None:
     gate = Gate({prefix + RATE: "1"})  # the server itself has connected once
     for _ in range(14):
         gate.come()
@@ -101,7 +101,7 @@ def test_the_queue_is_bounded(caplog: pytest.LogCaptureFixture) -> None:
     assert gate.served == list(range(1, 14))
 
 
-def test_an_address_that_comes_too_fast_is_sent_away() -> None:
+def test_connections_above_the_rate_of_their_address_are_closed() -> None:
     gate = Gate()
     rate = "connection_creation_rate"
     gate.limit_addresses({(("ip", "10.0.0.1"),): {rate: 1.0}, (("ip", None),): {rate: 100.0}})
@@ -119,7 +119,7 @@ def test_an_address_that_comes_too_fast_is_sent_away() -> None:
     assert gate.served[-1] == 14
 
 
-def test_requests_of_early_clients_wait_for_both() -> None:
+def test_early_connections_wait_for_both_startup_and_the_rate_limit() -> None:
     gate = Gate({RATE: "1"})
     gate.context.serving = False
     for _ in range(11):
@@ -160,7 +160,7 @@ def test_a_listener_may_have_a_limit_of_its_own() -> None:
     assert [counted.admit("INNER", "a") is None for _ in range(3)] == [True, True, False]
 
 
-def test_rates_of_listeners() -> None:
+def test_connection_rates_combine_broker_and_listener_limits() -> None:
     own = {"listener_name_outer_max_connection_creation_rate": "5"}
     infinite = float("inf")
     assert limits(**TWO, **own).rates("OUTER") == (infinite, 5)
@@ -169,7 +169,7 @@ def test_rates_of_listeners() -> None:
 
 
 @pytest.mark.effect_of("max.connections.per.ip.overrides")
-def test_some_addresses_may_connect_more_often() -> None:
+def test_per_ip_overrides_replace_the_connection_limit() -> None:
     counted = limits(
         max_connections_per_ip="1", max_connections_per_ip_overrides="10.0.0.1:2,0:0::1:0"
     )
@@ -204,7 +204,7 @@ async def change(s: Session, name: str, value: str | None) -> None:
     ],
 )
 @pytest.mark.simulated
-def test_numbers_of_connections_change_at_run_time(name: str, value: str) -> None:
+def test_connection_count_limits_change_at_run_time(name: str, value: str) -> None:
     async def scenario(s: Session) -> None:
         await s.connection()
         assert s.host.address == "10.0.0.2"
@@ -237,7 +237,7 @@ def test_the_rate_of_connections_changes_at_run_time() -> None:
 
 
 @pytest.mark.simulated
-def test_a_quota_of_addresses_holds_on_the_wire() -> None:
+def test_an_ip_quota_is_enforced_on_the_wire() -> None:
     async def scenario(s: Session) -> None:
         assert await alter(s, {"ip": None}, {"connection_creation_rate": 1.0}) == 0
         for _ in range(10):

@@ -34,7 +34,7 @@ def requests() -> Iterator[bytes]:
         yield (len(frame) - 4 + LARGE_BYTES).to_bytes(4) + frame[4:] + bytes(LARGE_BYTES)
 
 
-def test_nothing_stays_of_a_client_that_left_in_the_middle() -> None:
+def test_a_disconnect_during_a_request_releases_all_its_memory() -> None:
     async def scenario(s: Session) -> None:
         await s.create("unopened")
         await s.restart()

@@ -18,7 +18,7 @@ from tests.server.network.harness import (
 )
 
 
-def test_one_read_begins_few_requests_in_each_turn_of_the_loop() -> None:
+def test_one_read_starts_a_bounded_number_of_requests_per_loop_iteration() -> None:
     server = Server()
     count = 10 * REQUESTS_AT_ONCE
     last = frame(METADATA, count)
@@ -40,7 +40,7 @@ def test_one_read_begins_few_requests_in_each_turn_of_the_loop() -> None:
     assert server.memory.used == 0
 
 
-def test_bytes_that_come_while_others_wait_for_their_turn_come_behind_them() -> None:
+def test_new_frames_queue_behind_deferred_ones() -> None:
     server = Server()
     count = 3 * REQUESTS_AT_ONCE
     for part in (range(count), range(count, 2 * count)):
@@ -49,7 +49,7 @@ def test_bytes_that_come_while_others_wait_for_their_turn_come_behind_them() -> 
     assert server.answers() == list(range(2 * count))
 
 
-def test_what_waited_for_an_answer_begins_in_few_requests_at_a_time() -> None:
+def test_requests_unblocked_by_a_response_start_in_bounded_groups() -> None:
     server = Server()
     server.answer_at_once = False
     count = 5 * REQUESTS_AT_ONCE
@@ -80,7 +80,7 @@ def test_requests_sent_before_a_disconnect_are_carried_out(leave: Callable[[Serv
     assert server.memory.used == 0
 
 
-def test_a_frame_that_breaks_the_protocol_behind_others_closes_the_connection() -> None:
+def test_a_malformed_frame_after_valid_ones_closes_the_connection() -> None:
     server = Server()
     count = 2 * REQUESTS_AT_ONCE
     server.feed(b"".join(frame(METADATA, at) for at in range(count)) + b"\xff" * 20)

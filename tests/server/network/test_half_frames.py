@@ -37,7 +37,7 @@ def silent(node: Node) -> bool:
 
 
 @pytest.mark.soak  # runs no code of ours
-def test_a_real_kafka_with_a_heap_of_one_gigabyte_stops_answering(tmp_path: Path) -> None:
+def test_a_real_kafka_with_a_heap_of_one_gigabyte_stops_responding(tmp_path: Path) -> None:
     node = ShippedKafka(tmp_path)
     assert node.heap == "-Xmx1G"
     node.start()
@@ -49,7 +49,7 @@ def test_a_real_kafka_with_a_heap_of_one_gigabyte_stops_answering(tmp_path: Path
         node.kill()
 
 
-def test_a_node_of_ours_answers_on(tmp_path: Path) -> None:
+def test_a_barnabas_node_keeps_responding(tmp_path: Path) -> None:
     with BarnabasProcess(tmp_path) as node:
         assert answers(node.port)
         before = node.resident_bytes()

@@ -63,7 +63,7 @@ def starving(server: Server) -> Server:
     return server
 
 
-def test_the_half_frame_of_a_client_that_left_requests_behind_is_given_back() -> None:
+def test_a_partial_frame_is_released_after_a_disconnect_with_queued_requests() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(METADATA, 1) + frame(METADATA, 2) + large_frame(3)[:50_000])
@@ -73,7 +73,7 @@ def test_the_half_frame_of_a_client_that_left_requests_behind_is_given_back() ->
     assert server.memory.used == 0
 
 
-def test_what_arrived_is_counted_and_given_back() -> None:
+def test_received_bytes_are_counted_and_released() -> None:
     server = Server()
     data = large_frame(1)
     server.feed(data[:-1])
@@ -130,7 +130,7 @@ def parked_produces(server: Server, count: int) -> list[FakeTransport]:
 
 
 @pytest.mark.slow
-def test_whole_frames_that_wait_for_their_answer_are_bounded_for_all_clients_together() -> None:
+def test_frames_of_parked_requests_are_bounded_across_all_clients() -> None:
     server = Server()
     fit = PARKED_BYTES // LARGE
     transports = parked_produces(server, fit + 50)
@@ -141,7 +141,7 @@ def test_whole_frames_that_wait_for_their_answer_are_bounded_for_all_clients_tog
 
 
 @pytest.mark.slow
-def test_they_go_on_when_earlier_ones_are_answered_or_gone() -> None:
+def test_paused_connections_resume_when_parked_requests_complete() -> None:
     server = Server()
     parked_produces(server, PARKED_BYTES // LARGE + 3)
     waiting = [c for c in server.context.connections if c.held]
@@ -155,7 +155,7 @@ def test_they_go_on_when_earlier_ones_are_answered_or_gone() -> None:
     assert server.memory.parked == server.memory.used == 0
 
 
-def test_a_failed_connection_gives_back_what_its_requests_hold() -> None:
+def test_a_failed_connection_releases_the_memory_of_its_requests() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(PRODUCE, 1, bytes(500)) + frame(PRODUCE, 2, bytes(500)))
@@ -205,7 +205,7 @@ def test_a_stalled_frame_is_closed_when_others_wait(
     assert 1 <= len(caplog.records) <= 4
 
 
-def test_slow_frames_are_nobodys_business_while_there_is_memory() -> None:
+def test_a_slow_frame_is_not_closed_while_memory_is_available() -> None:
     server = Server()
     server.feed(large_frame(1)[:70_000])
     for _ in range(10 * FRAME_PATIENCE_TICKS):
@@ -213,7 +213,7 @@ def test_slow_frames_are_nobodys_business_while_there_is_memory() -> None:
     assert not server.transport.closed
 
 
-def test_the_more_clients_do_not_read_the_less_a_fetch_is_given() -> None:
+def test_the_fetch_size_limit_shrinks_as_unsent_bytes_grow() -> None:
     memory = MemoryBudget(RECEIVE_BYTES, resize)
     assert memory.fetch_bytes() == FETCH_RESPONSE_BYTES
     memory.unsent = UNSENT_BYTES - 100_000
@@ -222,7 +222,7 @@ def test_the_more_clients_do_not_read_the_less_a_fetch_is_given() -> None:
     assert memory.fetch_bytes() == FETCH_LEAST_BYTES
 
 
-def test_an_old_connection_has_time_to_read_its_first_large_answer() -> None:
+def test_an_old_connection_has_time_to_read_its_first_large_response() -> None:
     server = Server()
     for _ in range(UNSENT_PATIENCE_TICKS):
         server.context.sweep(NO_IDLE_LIMIT)
@@ -247,7 +247,9 @@ def test_a_client_that_does_not_read_is_closed_when_memory_is_exhausted(
     assert server.memory.unsent == 0
 
 
-def test_an_answer_counts_until_its_last_byte_has_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_response_counts_as_unsent_until_its_last_byte_is_sent(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     server = Server()
     left = 16_475  # too little for the loop to pause the writing, which keeps the whole answer
     monkeypatch.setattr(server.transport, "get_write_buffer_size", lambda: left)
@@ -272,7 +274,7 @@ def answer(server: Server, size: int) -> None:
     server.settle()
 
 
-def test_answers_that_have_left_do_not_add_up_against_a_fast_reader(
+def test_sent_responses_do_not_count_against_a_fast_reader(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """They did for `RECOUNT_MS`, until no Fetch of any client got records before its time was over."""
@@ -311,7 +313,7 @@ def test_responses_grow_for_a_client_that_keeps_up(monkeypatch: pytest.MonkeyPat
     assert responses.capacity == FETCH_FIRST_BYTES
 
 
-def test_what_no_other_answer_can_join_leaves_at_once() -> None:
+def test_the_only_pending_response_is_sent_immediately() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(frame(METADATA, 1))
@@ -347,7 +349,7 @@ def slow_write(clock, transport, buffers):
     transport.sent += b"".join(buffers)
 
 
-def test_of_large_answers_one_leaves_in_each_turn() -> None:
+def test_one_large_response_is_sent_per_loop_iteration() -> None:
     server = Server()
     server.answer_at_once = False
     others = [server.connect() for _ in range(3)]
@@ -391,14 +393,14 @@ def test_requests_wait_until_the_listener_serves() -> None:
     assert server.answers() == [1, 2]
 
 
-def test_a_negative_idle_limit_is_none() -> None:
+def test_a_negative_idle_limit_disables_the_idle_timeout() -> None:
     server = Server()
     for _ in range(10):
         server.context.sweep(-1)
     assert not server.transport.closed
 
 
-def test_half_a_size_is_half_a_frame() -> None:
+def test_a_size_prefix_may_be_split_across_reads() -> None:
     server = Server()
     data = frame(METADATA, 1)
     server.feed(data[:3])
@@ -406,7 +408,7 @@ def test_half_a_size_is_half_a_frame() -> None:
     assert server.answers() == [1]
 
 
-def test_a_produce_may_wait_without_its_frame() -> None:
+def test_a_parked_produce_can_release_its_frame() -> None:
     server = Server()
     server.answer_at_once = False
     server.feed(b"".join(frame(PRODUCE, i) for i in range(2)))

@@ -28,5 +28,5 @@ from barnabas.server.quotas.addresses import canonical_address
         ("10.0.0.1:80", None),
     ],
 )
-def test_addresses(text: str, address: str | None) -> None:
+def test_addresses_are_canonicalized(text: str, address: str | None) -> None:
     assert canonical_address(text) == address

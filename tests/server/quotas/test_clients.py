@@ -36,7 +36,7 @@ OTHERS = [entity(user="v"), entity(client="d"), entity(user="u", client="d"), en
 
 
 @given(levels=st.sets(st.integers(0, 7)), others=st.sets(st.integers(0, 3)))
-def test_the_most_specific_limit_counts(levels: set[int], others: set[int]) -> None:
+def test_the_most_specific_limit_applies(levels: set[int], others: set[int]) -> None:
     limits = Limits()
     limits.set({LEVELS[n][0]: float(n + 1) for n in levels} | {OTHERS[n]: 0.5 for n in others})
     found = limits.of("u", "c")
@@ -56,7 +56,7 @@ def test_without_a_client_id_only_users_have_limits(levels: set[int]) -> None:
 
 
 @pytest.mark.parametrize("value", [inf, nan, 0.0, -1.0])
-def test_a_limit_that_limits_nothing_hides_the_default(value: float) -> None:
+def test_an_unlimited_quota_overrides_the_default(value: float) -> None:
     limits = Limits()
     limits.set({entity(user="u"): value, entity(user=None): 5.0})
     assert limits.of("u", "c") is None
@@ -97,7 +97,7 @@ def test_clients_of_a_user_share_its_limit_and_others_do_not() -> None:
     assert quota.add("w", "b", 100, 0) == 1000
 
 
-def test_without_a_limit_nothing_is_kept() -> None:
+def test_a_client_without_a_limit_is_not_tracked() -> None:
     quota = rates(user_u=100)
     assert quota.add("v", "a", 1e12, 0) == 0
     quota.take_back("v", "a", 1e12, 0)
@@ -105,7 +105,7 @@ def test_without_a_limit_nothing_is_kept() -> None:
     assert quota._rates.by_sharers == {}
 
 
-def test_a_new_limit_counts_at_once_and_with_what_was_used() -> None:
+def test_a_new_limit_applies_immediately_to_recorded_usage() -> None:
     quota = rates(user_u=1000)
     assert quota.add("u", "a", 5000, 0) == 0
     quota.limits.set({entity(user="u"): 100.0})
@@ -116,12 +116,12 @@ def test_a_new_limit_counts_at_once_and_with_what_was_used() -> None:
     assert quota.add("u", "a", 0, 0) == 0
 
 
-def test_the_largest_answer() -> None:
+def test_the_largest_response_size_follows_from_the_quota() -> None:
     assert rates(user_u=100).largest("u", "a") == 1000
     assert RateQuota(1, 1000).largest("u", "a") == inf
 
 
-def test_idle_clients_are_forgotten() -> None:
+def test_idle_clients_are_evicted() -> None:
     quotas = ClientQuotas(11, 1000, 11, 1000)
     everybody: dict[str, float] = {
         "producer_byte_rate": 1,
@@ -168,7 +168,7 @@ def test_a_strict_mutation_is_refused_and_not_counted() -> None:
     assert quota.take("v", "a", 10**6, 4000, strict=True) == 0
 
 
-def test_the_time_of_a_request_is_never_throttled_beyond_a_window() -> None:
+def test_request_quota_throttling_is_capped_at_one_window() -> None:
     quotas = ClientQuotas(11, 2000, 11, 1000)
     quotas.set({entity(user=None): {"request_percentage": 0.001}})
     assert quotas.active

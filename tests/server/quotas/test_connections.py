@@ -18,7 +18,7 @@ def of(**limits: float) -> dict[QuotaEntity, dict[str, float]]:
     }
 
 
-def test_more_than_the_rate_waits_for_at_most_a_window() -> None:
+def test_connections_above_the_rate_wait_at_most_one_window() -> None:
     rates = ConnectionRates(11, 1000)
     for _ in range(20):
         assert rates.wait_ms("A", 2, inf, 0) == 0
@@ -71,7 +71,7 @@ def test_addresses_are_the_same_however_they_are_written() -> None:
     assert rates.refuse_ms("A", "host", 0) == rates.refuse_ms("A", "10.0.0.9", 0) == 0
 
 
-def test_addresses_are_forgotten() -> None:
+def test_tracked_addresses_are_bounded_and_expire() -> None:
     rates = ConnectionRates(11, 1000)
     rates.set(of(default=1))
     rates.wait_ms("A", inf, inf, 0)

@@ -67,7 +67,7 @@ def test_a_producer_above_its_quota_is_not_read(version: int, acks: int) -> None
     calm(scenario)
 
 
-def test_requests_that_were_sent_in_advance_wait_as_well() -> None:
+def test_pipelined_requests_are_throttled_too() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await alter(s, {"client-id": None}, {"producer_byte_rate": 1000.0})
@@ -89,7 +89,7 @@ def test_requests_that_were_sent_in_advance_wait_as_well() -> None:
     calm(scenario)
 
 
-def test_a_producer_that_wants_no_answer_is_not_read_either() -> None:
+def test_a_producer_with_acks_0_is_muted_too() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await alter(s, {"user": None}, {"producer_byte_rate": 1000.0})
@@ -120,7 +120,7 @@ def fetch(s: Session, offset: int, session: tuple[int, int] = (0, -1)) -> FetchR
 
 
 @pytest.mark.parametrize("version", [4, 6, 7, 11, 12, 13, 18])
-def test_a_consumer_above_its_quota_gets_nothing_and_is_not_read(version: int) -> None:
+def test_a_consumer_above_its_quota_gets_no_records_and_is_muted(version: int) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         for _ in range(5):
@@ -173,7 +173,7 @@ def test_withheld_results_are_sent_after_the_throttling() -> None:
     calm(scenario)
 
 
-def test_a_new_quota_holds_at_once_and_so_does_none() -> None:
+def test_setting_or_removing_a_quota_takes_effect_immediately() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         client = await Client.open(s, "a")
@@ -295,7 +295,7 @@ def test_older_clients_get_their_mutations_and_are_throttled_afterwards() -> Non
     calm(scenario)
 
 
-def test_topics_that_are_created_for_a_client_count_as_its_own() -> None:
+def test_auto_created_topics_count_against_the_clients_mutation_quota() -> None:
     async def scenario(s: Session) -> None:
         await alter(s, {"client-id": "a"}, {"controller_mutation_rate": 1.0})
         client, other = await Client.open(s, "a"), await Client.open(s, "b")
@@ -310,7 +310,7 @@ def test_topics_that_are_created_for_a_client_count_as_its_own() -> None:
     calm(scenario)
 
 
-def test_every_answer_can_tell_how_long_its_client_is_throttled() -> None:
+def test_every_response_can_carry_a_throttle_time() -> None:
     for key in DECODED:
         api = API[key]
         for version in range(api.min_version, api.max_version + 1):

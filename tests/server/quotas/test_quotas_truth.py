@@ -195,7 +195,7 @@ def produce(side: Side, topic_id: bytes, value: bytes, client: str) -> tuple[int
     return code, answer.throttle_time_ms
 
 
-def test_producers_are_throttled_for_as_long(sides: Sides) -> None:
+def test_producer_throttle_times_match_kafkas(sides: Sides) -> None:
     limit(sides, "produces", PRODUCE, 1000.0)
     found = []
     for side in (sides.kafka, sides.ours):
@@ -213,7 +213,7 @@ def test_producers_are_throttled_for_as_long(sides: Sides) -> None:
     assert 14_000 < ours < 17_000
 
 
-def test_consumers_are_throttled_for_as_long(sides: Sides) -> None:
+def test_consumer_throttle_times_match_kafkas(sides: Sides) -> None:
     limit(sides, "consumes", FETCH, 1000.0)
     found = []
     for side in (sides.kafka, sides.ours):

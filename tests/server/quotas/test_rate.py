@@ -70,7 +70,9 @@ steps = st.lists(
 
 
 @given(samples=st.integers(1, 12), window=st.sampled_from([1000, 3000]), events=steps)
-def test_a_rate_is_kafkas(samples: int, window: int, events: list[tuple[int, int, float]]) -> None:
+def test_rate_matches_kafkas_model(
+    samples: int, window: int, events: list[tuple[int, int, float]]
+) -> None:
     rate, model, now = Rate(samples, window), ModelRate(samples, window), 5
     for pause, value, limit in events:
         now += pause
@@ -91,7 +93,7 @@ def test_a_burst_is_spread_over_all_windows() -> None:
     assert rate.throttle_ms(1000, 11_000) == 0
 
 
-def test_the_time_is_bounded() -> None:
+def test_the_throttle_time_is_bounded() -> None:
     rate = Rate(11, 1000)
     rate.add(1e9, 0)
     assert rate.throttle_ms(1, 0) == MAX_THROTTLE_MS
@@ -99,7 +101,7 @@ def test_the_time_is_bounded() -> None:
     assert rate.throttle_ms(5e-324, 0) == MAX_THROTTLE_MS
 
 
-def test_what_is_taken_back_does_not_count() -> None:
+def test_refunded_usage_does_not_count() -> None:
     rate = Rate(11, 1000)
     rate.add(9000, 0)
     rate.add(5000, 400)
@@ -143,7 +145,7 @@ class ModelBucket:
         max_size=40,
     )
 )
-def test_a_bucket_is_kafkas(events: list[tuple[int, int, float]]) -> None:
+def test_token_bucket_matches_kafkas_model(events: list[tuple[int, int, float]]) -> None:
     now, first = 5, events[0][2] if events else 1.0
     bucket, model = TokenBucket(11, first, now), ModelBucket(11)
     model.refill(first, now)
@@ -169,7 +171,7 @@ def test_a_bucket_may_be_overdrawn_once() -> None:
 
 
 @pytest.mark.parametrize("limit", [5e-324, 1e-9])
-def test_a_tiny_limit_is_a_long_time(limit: float) -> None:
+def test_a_tiny_limit_gives_the_maximum_throttle_time(limit: float) -> None:
     bucket = TokenBucket(11, limit, 0)
     bucket.take(1e9, limit, 0)
     assert bucket.throttle_ms(limit, 0) == MAX_THROTTLE_MS

@@ -53,7 +53,7 @@ def numbers(server: Server) -> list[int]:
     return [number for _, number, _ in server.seen]
 
 
-def test_nothing_begins_while_a_connection_is_muted() -> None:
+def test_no_request_starts_while_a_connection_is_muted() -> None:
     server = Throttling()
     server.throttle[1] = 1000
     server.feed(b"".join(frame(PRODUCE, n) for n in range(4)))
@@ -69,7 +69,7 @@ def test_nothing_begins_while_a_connection_is_muted() -> None:
     assert server.context.muted == {}
 
 
-def test_the_longest_throttling_counts() -> None:
+def test_the_longest_throttle_time_applies() -> None:
     server = Throttling()
     server.connection.mute(500)
     server.connection.mute(1500)
@@ -82,7 +82,7 @@ def test_the_longest_throttling_counts() -> None:
     assert not server.reading()
 
 
-def test_what_waits_behind_a_mute_was_not_slow() -> None:
+def test_muted_time_is_not_counted_as_request_time() -> None:
     server = Throttling()
     server.throttle[0] = 60_000
     server.feed(frame(PRODUCE, 0) + frame(PRODUCE, 1))
@@ -93,7 +93,7 @@ def test_what_waits_behind_a_mute_was_not_slow() -> None:
     assert times.total.total_ns == times.queue.total_ns == 0
 
 
-def test_a_frame_that_has_begun_waits_for_its_end() -> None:
+def test_a_partial_frame_is_completed_after_the_mute_ends() -> None:
     server = Throttling()
     server.throttle[0] = 100
     rest = frame(METADATA, 1, bytes(100_000))
@@ -152,7 +152,7 @@ def test_frames_of_muted_connections_do_not_starve_others() -> None:
 
 
 @pytest.mark.parametrize("began", [False, True])
-def test_a_muted_connection_gives_its_turn_for_memory_to_others(began: bool) -> None:
+def test_a_muted_connection_yields_the_memory_overdraft_to_others(began: bool) -> None:
     server = Throttling()
     server.memory.used = RECEIVE_BYTES  # somebody else's
     size = 900_000
@@ -181,7 +181,7 @@ def test_a_muted_connection_gives_its_turn_for_memory_to_others(began: bool) -> 
     assert server.memory.used == RECEIVE_BYTES
 
 
-def test_a_muted_connection_that_waits_for_memory_waits_again() -> None:
+def test_a_muted_connection_stays_paused_when_memory_is_freed() -> None:
     server = Throttling()
     server.memory.used = RECEIVE_BYTES
     first, second = server.connection, server.connect()
@@ -197,7 +197,7 @@ def test_a_muted_connection_that_waits_for_memory_waits_again() -> None:
     assert server.reading()
 
 
-def test_the_time_of_requests_is_charged_while_there_is_a_quota_on_it() -> None:
+def test_request_time_is_metered_only_while_a_request_quota_exists() -> None:
     server = Throttling()
     server.takes_ms = dict.fromkeys(range(100), 150)
     server.feed(frame(METADATA, 0))
@@ -217,7 +217,7 @@ def test_the_time_of_requests_is_charged_while_there_is_a_quota_on_it() -> None:
     assert other.responses.meter is server.connection.responses.meter is None
 
 
-def test_the_time_after_an_answer_is_charged_with_the_next() -> None:
+def test_time_spent_sending_a_response_is_charged_to_the_next_request() -> None:
     server = Throttling()
     server.limit(request_percentage=1.0)
     write = server.transport.write
@@ -232,7 +232,7 @@ def test_the_time_after_an_answer_is_charged_with_the_next() -> None:
     assert server.throttled == [0, 1000]
 
 
-def test_meters_within_meters() -> None:
+def test_nested_metering_counts_time_once() -> None:
     now = [0]
     meter = Meter(lambda: now[0])
     meter.begin()

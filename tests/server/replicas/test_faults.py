@@ -61,7 +61,7 @@ def test_nothing_is_lost_doubled_or_reordered(tmp_path, nodes, faults, seed):
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.parametrize("nodes", [OURS, *MIXED], ids=["ours", "one-kafka", "two-kafkas"])
-def test_every_fault_many_times(tmp_path, nodes, seed):
+def test_the_cluster_survives_every_fault_many_times(tmp_path, nodes, seed):
     faults = list(FAULTS) * LONG_ROUNDS
     random.Random(seed).shuffle(faults)
     survive(tmp_path, nodes, faults, seed)

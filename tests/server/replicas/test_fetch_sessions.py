@@ -49,7 +49,7 @@ def test_a_session_is_found_and_advances() -> None:
         (0, 1, False, ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR),
     ],
 )
-def test_what_does_not_fit_is_an_error(
+def test_a_mismatched_session_request_gets_an_error_and_keeps_the_epoch(
     session_id: int, epoch: int, ids: bool, error: ErrorCode
 ) -> None:
     sessions = cache()
@@ -59,7 +59,7 @@ def test_what_does_not_fit_is_an_error(
     assert session.epoch == 1
 
 
-def test_a_partition_that_gave_records_goes_to_the_end() -> None:
+def test_a_partition_that_returned_records_moves_to_the_end_of_the_session() -> None:
     session = FetchSession(1, False, 0)
     fill(session, 3)
     assert [each.index for each in session.dirty] == [0, 1, 2]
@@ -82,7 +82,7 @@ def test_only_changed_partitions_are_read_and_the_waiter_is_woken() -> None:
     assert len(woken) == 1
 
 
-def test_what_changes_during_a_look_is_looked_at_again() -> None:
+def test_a_partition_that_changes_during_a_fetch_stays_dirty() -> None:
     session = FetchSession(1, False, 0)
     fill(session, 1)
     session.notify(session.add("t", 0))
@@ -93,7 +93,7 @@ def test_what_changes_during_a_look_is_looked_at_again() -> None:
     assert not session.dirty
 
 
-def test_a_forgotten_partition_does_not_come_back() -> None:
+def test_a_forgotten_partition_stays_out_of_the_session() -> None:
     session = FetchSession(1, False, 0)
     fill(session, 2)
     first = session.add("t", 0)
@@ -103,7 +103,7 @@ def test_a_forgotten_partition_does_not_come_back() -> None:
     assert list(session.dirty) == [session.add("t", 1)]
 
 
-def test_no_slots_no_session() -> None:
+def test_a_cache_without_slots_creates_no_session() -> None:
     assert cache(0).create(1, True, 0) is None
 
 

@@ -36,7 +36,7 @@ def test_no_batch_overtakes_one_that_the_former_leader_refused():
     in_trio(scenario)
 
 
-def test_a_producer_whose_state_has_expired_goes_on_after_one_retry():
+def test_a_producer_whose_state_has_expired_continues_after_one_retry():
     async def scenario(trio):
         session, batches = await after_a_change_of_leaders(trio)
         codes = [(await session.produce("t", batch)).error_code for batch in batches[1:] * 2]
@@ -46,7 +46,7 @@ def test_a_producer_whose_state_has_expired_goes_on_after_one_retry():
 
 
 @pytest.mark.parametrize("filled", [True, False])
-def test_a_known_producer_learns_of_a_gap_only_if_its_retry_leaves_it_too(filled):
+def test_a_sequence_gap_is_out_of_order_only_if_it_remains_at_the_retry(filled):
     async def scenario(trio):
         session, (first, second, third, _, fifth) = await after_a_change_of_leaders(trio, 5)
         assert (await session.produce("t", first)).error_code == ErrorCode.NONE
@@ -71,21 +71,21 @@ def is_refused(refused, producer, sequence, now_ms, expected=-1):
     )
 
 
-def test_a_full_table_lets_no_batch_overtake_and_every_producer_gets_its_turn():
+def test_a_full_table_lets_no_batch_overtake_and_starves_no_producer():
     refused, producers = RefusedBatches(), range(CAPACITY + 10)
     assert all(is_refused(refused, each, 1, 0) for each in producers)
     assert [each for each in producers if is_refused(refused, each, 1, 9)] == [*producers[-10:]]
     assert not any(is_refused(refused, each, 1, 20) for each in producers[-10:])
 
 
-def test_attempts_that_never_come_back_free_their_entries():
+def test_entries_of_batches_that_are_never_retried_expire():
     refused = RefusedBatches()
     assert all(is_refused(refused, each, 1, 0) for each in range(CAPACITY))
     times = (1, 2, RETRY_MS, RETRY_MS)
     assert [is_refused(refused, CAPACITY, 1, at) for at in times] == [True, True, True, False]
 
 
-def test_only_the_lowest_batch_passes_unless_its_producer_has_given_it_up():
+def test_only_the_lowest_sequence_is_accepted_until_its_retry_times_out():
     refused = RefusedBatches()
     assert [is_refused(refused, 1, at, 0) for at in (2, 1, 2, 2, 1)] == [True] * 4 + [False]
     assert is_refused(refused, 2, 1, 0)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.simulated
 
 
 @pytest.mark.parametrize("node", [1, 2], ids=["leader", "follower"])
-def test_writes_go_on_when_the_syncs_of_a_broker_hang(node, caplog):
+def test_writes_continue_when_the_syncs_of_a_broker_hang(node, caplog):
     async def scenario(trio):
         await trio.create()
         trio.disk(node).faults.stall_us = 40_000_000
@@ -73,7 +73,7 @@ def test_a_longer_stall_timeout_is_obeyed():
     in_trio(scenario, {"barnabas.disk.stall.timeout.ms": "8000"})
 
 
-def test_the_partition_comes_back_when_all_disks_hung_at_once():
+def test_the_partition_recovers_after_all_disks_hang_at_once():
     async def scenario(trio):
         await trio.create()
         for node in (1, 2, 3):
@@ -102,7 +102,7 @@ def test_a_leader_that_its_followers_cannot_reach_hands_over(lag_ms):
 
 
 @pytest.mark.parametrize("is_controller", [False, True])
-def test_the_lead_returns_only_to_a_broker_that_can_be_reached(is_controller):
+def test_leadership_returns_only_to_a_reachable_broker(is_controller):
     async def scenario(trio):
         others = [m.id for m in trio.cluster.machines if m is not trio.cluster.active]
         order = [trio.cluster.active.id, *others][:: 1 if is_controller else -1]
@@ -130,7 +130,7 @@ def test_a_leader_does_not_hand_over_to_followers_that_are_dead():
     in_trio(scenario, {"broker.session.timeout.ms": "20000"})
 
 
-def test_nor_when_they_took_the_quorum_with_them():
+def test_a_leader_does_not_hand_over_when_dead_followers_break_the_quorum():
     async def scenario(trio):
         await trio.create()
         for node in (2, 3):
@@ -159,7 +159,7 @@ async def lead_with_a_log_that_went_back(trio):
     trio.sessions[1].hang_up()
 
 
-def test_a_follower_keeps_committed_records_and_comes_to_lead(caplog):
+def test_a_follower_keeps_committed_records_that_its_leader_lacks(caplog):
     async def scenario(trio):
         await trio.create(min_insync_replicas="1")
         await lead_with_a_log_that_went_back(trio)
@@ -171,7 +171,7 @@ def test_a_follower_keeps_committed_records_and_comes_to_lead(caplog):
     assert "lacks the committed offsets 3 to 4" in caplog.text
 
 
-def test_of_two_committed_histories_the_operator_chooses(caplog):
+def test_diverged_committed_logs_are_kept_until_unclean_election_is_enabled(caplog):
     async def scenario(trio):
         await trio.create(min_insync_replicas="1")
         await lead_with_a_log_that_went_back(trio)

@@ -31,7 +31,7 @@ SIZES = {
 
 @pytest.mark.effect_of("replica.fetch.wait.max.ms", "replica.fetch.min.bytes")
 @pytest.mark.effect_of("replica.fetch.max.bytes", "replica.fetch.response.max.bytes")
-def test_a_follower_asks_as_configured_and_names_only_what_changed():
+def test_a_follower_fetches_as_configured_and_lists_only_changed_partitions():
     async def scenario(s, other):
         await other.create([2, 1], partitions=20)
         known = set()
@@ -128,7 +128,7 @@ BAD = {
 
 @pytest.mark.effect_of("replica.fetch.backoff.ms")
 @pytest.mark.parametrize("kind", BAD)
-def test_bad_records_are_not_stored_and_are_asked_for_again_without_haste(kind):
+def test_bad_records_are_not_stored_and_are_fetched_again_after_a_backoff(kind):
     async def scenario(s, other):
         await other.create([2, 1])
         other.send(await other.next(), other.batch(0, b"a"))

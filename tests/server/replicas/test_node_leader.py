@@ -31,7 +31,7 @@ LAG = {"replica.lag.time.max.ms": "2000"}
 RACKS = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
 
 
-def test_a_record_is_committed_when_the_follower_asks_for_the_next():
+def test_a_record_is_committed_when_the_follower_fetches_the_next_offset():
     async def scenario(s, other):
         await other.create([1, 2])
         producing = asyncio.ensure_future(s.produce("t", s.batch(b"a")))
@@ -57,7 +57,7 @@ def test_acks_1_does_not_wait_for_the_follower(configs):
     beside(scenario)
 
 
-def test_false_reports_commit_nothing():
+def test_invalid_follower_fetches_do_not_advance_the_high_watermark():
     async def scenario(s, other):
         await other.create([1, 2])
         await s.produce("t", s.batch(b"a"), acks=1)
@@ -77,7 +77,7 @@ def test_false_reports_commit_nothing():
 
 
 @pytest.mark.effect_of("replica.lag.time.max.ms")
-def test_a_follower_leaves_the_isr_when_it_lags_and_not_when_nothing_happens():
+def test_a_follower_leaves_the_isr_when_it_lags_but_not_when_the_log_is_idle():
     async def scenario(s, other):
         await other.create([1, 2])
         await other.fetch(0)
@@ -142,7 +142,7 @@ def test_too_few_in_sync_replicas_refuse_acks_all_and_commit_nothing(where):
     beside(scenario, two if where == "file" else {})
 
 
-def test_idle_partitions_are_not_looked_at():
+def test_an_incremental_fetch_skips_idle_partitions():
     async def scenario(s, other):
         await other.create([1, 2], partitions=50)
         session = (await other.ask(dict.fromkeys(range(50), 0), session_epoch=0)).session_id

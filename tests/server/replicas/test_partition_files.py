@@ -71,7 +71,7 @@ def test_many_new_partitions_do_not_block_others() -> None:
     calm(scenario)
 
 
-def test_partitions_that_are_deleted_before_their_turn_are_not_made() -> None:
+def test_partitions_deleted_while_queued_for_creation_are_not_created() -> None:
     async def scenario(s: Session) -> None:
         await s.create("many", MANY)
         await s.ask(DeleteTopicsRequest([DeleteTopicState("many")]), DeleteTopicsResponse)

@@ -74,7 +74,7 @@ class Reader:
 
 
 @pytest.mark.parametrize("count", [1, FEW_READERS, FEW_READERS + 1])
-def test_only_few_readers_come_before_the_producer(count: int) -> None:
+def test_readers_are_woken_before_the_producer_only_if_they_are_few(count: int) -> None:
     world, log, hosted = led()
     producer = Told()
     readers = [Reader(producer) for _ in range(count)]
@@ -86,7 +86,7 @@ def test_only_few_readers_come_before_the_producer(count: int) -> None:
     assert [reader.came_second for reader in readers] == [[count > FEW_READERS]] * count
 
 
-def test_acknowledgements_of_what_is_written_do_not_wait_for_the_sync() -> None:
+def test_local_acknowledgements_do_not_wait_for_the_sync() -> None:
     world, log, hosted = led()
     append(log, [b"a"])
     written, committed = Told(), Told()
@@ -149,7 +149,7 @@ def test_all_waiters_fail_when_a_partition_is_gone() -> None:
     assert not hosted.waiting
 
 
-def test_a_failure_to_open_what_was_dropped_meanwhile_is_not_remembered() -> None:
+def test_an_open_failure_of_a_deleted_partition_is_not_cached() -> None:
     """The topic was deleted, and may be there anew before the former opening ends."""
 
     async def main() -> None:

@@ -70,7 +70,7 @@ def test_acknowledged_records_survive_the_death_of_each_leader(new_cluster, mode
         wait_identical(cluster, "t")
 
 
-def test_a_former_leader_cuts_off_what_nobody_else_has(new_cluster):
+def test_a_former_leader_truncates_its_unreplicated_records(new_cluster):
     with new_cluster(3, PATIENT, controllers=1, cuts_links=True) as cluster:
         create(cluster, "t", [1, 2, 3])
         produce(cluster, "t", [b"committed"])
@@ -92,7 +92,7 @@ def test_a_former_leader_cuts_off_what_nobody_else_has(new_cluster):
         assert hosted(cluster, 1, "t", lambda each: each.log.bases) == [0, 1]
 
 
-def test_clients_leave_a_cut_off_node_that_goes_on_saying_that_it_leads(new_cluster):
+def test_clients_leave_an_isolated_node_that_still_claims_leadership(new_cluster):
     config = {"broker.session.timeout.ms": 2_000, "broker.heartbeat.interval.ms": 200}
     with new_cluster(3, config, controllers=1, cuts_links=True) as cluster:
         create(cluster, "t", [1, 2, 3])
@@ -136,7 +136,7 @@ def test_a_lagging_follower_leaves_the_isr_and_too_few_refuse_writes(new_cluster
         assert expands >= 1
 
 
-def test_deleted_records_are_gone_on_every_replica_and_a_late_one_starts_behind_them(new_cluster):
+def test_delete_records_applies_to_every_replica_including_a_restarted_one(new_cluster):
     with new_cluster(3, controllers=1) as cluster:
         create(cluster, "t", [1, 2, 3])
         cluster.stop(3)
@@ -258,7 +258,7 @@ def test_a_replica_that_lost_records_does_not_lead_until_it_has_them_again(
         assert consume(cluster, "t", 5) == numbered("v", 5)
 
 
-def test_an_unclean_election_goes_on_with_what_is_left_and_the_rest_is_cut_off(new_cluster):
+def test_an_unclean_election_keeps_the_new_leaders_log_and_truncates_the_old_leaders(new_cluster):
     with new_cluster(2, {"min.insync.replicas": 1}, controllers=1) as cluster:
         create(cluster, "t", [1, 2])
         produce(cluster, "t", [b"both"])
@@ -316,7 +316,7 @@ def test_transactions_and_offsets_cross_nodes_and_outlive_their_coordinators(new
         assert offsets["g"]["t", 0].offset == 3
 
 
-def test_a_broker_ends_an_abandoned_transaction_that_it_inherits_without_being_asked(new_cluster):
+def test_a_broker_ends_an_inherited_abandoned_transaction_without_a_request(new_cluster):
     quick = {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 100}
     with new_cluster(
         3, {**quick, "transaction.state.log.num.partitions": 1}, controllers=1

@@ -110,7 +110,7 @@ Told = Callable[[Any], list[Any]]
     ],
     ids=lambda value: value.NAME if isinstance(value, Message) else "",
 )  # fmt: skip
-def test_a_repeated_name_is_answered_once(
+def test_a_repeated_name_appears_once_in_the_response(
     request_: Message, response: type[Message], told: Told
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -138,7 +138,7 @@ def test_resources_and_keys_that_differ_are_all_described() -> None:
     calm(scenario)
 
 
-def test_a_request_for_too_many_topics_is_refused_without_working_out_all_of_them(
+def test_a_request_for_too_many_topics_is_refused_before_all_are_processed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(s: Session) -> None:

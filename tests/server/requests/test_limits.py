@@ -28,14 +28,14 @@ def refused(message: Message, response: type[Message], version: int) -> None:
     calm(scenario)
 
 
-def test_protocols_that_no_client_has() -> None:
+def test_a_join_with_too_many_protocols_is_refused() -> None:
     """Each takes a quarter of a kilobyte for as long as the member is there."""
     protocols = [JoinGroupRequestProtocol(str(each)) for each in range(51)]
     joins = JoinGroupRequest("g", 10_000, 10_000, "", None, "consumer", protocols)
     refused(joins, JoinGroupResponse, 3)
 
 
-def test_markers_of_thousands_of_producers() -> None:
+def test_a_request_with_too_many_transaction_markers_is_refused() -> None:
     """Each takes time, and an unknown producer is remembered."""
     topics = [WritableTxnMarkerTopic("t", [0])]
     markers = [WritableTxnMarker(each, 0, False, topics) for each in range(7_000)]

@@ -76,7 +76,7 @@ def test_a_handler_cannot_bypass_the_limiter(
     calm(scenario)
 
 
-def test_long_lists_are_gone_through_for_one_client_at_a_time(
+def test_long_lists_are_processed_for_one_client_at_a_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     at_work = []

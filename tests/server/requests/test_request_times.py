@@ -47,7 +47,7 @@ def count(context: ListenerContext, key: int) -> int:
     return sum(entry.count for (each, _), entry in context.table.items() if each == key)
 
 
-def test_an_answer_at_once_is_local_time_alone() -> None:
+def test_an_immediate_response_has_no_queue_or_remote_time() -> None:
     server = Timed()
     server.feed(frame(METADATA, 1) + frame(METADATA, 2))
     assert server.answers() == [1, 2]
@@ -63,7 +63,7 @@ def test_an_answer_at_once_is_local_time_alone() -> None:
     assert count(server.context, METADATA) == 2
 
 
-def test_every_phase_of_requests_that_wait() -> None:
+def test_every_phase_of_a_waiting_request_is_timed() -> None:
     server = Timed()
     server.answer_at_once = False
     server.feed(frame(PRODUCE, 1) + frame(PRODUCE, 2) + frame(METADATA, 3))
@@ -86,7 +86,7 @@ def test_every_phase_of_requests_that_wait() -> None:
         assert phases["total"][1] == parts
 
 
-def test_a_request_without_an_answer_counts() -> None:
+def test_a_request_without_a_response_is_counted() -> None:
     server = Timed()
     server.context.table[PRODUCE, 5].handle = _no_answer
     server.feed(frame(PRODUCE, 1))
@@ -102,7 +102,7 @@ def slow_lines(caplog: pytest.LogCaptureFixture) -> list[logging.LogRecord]:
     return [r for r in caplog.records if r.name == "barnabas.request"]
 
 
-def test_a_slow_request_gets_a_line_with_all_that_is_known(
+def test_a_slow_request_is_logged_with_all_its_details(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     server = Timed(slow_ms=50)
@@ -122,7 +122,7 @@ def test_a_slow_request_gets_a_line_with_all_that_is_known(
     assert (line.__dict__["total_ms"], line.__dict__["remote_ms"]) == (51.0, 50.0)
 
 
-def test_what_a_fetch_may_wait_is_not_slow(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_max_wait_of_a_fetch_does_not_count_as_slow(caplog: pytest.LogCaptureFixture) -> None:
     server = Timed(slow_ms=50)
     server.answer_at_once = False
     server.feed(frame(METADATA, 1))
@@ -133,7 +133,9 @@ def test_what_a_fetch_may_wait_is_not_slow(caplog: pytest.LogCaptureFixture) -> 
     assert slow_lines(caplog) == []
 
 
-def test_what_others_made_it_wait_for_is_not_slow(caplog: pytest.LogCaptureFixture) -> None:
+def test_waiting_behind_other_requests_does_not_count_as_slow(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     server = Timed(slow_ms=50)
     server.answer_at_once = False
     server.feed(frame(PRODUCE, 1) + frame(PRODUCE, 2) + frame(METADATA, 3))
@@ -172,7 +174,7 @@ def test_slow_requests_do_not_flood_the_log(caplog: pytest.LogCaptureFixture) ->
     assert slow_lines(caplog)[-1].message == "slow request"
 
 
-def test_each_request_gets_a_line_when_the_level_is_debug(
+def test_each_request_is_logged_at_debug_level(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.DEBUG, "barnabas.request")

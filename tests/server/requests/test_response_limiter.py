@@ -92,7 +92,7 @@ async def ask_all(s: Session, questions: list[MetadataRequest]) -> list[Metadata
 
 
 @pytest.mark.slow
-def test_a_topic_with_many_partitions_is_described_in_turns(
+def test_a_topic_with_many_partitions_is_described_in_time_slices(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(s: Session) -> None:
@@ -122,7 +122,9 @@ def test_identical_requests_get_the_same_bytes(monkeypatch: pytest.MonkeyPatch) 
     calm(scenario)
 
 
-def test_others_are_made_one_after_the_other(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_different_metadata_responses_are_built_one_at_a_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def scenario(s: Session) -> None:
         await make_topic(s)
         made = Made(monkeypatch)
@@ -147,7 +149,9 @@ def test_others_are_made_one_after_the_other(monkeypatch: pytest.MonkeyPatch) ->
         DescribeTopicPartitionsRequest([TopicRequest("wide")], 2_000),
     ],
 )
-def test_so_are_other_large_answers(question: Message, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_responses_of_other_apis_are_built_one_at_a_time(
+    question: Message, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario(s: Session) -> None:
         await make_topic(s)
         made = Made(monkeypatch)
@@ -197,7 +201,7 @@ def test_the_backlog_of_a_disconnected_client_is_released() -> None:
     calm(scenario)
 
 
-def test_bytes_that_several_clients_have_not_taken_count_once() -> None:
+def test_an_unsent_body_shared_by_several_clients_counts_once() -> None:
     desk = Server()
     body = Body("question", 0, [bytes(UNSENT_NOTED_BYTES)])
     clients = [desk.connection, desk.connect()[0]]

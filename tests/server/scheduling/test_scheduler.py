@@ -109,7 +109,7 @@ def test_other_nodes_get_a_slice_in_every_iteration_whatever_clients_do():
     assert counts == [64 // (MAX_YIELDS + 1), 0, 64, 64]
 
 
-def test_background_work_gets_what_aging_gives_it():
+def test_background_work_gets_slices_through_aging():
     assert slices_given([BACKGROUND, CLIENT], events=False) == [64 // AGING, 64 - 64 // AGING]
 
 

@@ -120,7 +120,9 @@ def flood(key: int, name: str, count: int) -> Message:
 
 @pytest.mark.parametrize(("key", "name"), looped())
 @pytest.mark.slow
-def test_a_long_list_is_read_in_turns(key: int, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_list_is_read_in_time_slices(
+    key: int, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     count = min(MANY, ELEMENTS_OF[key])
     api = API[key]
     message = flood(key, name, count)
@@ -148,7 +150,9 @@ def forbidden(request: Request, cls: type[Message]) -> Message:
     return codec.decode(cls, request.api_version, request.view, request.body)
 
 
-def test_one_turn_has_no_more_elements_than_looks_allow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_number_of_elements_per_loop_iteration_is_bounded(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def scenario(s: Session) -> None:
         slices = TimeSlicer(s.host.ports.clock, s.broker.scheduler, s.host.ports.machine.relax_gc)
         seen = Seen(monkeypatch)
@@ -173,7 +177,9 @@ def test_one_turn_has_no_more_elements_than_looks_allow(monkeypatch: pytest.Monk
     calm(scenario)
 
 
-def test_lists_are_worked_on_in_turns_as_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sliced_list_operations_give_the_same_results_as_unsliced_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     async def scenario(s: Session) -> None:
         slices = TimeSlicer(s.host.ports.clock, s.broker.scheduler, s.host.ports.machine.relax_gc)
         seen = Seen(monkeypatch)
@@ -190,7 +196,7 @@ def test_lists_are_worked_on_in_turns_as_at_once(monkeypatch: pytest.MonkeyPatch
     calm(scenario)
 
 
-def test_in_slices_the_bytes_are_the_same() -> None:
+def test_sliced_encoding_and_decoding_match_the_unsliced_codec() -> None:
     resources = [DescribeConfigsResource(2, f"t{n}", ["a", "b"]) for n in range(MANY)]
     message = DescribeConfigsRequest(resources)
     out = bytearray()
@@ -211,7 +217,7 @@ def test_numbers_and_ids_are_read_in_larger_slices(count: int) -> None:
         assert whole(reading) == message
 
 
-def test_garbage_is_looked_for_again_when_large_requests_are_over() -> None:
+def test_garbage_collection_returns_to_normal_after_large_requests() -> None:
     async def scenario(s: Session) -> None:
         made: list[bool] = []
         slices = TimeSlicer(s.host.ports.clock, s.broker.scheduler, made.append)
@@ -277,7 +283,7 @@ class Held:
         """It is over."""
 
 
-def test_a_large_answer_to_a_small_request_is_made_in_turns(
+def test_a_large_response_to_a_small_request_is_built_in_time_slices(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def scenario(s: Session) -> None:

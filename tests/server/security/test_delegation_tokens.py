@@ -93,7 +93,7 @@ def test_open_resources_do_not_include_the_tokens_of_others():
 
 
 @pytest.mark.effect_of("delegation.token.expiry.check.interval.ms")
-def test_a_token_for_another_user(broker):
+def test_a_token_created_for_another_user_has_its_owners_rights(broker):
     denied = ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED
     with (
         as_user(broker, "admin") as admin,

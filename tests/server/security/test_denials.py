@@ -60,7 +60,7 @@ def site(tmp_path_factory):
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_a_subscriber_is_told_of_a_topic_that_it_may_not_read(site, protocol):
+def test_a_subscriber_gets_an_error_for_a_topic_that_it_may_not_read(site, protocol):
     topic = site.topic(b"x")
     site.allow(f"--group {topic} --operation read")
     options = {"group_id": topic, "group_protocol": protocol, "auto_offset_reset": "earliest"}
@@ -86,7 +86,7 @@ def test_a_subscriber_is_told_of_a_topic_that_it_may_not_read(site, protocol):
         ({"transactional_id": "hers"}, "hers; the user needs Write on the transactional id"),
     ],
 )
-def test_a_producer_is_told_which_right_it_lacks(site, options, sentence):
+def test_a_producer_error_names_the_missing_right(site, options, sentence):
     topic = site.topic(b"x")
     site.allow(f"--topic {topic} --operation read")
 
@@ -100,7 +100,7 @@ def test_a_producer_is_told_which_right_it_lacks(site, options, sentence):
         write()
 
 
-def test_commands_say_what_is_denied(site, capsys):
+def test_commands_report_the_denied_operation(site, capsys):
     topic = site.topic(b"1")
     with pytest.raises(sql.SqlError, match="needs Read"):
         sql.query(f'from "{topic}"', site.alice)
@@ -191,12 +191,12 @@ def test_a_streams_program_keeps_its_own_login_too(site, tmp_path, monkeypatch):
     assert "not allowed to describe topic 'not-hers'" in done.stderr
 
 
-def test_the_doctor_looks_at_the_cluster_that_a_file_names(site, capsys):
+def test_doctor_checks_the_cluster_that_the_config_file_names(site, capsys):
     site.run("admin", "doctor --all")
     assert f"broker 1 advertises {site.broker.bootstrap_servers}" in capsys.readouterr().out
 
 
-def test_streams_outlives_a_time_of_failed_logins(tmp_path, caplog):
+def test_streams_survives_a_period_of_failed_logins(tmp_path, caplog):
     builder, seen, locked_out = StreamsBuilder(), [], threading.Event()
 
     def process(_, value):  # its commit needs a new login
@@ -224,7 +224,7 @@ def test_streams_outlives_a_time_of_failed_logins(tmp_path, caplog):
             eventually(lambda: b"after" in seen)
 
 
-def test_a_worker_says_at_once_that_it_may_not_create_its_topics(site):
+def test_a_worker_reports_immediately_that_it_may_not_create_its_topics(site):
     name = unique("workers")
     settings = distributed(name) | site.alice
     topics = " ".join(f"--topic {v}" for k, v in settings.items() if k.endswith("storage.topic"))

@@ -58,7 +58,7 @@ def denied_in_full(kafka: Side) -> list[str]:
     return wrong
 
 
-def test_kafka_says_what_our_tables_say(tmp_path: Path) -> None:
+def test_kafkas_denials_match_our_tables(tmp_path: Path) -> None:
     """Kafka is asked again when the tables or the APIs that we serve have changed."""
 
     def ask() -> list[str]:

@@ -34,7 +34,7 @@ def state(s: Session) -> object:
     )
 
 
-def test_everything_that_is_served_is_in_the_table() -> None:
+def test_every_served_api_is_in_the_denial_table() -> None:
     assert set(DENIALS) == set(RAW | DECODED)
 
 
@@ -67,7 +67,7 @@ def test_a_principal_without_rights_changes_and_learns_nothing() -> None:
     calm(scenario, authorizer=switch)
 
 
-def test_descriptions_for_a_principal_without_rights() -> None:
+def test_responses_reveal_no_topics_or_offsets_to_a_principal_without_rights() -> None:
     switch = Switch()
 
     async def scenario(s: Session) -> None:

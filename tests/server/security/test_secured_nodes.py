@@ -140,7 +140,7 @@ def test_our_client_logs_in_to_kafka(kafka, folder, mechanism):
         assert "logins" in admin.list_topics()
 
 
-def test_kafka_tells_our_client_what_is_wrong(kafka, folder):
+def test_our_client_reports_kafkas_login_errors(kafka, folder):
     good = login(kafka, folder, "SCRAM-SHA-512")
     for change, cause in (
         ({"sasl.password": "wrong"}, "invalid credentials"),

@@ -139,20 +139,20 @@ def test_a_wrong_setting_fails_at_once_with_its_cause(secured, caplog, change, c
     assert PASSWORD not in caplog.text + str(raised.value)
 
 
-def test_a_client_without_a_login_is_told_that_it_needs_one(secured, caplog):
+def test_a_client_without_a_login_gets_an_error_that_it_needs_one(secured, caplog):
     with pytest.raises(AuthenticationFailed, match=r"needs a login.*SCRAM-SHA-256"):
         round_trip(client(secured, security_protocol="SSL"), "t", [b"x"])
     assert "a request came before the login" in caplog.text
     assert "is not among" not in caplog.text
 
 
-def test_a_tls_client_is_told_that_the_port_may_have_none():
+def test_a_tls_client_on_a_plaintext_port_gets_an_error_that_suggests_the_cause():
     with Broker() as broker, pytest.raises(ClientError, match="a port without TLS") as raised:
         connect(client(broker))
     assert str(raised.value).count("127.0.0.1") == 1
 
 
-def test_a_node_warns_of_what_keeps_every_client_out(caplog):
+def test_a_node_warns_of_an_expired_certificate_and_of_having_no_scram_user(caplog):
     old = issue(CA, "node", ["127.0.0.1"], days=-1)
     settings = node(
         "SASL_SSL",
@@ -351,7 +351,7 @@ def raw_login(broker, message):
 
 
 @pytest.mark.effect_of("sasl.server.max.receive.size", "connection.failed.authentication.delay.ms")
-def test_before_its_login_a_peer_gets_little(monkeypatch, caplog):
+def test_unauthenticated_connections_are_limited_in_size_and_time(monkeypatch, caplog):
     settings = node(
         "SASL_PLAINTEXT",
         sasl_server_max_receive_size=1000,

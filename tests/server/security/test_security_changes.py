@@ -72,7 +72,7 @@ def test_a_store_that_is_replaced_while_it_is_read_is_read_again(tmp_path, monke
 
 
 @pytest.mark.effect_of("barnabas.reserved.users")
-def test_a_built_in_name_gets_no_second_password():
+def test_a_reserved_user_cannot_get_scram_credentials():
     settings = node("SASL_SSL", barnabas_reserved_users="admin;CN=node")
     with Broker(settings) as broker, sync.Admin(client(broker)) as admin:
         for name in ("admin", "CN=node"):

@@ -39,7 +39,7 @@ def verdict(offset: int, deliveries: int):
     return {(1, 1): RELEASE, (2, 1): REJECT}.get((offset, deliveries), ACCEPT)
 
 
-def test_confluent_kafka_rejects_a_record_and_its_dead_letter_is_sent_back(node: Node) -> None:
+def test_confluent_kafka_rejects_a_record_and_its_dead_letter_is_redriven(node: Node) -> None:
     address = filled(node, "rd", WHOLE_RECORD | {"barnabas.share.redelivery.delay.ms": "100"})
     assert jobs.work(address, "rd", COUNT + 1, verdict) == DELIVERIES
     eventually(lambda: lag(address, "rd") == ["0"])
@@ -51,7 +51,7 @@ def test_confluent_kafka_rejects_a_record_and_its_dead_letter_is_sent_back(node:
     assert jobs.work(address, "rd", 1, verdict) == [(COUNT, 1)]
 
 
-def test_franz_go_renews_and_a_dead_letter_without_a_copy_is_not_sent_back(node: Node) -> None:
+def test_franz_go_renews_and_a_dead_letter_without_a_copy_is_not_redriven(node: Node) -> None:
     address = filled(node, "franz", {})
     *printed, last = Program("franz-go", "go").tour(node, ("queue",))
     assert (sorted(printed), last) == ([f"{o} {n} {o}" for o, n in DELIVERIES], "ok queue")

@@ -93,7 +93,7 @@ def test_earlier_leaders_and_earlier_states_are_fenced():
     assert store.read(leader_epoch=-1) == (2, [])
 
 
-def test_late_requests_undo_nothing():
+def test_late_writes_and_initializations_do_not_roll_back_state():
     store = Store()
     store.initialize(-1)
     store.write(5, [StateRange(7, 7, ACKNOWLEDGED, 2)], 1)

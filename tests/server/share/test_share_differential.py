@@ -253,7 +253,9 @@ def is_intended(found: Difference) -> bool:
     return False
 
 
-def test_share_groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_share_group_responses_match_kafkas(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(nodes, "SETTINGS", nodes.SETTINGS | SETTINGS)
     monkeypatch.setattr("tests.interop.differential.sides.ANSWER_SECONDS", PATIENCE_S)
     with nodes.both(tmp_path) as duel:

@@ -175,7 +175,7 @@ def test_every_record_is_accepted_or_dead_lettered():
     run_seed(1)
 
 
-def test_the_same_holds_on_zookeeper():
+def test_every_record_is_accepted_or_dead_lettered_on_zookeeper():
     run_seed(1, on_zookeeper)
 
 

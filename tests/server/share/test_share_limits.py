@@ -68,7 +68,7 @@ def test_the_consumer_quota_slows_a_member_down():
     calm(scenario, SMALL)
 
 
-def test_a_crowded_node_hands_out_few_records_at_once(monkeypatch):
+def test_a_node_at_its_in_flight_limit_delivers_no_more_records(monkeypatch):
     monkeypatch.setattr(leader, "IN_FLIGHT_MAX", 50)
 
     async def scenario(s: Session) -> None:
@@ -124,7 +124,7 @@ def test_a_stuck_dead_letter_of_an_unused_group_is_unloaded_but_not_lost(monkeyp
     calm(scenario, SMALL)
 
 
-def test_a_stuck_dead_letter_is_given_up_only_when_the_operator_turns_letters_off(caplog):
+def test_a_stuck_dead_letter_is_dropped_only_when_its_topic_config_is_cleared(caplog):
     async def scenario(s: Session) -> None:
         a = await queue(s, 1, **DEAD_LETTERS)
         await a.fetch()

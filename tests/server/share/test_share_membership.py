@@ -173,7 +173,7 @@ def test_a_group_is_deleted_after_its_state_and_returns_its_memory():
         h.beat("a", 0)
 
 
-def test_the_assignor_covers_balances_and_keeps(seed):
+def test_assignments_are_complete_balanced_and_sticky(seed):
     random, previous = Random(seed), {}
     for _ in range(300):
         members = random.sample("abcdefghijkl", random.randrange(1, 13))

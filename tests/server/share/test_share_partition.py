@@ -35,7 +35,7 @@ def test_batches_are_acquired_whole_unless_the_limit_is_strict():
     assert queue.fetch("c", 3) == [(23, 29, 1)]
 
 
-def test_one_stuck_record_closes_the_window_but_released_ones_come_again():
+def test_a_stuck_record_blocks_new_records_but_released_ones_are_redelivered():
     queue = Queue(tens(9), max_locks=25)
     assert queue.fetch() == [(0, 29, 1)]
     queue.ack(2, 29, ACCEPT)
@@ -88,12 +88,12 @@ def test_a_request_with_one_bad_range_changes_nothing():
         [(0, 0, [-1])],
     ],
 )
-def test_malformed_acknowledgements(batches):
+def test_malformed_acknowledgements_are_refused(batches):
     with pytest.raises(KafkaError, match="INVALID_REQUEST"):
         parse_acknowledgements(batches, may_renew=False)
 
 
-def test_equal_verdicts_are_joined():
+def test_adjacent_acknowledgements_of_the_same_type_are_merged():
     found = parse_acknowledgements([(3, 6, [1, 1, 4, 1]), (8, 20, [2])], may_renew=True)
     assert [each[:3] for each in found] == [(3, 4, 1), (5, 5, 4), (6, 6, 1), (8, 20, 2)]
 
@@ -113,7 +113,7 @@ def test_renewal_moves_the_lock_and_fails_once_the_record_is_lost():
         queue.ack(0, 0, RENEW)
 
 
-def test_a_poison_record_does_not_take_its_neighbours_along():
+def test_records_in_the_batch_of_a_poison_record_are_still_accepted():
     queue, accepted = Queue([BatchOffsets(0, 63)]), set()
     while taken := queue.fetch():
         crashes = any(first <= 20 <= last for first, last, _ in taken)
@@ -147,7 +147,7 @@ def test_a_stored_time_from_a_wrong_clock_delays_no_longer_than_the_maximum():
     assert partition.next_deadline(NOW) == 70
 
 
-def test_nothing_follows_from_a_change_before_it_is_stored():
+def test_a_release_or_reject_takes_effect_only_after_it_is_stored():
     queue = Queue([BatchOffsets(0, 1)], dead_letter_topic="dlq.t")
     queue.fetch()
     queue.ack(0, 0, REJECT, save=False)

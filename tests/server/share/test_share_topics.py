@@ -84,7 +84,7 @@ def test_holes_of_compaction_do_not_hold_the_start_back():
     calm(scenario, SMALL)
 
 
-def test_trimmed_records_are_skipped_aloud_and_a_held_one_still_gets_its_letter(caplog):
+def test_trimmed_records_are_skipped_and_logged_and_an_acquired_one_is_dead_lettered(caplog):
     async def scenario(s: Session) -> None:
         await s.create("dlq.t", errors_deadletterqueue_group_enable="true")
         a = await queue(s, 5, **DEAD_LETTERS)
@@ -139,7 +139,7 @@ def test_state_beyond_the_log_of_a_new_leader_skips_no_new_record(caplog):
 @pytest.mark.parametrize(
     ("unclean", "reset_again", "first"), [(True, False, 3), (True, True, 5), (False, False, 5)]
 )
-def test_a_log_that_regrew_after_an_unclean_election_is_delivered_from_there(
+def test_records_rewritten_after_an_unclean_election_are_delivered(
     monkeypatch, unclean, reset_again, first
 ):
     async def scenario(s: Session) -> None:

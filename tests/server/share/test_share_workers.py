@@ -49,7 +49,7 @@ class Worked(Queue):
         self.fail_over()
 
 
-def test_a_delay_an_excuse_and_an_error_survive_a_restart(monkeypatch):
+def test_delays_postponements_and_errors_survive_a_restart(monkeypatch):
     monkeypatch.setattr(module, "MAX_DELIVERIES", 3)
     queue = Worked([BatchOffsets(0, 0)], delivery_limit=2, dead_letter_topic="dlq.t")
     for _ in range(6):
@@ -67,7 +67,7 @@ def test_a_delay_an_excuse_and_an_error_survive_a_restart(monkeypatch):
     assert queue.partition.run_at(0).error == b"KeyError\0id"
 
 
-def test_jobs_that_fail_together_come_back_at_different_times():
+def test_jobs_that_fail_together_are_redelivered_at_different_times():
     queue = Worked([BatchOffsets(0, 99)])
     for least_ms in (2_000, 6_000, 18_000, 54_000):
         queue.say(queue.take(), FAILED)
@@ -119,7 +119,7 @@ def test_the_state_behind_a_long_job_stays_small():
 
 
 @pytest.mark.parametrize("jobs", [10_000, pytest.param(1_000_000, marks=pytest.mark.soak)])
-def test_a_backlog_that_is_postponed_needs_few_runs(jobs):
+def test_a_postponed_backlog_is_stored_in_few_offset_ranges(jobs):
     queue = Worked([BatchOffsets(0, jobs - 1)])
     while taken := queue.take(5 if queue.ms < 1_500 else 500):
         queue.partition.acknowledge(
@@ -146,7 +146,7 @@ def test_scattered_delays_stop_at_a_limit_and_all_jobs_end(max_runs):
 
 
 @pytest.mark.simulated
-def test_what_any_client_gives_up_is_logged_and_measured_and_a_purge_lowers_the_lag(caplog):
+def test_dropped_records_are_logged_and_counted_and_a_purge_lowers_the_lag(caplog):
     async def scenario(s: Session) -> None:
         a = await member.queue(s, 6)
         await a.fetch()

@@ -142,7 +142,7 @@ def test_replicas_that_are_all_damaged_in_different_places_repair_each_other():
 
 
 @pytest.mark.slow
-def test_a_partition_goes_on_when_no_replica_has_a_batch(caplog):
+def test_a_partition_stays_available_when_a_batch_is_corrupt_on_every_replica(caplog):
     async def scenario(trio):
         await trio.create()
         await trio.write(5)
@@ -162,7 +162,7 @@ def test_a_partition_goes_on_when_no_replica_has_a_batch(caplog):
 
 @pytest.mark.parametrize("byte", [7, 15, 70], ids=["offset", "epoch", "value"])
 @pytest.mark.slow
-def test_a_follower_that_cannot_copy_makes_the_leader_look(byte):
+def test_a_follower_that_fetches_a_corrupt_batch_triggers_the_leaders_repair(byte):
     async def scenario(trio):
         await trio.create()
         await trio.write(8)
@@ -230,7 +230,7 @@ def test_a_refilled_segment_knows_which_transactions_were_aborted():
 
 
 @pytest.mark.slow
-def test_compaction_and_retention_are_no_damage_and_a_lost_compacted_segment_is(caplog):
+def test_a_lost_compacted_segment_counts_as_damage_but_compaction_and_retention_do_not(caplog):
     async def table(trio, node):
         found, offset = {}, 0
         while batch := records((await trio.sessions[node].fetch("t", offset)).records):
@@ -298,7 +298,7 @@ def harm_at_random(seed: int) -> None:
 @pytest.mark.parametrize(
     "number", [1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 200))]
 )
-def test_nothing_is_lost_while_each_offset_is_whole_somewhere(number):
+def test_no_record_is_lost_while_each_offset_is_intact_on_some_replica(number):
     harm_at_random(number)
 
 
@@ -406,7 +406,7 @@ def test_a_read_does_not_stop_at_a_batch_whose_offset_lies_beyond_the_log():
 
 
 @pytest.mark.parametrize("running", UNDER_WAY)
-def test_a_repair_beside_other_work(running):
+def test_a_repair_waits_only_for_conflicting_work_on_the_log(running):
     async def scenario(trio):
         await trio.create()
         await trio.write(8)
@@ -430,7 +430,7 @@ def test_a_repair_beside_other_work(running):
 
 
 @pytest.mark.parametrize("node", [1, 2])
-def test_other_replicas_supply_what_a_journal_has_lost(node):
+def test_records_lost_from_a_journal_are_copied_from_other_replicas(node):
     def harm(trio, node):
         disk, directory = trio.disk(node), PATH.rpartition("/")[0]
         assert trio.acked[-1] not in trio.content(node, trio.segments(node)[-1])

@@ -96,7 +96,7 @@ def test_a_full_node_reads_commits_restarts_deletes_and_then_writes_again() -> N
 
 
 @pytest.mark.parametrize("restart", [False, True])
-def test_the_ballast_goes_when_another_process_fills_the_volume(restart: bool) -> None:
+def test_the_ballast_is_released_when_another_process_fills_the_volume(restart: bool) -> None:
     async def scenario(s: Session) -> None:
         disk = s.node.host.disk
         disk.capacity = 24 * MIB

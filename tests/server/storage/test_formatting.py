@@ -120,7 +120,7 @@ def test_a_dynamic_quorum_of_this_node(host: SimHost) -> None:
     assert KRAFT_VERSION not in levels
 
 
-def test_what_is_formatted_is_left_alone_when_asked_to(host: SimHost) -> None:
+def test_ignore_formatted_leaves_formatted_directories_unchanged(host: SimHost) -> None:
     first = configured(log_dirs="/a")
     formatted(host, first, FormatPlan(CLUSTER, STATIC, None))
     before = read(host.ports.disk, "/a/meta.properties")
@@ -136,7 +136,7 @@ def test_what_is_formatted_is_left_alone_when_asked_to(host: SimHost) -> None:
 
 
 @pytest.mark.parametrize("ignore", [False, True])
-def test_what_belongs_to_others_is_refused(host: SimHost, ignore: bool) -> None:
+def test_a_directory_of_another_node_or_cluster_is_refused(host: SimHost, ignore: bool) -> None:
     formatted(host, configured(), FormatPlan(CLUSTER, STATIC, None))
     other = FormatPlan("AAAAAAAAQACAAAAAAAAAAg", STATIC, None)
     with pytest.raises(BadDirectory, match="belongs to node 1 of cluster"):
@@ -199,12 +199,12 @@ def test_voters_as_text() -> None:
     ["", "1", "1@h:9", "@h:9:{}", "x@h:9:{}", "-1@h:9:{}", "1@:9:{}", "1@h::{}", "1@h:65536:{}",
      "1@h:9:short", "1@h:9:{},1@h:8:{}", "2147483648@h:9:{}"],
 )  # fmt: skip
-def test_what_names_no_voters(text: str) -> None:
+def test_invalid_voter_lists_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r".+"):
         parse_voters(text.replace("{}", uuids.to_text(DIRECTORY)), "C")
 
 
-def test_levels_of_a_format() -> None:
+def test_feature_levels_follow_the_release_and_the_quorum_type() -> None:
     assert STATIC[KRAFT_VERSION] == 0
     assert DYNAMIC[KRAFT_VERSION] == 1
     old = formatted_levels(release_level("3.9"), {"transaction.version": 1}, dynamic=True)
@@ -225,7 +225,7 @@ def test_levels_of_a_format() -> None:
         (None, {METADATA_VERSION: 34}, False, "7 to 33"),
     ],
 )
-def test_levels_that_do_not_fit(
+def test_incompatible_feature_levels_are_refused(
     release: int | None, features: Mapping[str, int], dynamic: bool, complaint: str
 ) -> None:
     with pytest.raises(ValueError, match=complaint):
@@ -246,7 +246,7 @@ def image(node: NodeHost) -> MetadataImage:
 
 
 @pytest.mark.parametrize("release", ["3.3", "3.4", "3.5", "3.6", "3.7", "3.9", "4.0", "4.3", "4.4"])
-def test_a_node_of_every_release_starts_works_and_is_raised(release: str) -> None:
+def test_a_node_formatted_for_any_release_starts_serves_and_upgrades(release: str) -> None:
     session = on_formatted(formatted_levels(release_level(release), {}, dynamic=False))
     node = session.node
 
@@ -292,7 +292,7 @@ def test_a_node_starts_on_a_dynamic_quorum_of_itself() -> None:
     session.world.run(main())
 
 
-def test_two_directories_at_an_old_level_and_their_placements_once_it_is_raised() -> None:
+def test_two_directories_are_registered_after_an_upgrade_from_an_old_level() -> None:
     world = SimWorld(1)
     node = NodeHost(world, {"log.dirs": "/a,/b"})
     levels = formatted_levels(release_level("3.6"), {}, dynamic=False)

@@ -95,7 +95,7 @@ def test_a_recorded_deletion_deletes_a_folder_once(settings, recreated) -> None:
         await c.healthy()
 
 
-def test_a_node_whose_files_are_put_back_gives_out_no_producer_id_twice() -> None:
+def test_a_rolled_back_node_issues_no_producer_id_twice() -> None:
     @Incident((BOTH,))
     async def _(c: Incident) -> None:
         await c.create([1], 1)

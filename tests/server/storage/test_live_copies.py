@@ -104,17 +104,19 @@ def check_copy(seed: int, caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.parametrize("number", range(6))
-def test_it_serves_what_it_has_and_reports_the_rest(number: int, caplog) -> None:
+def test_a_node_on_a_live_copy_serves_intact_records_and_reports_losses(
+    number: int, caplog
+) -> None:
     check_copy(number, caplog)
 
 
 @pytest.mark.soak
-def test_more_copies(seed: int, caplog) -> None:
+def test_many_live_copies_serve_intact_records_and_report_losses(seed: int, caplog) -> None:
     for number in range(200):
         check_copy(seed * 1000 + number, caplog)
 
 
-def test_a_moved_node_names_what_is_paused_until_the_advice_is_followed(caplog) -> None:
+def test_a_moved_node_reports_paused_features_until_it_is_adopted(caplog) -> None:
     caplog.set_level(logging.WARNING)
 
     async def scenario(s: Session) -> None:

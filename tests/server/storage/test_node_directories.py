@@ -45,7 +45,7 @@ def stored(s: Session, base: str) -> list[str]:
 
 
 @pytest.mark.effect_of("log.dirs")
-def test_new_partitions_go_where_the_fewest_are_and_the_metadata_learns_where() -> None:
+def test_new_partitions_go_to_the_directory_with_the_fewest_and_metadata_records_it() -> None:
     async def scenario(s: Session) -> None:
         await filled(s, 5)
         await s.sleep(10)
@@ -60,7 +60,7 @@ def test_new_partitions_go_where_the_fewest_are_and_the_metadata_learns_where() 
     calm(scenario, TWO)
 
 
-def test_a_directory_that_fails_goes_offline_and_the_rest_serves_on() -> None:
+def test_a_failed_directory_goes_offline_and_the_others_keep_serving() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         s.node.host.disk.faults.rules.append(DiskFault("sync", path="/more/t-1", times=-1))
@@ -85,7 +85,7 @@ def test_a_directory_that_fails_goes_offline_and_the_rest_serves_on() -> None:
     calm(scenario, TWO)
 
 
-def test_a_missing_directory_is_offline_and_nothing_begins_anew_in_its_place() -> None:
+def test_a_missing_directory_is_offline_and_its_partitions_are_not_recreated() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         disk = s.node.host.disk
@@ -153,7 +153,7 @@ def test_a_new_directory_is_formatted_and_used() -> None:
     calm(scenario, TWO)
 
 
-def test_what_was_in_a_directory_that_is_used_no_more_begins_anew() -> None:
+def test_partitions_of_a_directory_removed_from_the_config_are_recreated_empty() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         disk = s.node.host.disk
@@ -174,7 +174,7 @@ def test_what_was_in_a_directory_that_is_used_no_more_begins_anew() -> None:
     calm(scenario, TWO)
 
 
-def test_a_partition_whose_files_a_crash_prevented_is_made_at_the_start() -> None:
+def test_a_partition_whose_creation_a_crash_interrupted_is_created_at_startup() -> None:
     async def scenario(s: Session) -> None:
         s.node.host.disk.faults.stall_us = 100_000
         await s.create("t", 2)
@@ -185,7 +185,7 @@ def test_a_partition_whose_files_a_crash_prevented_is_made_at_the_start() -> Non
     calm(scenario, TWO)
 
 
-def test_the_metadata_log_must_be_there() -> None:
+def test_a_missing_metadata_log_fails_startup() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         disk = s.node.host.disk
@@ -247,7 +247,7 @@ def test_without_the_metadata_directory_or_any_log_directory_the_node_stops() ->
     calm(all_of_them, {**TWO, "metadata.log.dir": "/meta"})
 
 
-def test_a_topic_made_anew_while_a_directory_is_away_is_not_mixed_with_its_former_self() -> None:
+def test_a_topic_recreated_while_a_directory_is_offline_does_not_get_its_old_records() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         disk = s.node.host.disk
@@ -274,7 +274,7 @@ def test_a_topic_made_anew_while_a_directory_is_away_is_not_mixed_with_its_forme
     calm(scenario, TWO)
 
 
-def test_internal_partitions_are_made_while_a_directory_is_away_unless_they_are_there() -> None:
+def test_internal_partitions_are_created_unless_assigned_to_an_offline_directory() -> None:
     async def scenario(s: Session) -> None:
         await filled(s)
         name = "__consumer_offsets"
@@ -304,7 +304,7 @@ def test_internal_partitions_are_made_while_a_directory_is_away_unless_they_are_
     calm(scenario, TWO)
 
 
-def test_an_unused_internal_partition_does_not_keep_a_new_directory_out() -> None:
+def test_an_unused_internal_partition_does_not_block_a_new_directory() -> None:
     async def scenario(s: Session) -> None:
         await s.create("__consumer_offsets", 4)
         s.node.overrides["log.dirs"] = "/data,/more"

@@ -64,7 +64,7 @@ def test_a_topic_syncs_by_count() -> None:
 
 
 @pytest.mark.effect_of("topic:flush.messages")
-def test_a_topic_that_syncs_each_record_answers_after_the_sync() -> None:
+def test_a_topic_that_syncs_each_record_responds_after_the_sync() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", flush_messages="1")
         s.node.host.disk.faults.stall_us = 1_000_000
@@ -117,7 +117,7 @@ def test_a_node_syncs_by_time(overrides: dict[str, str]) -> None:
     ("name", "value", "soon"),
     [("log.flush.interval.messages", "3", 3), ("log.flush.interval.ms", "5000", 0)],
 )
-def test_a_running_node_learns_when_to_sync(name: str, value: str, soon: int) -> None:
+def test_flush_configs_change_on_a_running_node(name: str, value: str, soon: int) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await write(s)
@@ -134,7 +134,9 @@ def test_a_running_node_learns_when_to_sync(name: str, value: str, soon: int) ->
 
 
 @pytest.mark.parametrize("kind", ["kill", "stop"])
-def test_without_them_nothing_is_synced_and_nothing_is_lost_but_with_the_power(kind: str) -> None:
+def test_without_flush_configs_records_stay_unsynced_and_survive_a_process_restart(
+    kind: str,
+) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
         await write(s, 5)

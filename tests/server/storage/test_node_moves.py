@@ -95,7 +95,7 @@ def test_a_replica_moves_there_and_back_without_an_error_for_its_producer(mode):
 
 
 @pytest.mark.parametrize("after_ms", range(0, 60, 4))
-def test_a_power_cut_during_a_move_loses_nothing_and_the_move_goes_on(after_ms):
+def test_a_power_cut_during_a_move_loses_nothing_and_the_move_resumes(after_ms):
     async def scenario(s):
         values = await fill(s)
         topics = [DeleteRecordsTopic("t", [DeleteRecordsPartition(0, 2)])]
@@ -164,7 +164,7 @@ def test_a_failing_target_goes_offline_and_the_replica_stays():
     calm(scenario, TWO)
 
 
-def test_what_cannot_be_moved_is_refused():
+def test_invalid_moves_are_refused():
     async def scenario(s):
         await fill(s, 1)
         await s.create("x" * 249)
@@ -180,7 +180,7 @@ def test_what_cannot_be_moved_is_refused():
 
 
 @pytest.mark.parametrize("running", UNDER_WAY)
-def test_a_move_beside_other_work(running):
+def test_a_move_waits_only_for_conflicting_work_on_the_log(running):
     async def scenario(s):
         values, access = await fill(s), s.hosted("t").log.access
         access.begin(running)

@@ -137,7 +137,7 @@ def write_untimed(node, admin, values):
     return Position(history, 0, end, valid_ms=wall_ms(), leader_epoch=epoch)
 
 
-def test_undoing_a_rollback_loses_only_what_came_after_it(tmp_path):
+def test_undoing_a_rollback_loses_only_records_written_after_the_rollback(tmp_path):
     data = tmp_path / "data"
 
     def write(count):
@@ -158,7 +158,7 @@ def test_undoing_a_rollback_loses_only_what_came_after_it(tmp_path):
 
 
 @pytest.mark.parametrize("rounds", [8, pytest.param(120, marks=pytest.mark.soak)])
-def test_a_position_is_ours_exactly_if_the_log_has_its_record(rounds, seed, tmp_path):
+def test_a_position_is_valid_exactly_if_the_log_has_its_record(rounds, seed, tmp_path):
     """Restarts, moves and rollbacks at random. Timestamps tell nothing, and no record is read."""
     pick, data, copies, positions = random.Random(seed), tmp_path / "data", [], []
     (tmp_path / "probe").touch()
@@ -183,7 +183,7 @@ def test_a_position_is_ours_exactly_if_the_log_has_its_record(rounds, seed, tmp_
             shutil.copytree(copies[-1], data)
 
 
-def test_a_volume_snapshot_gives_no_producer_a_running_ones_id(tmp_path, monkeypatch):
+def test_a_restored_volume_snapshot_does_not_reuse_a_running_producers_id(tmp_path, monkeypatch):
     monkeypatch.setattr("barnabas.server.node.Node._departure", AsyncMock(return_value=None))
     node = Broker(SMALL, directory=tmp_path / "data")
     with node:

@@ -33,7 +33,7 @@ async def delete(s: Session, topic: str) -> None:
 
 
 @pytest.mark.parametrize("resource", OF_FILES, ids=lambda each: errno.errorcode.get(each, "full"))
-def test_the_node_names_the_resource_and_goes_on(resource: int, caplog) -> None:
+def test_the_node_reports_the_exhausted_resource_and_recovers(resource: int, caplog) -> None:
     caplog.set_level(logging.INFO, "barnabas.server")
 
     async def scenario(s: Session) -> None:

@@ -154,7 +154,7 @@ def _plain(item: Any) -> Any:
 
 
 @pytest.mark.parametrize(("lines", "arguments"), FORMATS)
-def test_the_content_is_the_same(
+def test_formatted_content_matches_kafkas(
     tmp_path: Path, lines: tuple[str, ...], arguments: tuple[str, ...]
 ) -> None:
     assert format_both(tmp_path, lines, arguments) == [[0], [0]]
@@ -165,14 +165,16 @@ def test_the_content_is_the_same(
 
 
 @pytest.mark.parametrize(("lines", "arguments"), REFUSED)
-def test_both_refuse(tmp_path: Path, lines: tuple[str, ...], arguments: tuple[str, ...]) -> None:
+def test_invalid_arguments_are_refused_as_kafka_refuses_them(
+    tmp_path: Path, lines: tuple[str, ...], arguments: tuple[str, ...]
+) -> None:
     (theirs,), (ours,) = format_both(tmp_path, lines, arguments)
     assert theirs != 0
     assert ours != 0
     assert content(tmp_path / "ours") == content(tmp_path / "kafka") == {}
 
 
-def test_formatting_twice(tmp_path: Path) -> None:
+def test_formatting_twice_behaves_as_in_kafka(tmp_path: Path) -> None:
     (first, again), ours = format_both(tmp_path / "a", (STATIC,), (), times=2)
     assert (first == 0, again == 0) == (True, False)
     assert [code == 0 for code in ours] == [True, False]
@@ -235,7 +237,7 @@ def test_kafka_starts_on_what_we_formatted_and_ours_after_it(tmp_path: Path) -> 
         assert topics(kafka.address) == {"ours", "theirs"}
 
 
-def test_kafka_starts_with_the_voters_that_we_wrote_down(tmp_path: Path) -> None:
+def test_kafka_starts_with_the_voters_that_we_formatted(tmp_path: Path) -> None:
     """A static quorum of ours becomes a dynamic one (kraft.version 1); Kafka finds itself in it."""
     ours = BarnabasProcess(tmp_path)
     with ours:

@@ -113,7 +113,7 @@ def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sides]:
 
 
 @pytest.mark.parametrize("version", range(1, 6))
-def test_log_directories(sides: Sides, version: int) -> None:
+def test_describe_log_dirs_matches_kafka(sides: Sides, version: int) -> None:
     asked: list[list[DescribableLogDirTopic] | None] = [
         None,
         [],
@@ -126,7 +126,7 @@ def test_log_directories(sides: Sides, version: int) -> None:
         assert bool(found["results"][0]["topics"]) == (topics != [])
 
 
-def test_producers(sides: Sides) -> None:
+def test_describe_producers_matches_kafka(sides: Sides) -> None:
     asked = [
         TopicRequest("a", [0, 1, 2, 7]),
         TopicRequest("b", [0]),
@@ -151,7 +151,7 @@ def starts(sides: Sides, *names: str) -> list[int]:
     return found
 
 
-def test_records_are_deleted(sides: Sides) -> None:
+def test_delete_records_matches_kafka(sides: Sides) -> None:
     def delete(version: int, **offsets: list[tuple[int, int]]) -> None:
         topics = [
             DeleteRecordsTopic(name, [DeleteRecordsPartition(*each) for each in pairs])
@@ -172,7 +172,7 @@ def test_records_are_deleted(sides: Sides) -> None:
     sides.compare(DescribeLogDirsRequest(None), 5, normal=normal)
 
 
-def test_tools_print_the_same(sides: Sides, tmp_path: Path) -> None:
+def test_kafkas_tools_print_the_same_output_for_both(sides: Sides, tmp_path: Path) -> None:
     chosen = tmp_path / "offsets.json"
     chosen.write_text(
         '{"version": 1, "partitions": [{"topic": "tool", "partition": 0, "offset": 8}, '

@@ -198,7 +198,7 @@ LONG = [
         *LONG,
     ],
 )
-def test_directory_of_kafka(
+def test_a_kafka_directory_moves_to_barnabas_and_back(
     tmp_path: Path,
     quorum: str,
     kafka_stops: bool,
@@ -233,7 +233,7 @@ def abort_open_transaction(node: Node) -> None:
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("clean", [True, *in_soak(False)], ids=["stopped", "killed"])
-def test_directory_of_ours(tmp_path: Path, clean: bool) -> None:
+def test_a_barnabas_directory_moves_to_kafka_and_back(tmp_path: Path, clean: bool) -> None:
     swap = Swap(tmp_path, STATIC, OFTEN, formatted=False)
     kafka, ours = swap.kafka, swap.ours
     with ours:

@@ -35,7 +35,7 @@ async def troubles(t, node=1):
 @pytest.mark.parametrize(
     "number", [0, 1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 60))]
 )
-def test_any_tree_of_rollbacks_serves_what_was_acknowledged_on_its_branch(number):
+def test_any_tree_of_rollbacks_serves_the_records_acknowledged_on_its_branch(number):
     async def scenario(t):
         pick, saved = Random(number), []
         await t.create()
@@ -67,7 +67,7 @@ def test_an_ordinary_restart_begins_no_new_history():
 
 
 @pytest.mark.parametrize("adopted", [False, True])
-def test_a_store_that_is_not_mounted_gets_nothing(adopted):
+def test_no_segment_is_uploaded_to_an_unmounted_store(adopted):
     async def scenario(t):
         await t.create()
         await t.write(8)
@@ -127,7 +127,9 @@ def test_the_objects_of_a_topic_that_a_rollback_lost_are_kept_and_reported():
 
 @pytest.mark.parametrize("brokers", [1, 2])
 @pytest.mark.parametrize("since", ["uploads", "metadata"])
-def test_a_snapshot_deletes_nothing_of_its_stopped_original(since, brokers):
+def test_a_cluster_started_from_a_snapshot_keeps_the_objects_of_its_stopped_original(
+    since, brokers
+):
     async def scenario(t):
         await t.create()
         await t.write(8)

@@ -49,7 +49,7 @@ def test_the_doctor_names_a_broker_that_has_a_tiered_topic_and_tiering_off(tmp_p
 
 
 @pytest.mark.effect_of("barnabas.remote.options")
-def test_the_options_go_to_the_store():
+def test_store_options_are_passed_to_the_object_store():
     options = {"barnabas.remote.options": "region=eu, secret_access_key=a=b"}
     with pytest.raises(ConfigError, match=r"no store options, but got region, secret_access_key\."):
         open_store(BrokerConfig.from_properties(TIERED | options))

@@ -191,7 +191,7 @@ def test_a_bad_store_delays_no_producer_and_no_recent_reader(faults):
 
 @pytest.mark.effect_of("topic:local.retention.ms")
 @pytest.mark.parametrize("suffix", [".log", ".index", ".producers", ".json"])
-def test_a_copy_that_went_bad_is_replaced_before_the_local_one_is_deleted(suffix):
+def test_a_corrupt_remote_copy_is_replaced_before_the_local_one_is_deleted(suffix):
     async def scenario(t):
         await t.create(local_retention_bytes="-2")
         await t.write(20)
@@ -249,7 +249,7 @@ def test_a_damaged_or_lost_object_is_an_error_and_is_never_skipped():
     tiered(scenario)
 
 
-def test_a_listing_that_leaves_out_descriptions_deletes_nothing():
+def test_a_listing_that_omits_json_objects_causes_no_deletion():
     async def scenario(t):
         await filled(t)
         store, before = t.stores[1], t.keys()
@@ -289,7 +289,7 @@ def test_a_leader_that_finds_a_successor_in_the_store_deletes_nothing():
     tiered(scenario)
 
 
-def test_an_unclean_leader_serves_its_own_branch_and_skips_what_was_deleted():
+def test_an_unclean_leader_serves_its_own_branch_and_skips_deleted_records():
     async def scenario(t):
         await filled(t, unclean_leader_election_enable="true")
         await t.cluster[2].stop()
@@ -311,7 +311,7 @@ def test_an_unclean_leader_serves_its_own_branch_and_skips_what_was_deleted():
     tiered(scenario, brokers=2)
 
 
-def test_a_deleted_topic_leaves_nothing_and_nobody_else_s_objects_go():
+def test_deleting_a_topic_deletes_its_objects_and_no_others():
     async def scenario(t):
         await filled(t)
         cluster = t.broker(1).cluster_id
@@ -391,7 +391,7 @@ def test_copying_stops_and_tiering_is_turned_off_and_on():
     tiered(scenario)
 
 
-def test_nothing_leaves_the_disk_while_a_replica_is_on_kafka(monkeypatch):
+def test_no_local_segment_is_deleted_while_a_replica_is_on_kafka(monkeypatch):
     monkeypatch.setattr(copier, "REPORTS_LOG_ENDS", "a feature that no broker has")
 
     async def scenario(t):
@@ -404,7 +404,7 @@ def test_nothing_leaves_the_disk_while_a_replica_is_on_kafka(monkeypatch):
     tiered(scenario)
 
 
-def test_the_remote_part_goes_with_a_replica_to_another_directory():
+def test_a_replica_keeps_its_remote_segments_when_it_moves_to_another_directory():
     async def scenario(t):
         await filled(t)
         target = "/other" if t.log(1).directory == "/data" else "/data"
@@ -463,7 +463,7 @@ def test_a_copy_of_a_running_cluster_deletes_nothing():
     tiered(scenario)
 
 
-def test_two_clusters_that_have_met_delete_nothing_until_the_operator_says_so():
+def test_two_clusters_that_share_a_store_delete_nothing_without_the_operator():
     async def scenario(t):
         await filled(t)
         other = Presence(t.broker(1).context, t.bucket, lambda: True)
@@ -507,7 +507,7 @@ def test_only_the_cluster_that_ran_first_uploads():
     tiered(scenario)
 
 
-def test_a_follower_says_that_its_store_is_not_its_leader_s():
+def test_a_follower_reports_that_its_store_differs_from_its_leaders():
     async def scenario(t):
         t.stores[2]._bucket = MemoryObjectStore(lambda: 0)
         await t.create()
@@ -534,7 +534,7 @@ def test_the_largest_timestamp_is_found_when_the_log_starts_inside_a_batch():
     tiered(scenario)
 
 
-def test_reading_ahead_does_not_evict_what_other_readers_need(monkeypatch):
+def test_read_ahead_does_not_evict_data_that_other_readers_need(monkeypatch):
     monkeypatch.setattr(reader, "CACHE_BYTES", 110_000)
 
     async def scenario(t):

@@ -83,7 +83,7 @@ async def test_changes_that_would_mix_state_are_refused_and_leave_no_trace(shop)
 
 @pytest.mark.parametrize(("way", "expected"), [("reset", 10), ("rename", 5), ("allow", 6)])
 @in_shop
-async def test_each_way_on_from_a_changed_store(shop, way, expected):
+async def test_each_advised_remedy_for_a_changed_store_works(shop, way, expected):
     await shop.sell()
     await shop.run(total(store="n"))
     await shop.sell()
@@ -121,7 +121,7 @@ async def test_windows_may_change_their_grace_but_not_their_advance(shop):
 
 
 @in_shop
-async def test_stores_that_look_alike_need_their_names(shop):
+async def test_indistinguishable_stores_need_explicit_names(shop):
     def version(*cities, **names):
         builder = StreamsBuilder()
         for city in cities:

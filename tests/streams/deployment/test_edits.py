@@ -106,7 +106,7 @@ def versions(tmp_path):
 
 
 @in_shop
-async def test_each_edit_gets_its_verdict(shop, versions):
+async def test_harmless_edits_pass_the_check_and_other_edits_get_warnings(shop, versions):
     sim = shop.sim
 
     async def check(edit, **settings):

@@ -148,7 +148,7 @@ def differs(*versions):
         ),
     ],
 )
-def test_another_meaning_is_noticed(old, new):
+def test_a_change_in_the_meaning_of_state_is_detected(old, new):
     assert differs(old, new)
 
 
@@ -227,7 +227,7 @@ def per_city(**outputs):
 
 
 @in_shop
-async def test_aggregates_that_change_places_keep_their_state(shop):
+async def test_reordered_aggregates_keep_their_state(shop):
     for version in (per_city(Oslo="out", Rome="out"), per_city(Rome="out", Oslo="out")):
         await shop.sell()
         await shop.run(version)

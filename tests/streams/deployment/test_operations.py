@@ -59,7 +59,7 @@ def follow(node, raised):
     )
 
 
-def test_counts_go_on_from_a_restore_although_the_local_state_is_ahead(tmp_path):
+def test_counts_continue_from_a_restore_although_the_local_state_is_ahead(tmp_path):
     store, state = tmp_path / "backups", tmp_path / "state"
     with Broker(NODE) as node, Admin(bootstrap_servers=node.bootstrap_servers) as admin:
         click(node, 2)
@@ -82,7 +82,7 @@ def test_counts_go_on_from_a_restore_although_the_local_state_is_ahead(tmp_path)
         assert counts(node, state, **ONCE) == 9
 
 
-def test_the_rights_that_earlier_releases_asked_for_are_enough(tmp_path, caplog):
+def test_the_rights_that_earlier_releases_required_are_enough(tmp_path, caplog):
     def rights(*operations, user="ANONYMOUS", prefix="app-"):
         return [
             AclBinding(

@@ -84,11 +84,11 @@ def documented(order: dict) -> int:
 FACTOR = 100
 
 
-def test_the_form_of_a_function_does_not_count():
+def test_the_hash_ignores_the_name_docstring_and_syntax_of_a_function():
     assert source_hash(price) == source_hash(documented) == source_hash(lambda v: v["price"] * 100)
 
 
-def test_lambdas_on_one_line_are_told_apart():
+def test_lambdas_on_one_line_have_different_hashes():
     functions = [lambda a, b: a - b, lambda a, b: b - a, lambda a: lambda: a, (lambda a: lambda: a)(0)]  # fmt: skip
     assert len(set(map(source_hash, functions))) == len(functions)
 
@@ -98,7 +98,7 @@ def test_a_function_without_source_is_still_compared():
     assert source_hash(one) == source_hash(same) != source_hash(other)
 
 
-def test_an_object_that_fails_when_it_is_looked_at_is_left_out():
+def test_an_object_whose_attribute_access_raises_is_left_out_of_the_hash():
     class Proxy:
         def __getattribute__(self, name):
             raise RuntimeError("outside of a request")

@@ -78,7 +78,7 @@ def expiring(stream):
         expiring,
     ],
 )
-def test_batches_of_any_size_give_what_single_records_give(shape):
+def test_results_do_not_depend_on_the_batch_size(shape):
     builder, random = StreamsBuilder(), Random(1)
     shape(builder.stream("in", **JSON)).to_stream().to("out")
     records = [Record(random.choice("abc"), {"n": random.randrange(4)}, 300 * n) for n in range(60)]
@@ -149,7 +149,7 @@ class Deployed:
 
 
 @pytest.mark.parametrize("how", ["join", "left_join"])
-def test_a_foreign_key_join_goes_on_after_a_new_field(how):
+def test_a_foreign_key_join_continues_after_a_new_field(how):
     builder, serde = StreamsBuilder(), Deployed()
     products = builder.table("products", key=String(), value=serde)
     join = getattr(products, how)

@@ -46,7 +46,7 @@ def dead_offsets(driver):
     return sorted(int(dict(letter.headers)["__streams.errors.offset"]) for letter in letters)
 
 
-def test_each_handler_skips_its_record_and_other_branches_go_on():
+def test_each_handler_skips_its_record_and_other_branches_continue():
     builder = StreamsBuilder()
     numbers = builder.stream("in", value=Json())
     numbers.map_values(lambda n: 10 // n).to("tenths", value=Long())
@@ -60,7 +60,7 @@ def test_each_handler_skips_its_record_and_other_branches_go_on():
         assert driver.metrics["dropped"] == 3
 
 
-def test_the_dead_letter_of_an_old_record_is_young_and_knows_the_old_time():
+def test_a_dead_letter_has_a_new_timestamp_and_the_original_in_its_headers():
     builder = StreamsBuilder()
     builder.stream("in", value=Long()).to("out")
     with TopologyTestDriver(builder.build(), **SKIP) as driver:
@@ -81,7 +81,7 @@ def test_a_failure_still_writes_its_dead_letter():
 
 
 @pytest.mark.parametrize("value", [float("nan"), {"a": [float("inf")]}, object()])
-def test_what_is_no_json_is_not_written(value):
+def test_a_value_that_is_not_valid_json_is_not_written(value):
     builder = StreamsBuilder()
     builder.stream("in", value=Json()).map_values(lambda _: value).to("out")
     with (
@@ -146,7 +146,7 @@ def test_a_batch_step_keeps_rows_together_and_finds_the_record_at_fault():
         assert dead_offsets(driver) == [2]
 
 
-def test_silence_closes_suppressed_sessions_and_outer_joins_only_if_asked():
+def test_idle_time_closes_suppressed_sessions_and_outer_joins_only_if_configured():
     def results(**settings):
         builder = StreamsBuilder()
         stream = builder.stream("in", **TEXT)
@@ -283,7 +283,7 @@ def test_a_session_store_finds_overlapping_sessions():
         assert list(store.all()) == list(store.fetch("k")) != []
 
 
-def test_a_versioned_store_answers_within_its_history():
+def test_a_versioned_store_serves_reads_within_its_history_retention():
     with driver_with(Stores.versioned("s", 20 * MS, **TEXT)) as driver:
         for value, time in [("a", 10), ("c", 30), (None, 25), ("b", 20)]:
             assert driver.store("s").put("k", value, time)

@@ -136,7 +136,7 @@ def test_a_larger_limit_lets_a_future_timestamp_in():
 
 
 @pytest.mark.parametrize("limit", ["max_records", "max_bytes"])
-def test_a_larger_buffer_lets_suppress_go_on(limit):
+def test_a_larger_buffer_lets_suppress_continue(limit):
     def shape(a, _, most):
         rule = Suppressed.until_window_closes(**{limit: most})
         return collected(a, TimeWindows(TEN, grace=TEN)).suppress(rule).to_stream()
@@ -162,7 +162,9 @@ class Small(Processor):
     ("processor", "records", "result"),
     [(Small, "a1 a2 a50", [1, 2]), (Backdate, "a100 a900 a1000", [100, 900])],
 )
-def test_time_passes_a_processor_unless_it_sets_timestamps(processor, records, result, repartition):
+def test_the_watermark_passes_through_a_processor_unless_it_sets_timestamps(
+    processor, records, result, repartition
+):
     def shape(a, *_):
         grouped = (a.process if repartition else a.process_values)(processor).group_by_key()
         return grouped.windowed_by(TimeWindows(TEN), emit="on_window_close").collect().to_stream()

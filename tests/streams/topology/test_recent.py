@@ -171,6 +171,6 @@ def test_a_duplicate_that_comes_too_late_is_reported_and_a_longer_span_drops_it(
         (lambda s: s.foreach_batch(lambda _key, _value: 0), TypeError, "records"),
     ],
 )
-def test_a_mistake_is_named(make, error, words):
+def test_invalid_operator_arguments_get_a_specific_error(make, error, words):
     with pytest.raises(error, match=words):
         make(StreamsBuilder().stream("in"))

@@ -39,7 +39,7 @@ def content(image: CrashImage, path: str) -> bytes | None:
     return disk.open(path).pread(10_000, 0) if disk.exists(path) else None
 
 
-def test_all_subsets_of_independent_writes() -> None:
+def test_crash_images_cover_all_subsets_of_independent_writes() -> None:
     def work(disk: SimDisk) -> None:
         file = disk.open("/f")
         for i in range(3):
@@ -56,7 +56,7 @@ def test_all_subsets_of_independent_writes() -> None:
     assert all(image.exhaustive for image in images)
 
 
-def test_names_and_bytes_are_independent() -> None:
+def test_a_rename_and_a_write_survive_a_crash_independently() -> None:
     def work(disk: SimDisk) -> None:
         disk.open("/f").pwritev([b"X"], 0)
         disk.rename("/f", "/g")
@@ -69,7 +69,7 @@ def test_names_and_bytes_are_independent() -> None:
     assert found == {(b"X....", None), (b".....", None), (None, b"X...."), (None, b".....")}
 
 
-def test_orders_of_conflicting_operations() -> None:
+def test_crash_images_cover_all_orders_of_conflicting_operations() -> None:
     def work(disk: SimDisk) -> None:
         file = disk.open("/f")
         file.truncate(2)
@@ -79,7 +79,7 @@ def test_orders_of_conflicting_operations() -> None:
     assert found == {b".....", b"..", b"..yy.", b"..yy", b"..\0\0"}
 
 
-def test_marks_say_what_was_promised() -> None:
+def test_a_crash_image_has_the_marks_made_before_its_crash_point() -> None:
     disk = SimDisk()
     history = disk.start_history()
     file = disk.open("/f", create=True)
@@ -92,7 +92,7 @@ def test_marks_say_what_was_promised() -> None:
     assert list(marks.values()) == [(), ("made",), ("made", "written")]
 
 
-def test_kills_keep_what_was_written() -> None:
+def test_a_kill_keeps_written_data() -> None:
     disk = SimDisk()
     history = disk.start_history()
     file = disk.open("/f", create=True)

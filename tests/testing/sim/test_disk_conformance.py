@@ -116,7 +116,7 @@ def test_pread_nowait_agrees_with_pread_or_declines(place: tuple[Disk, str]) -> 
         assert file.pread_nowait(n, position) in (None, file.pread(n, position))
 
 
-def test_closed_file_refuses(place: tuple[Disk, str]) -> None:
+def test_a_closed_file_raises_on_every_operation(place: tuple[Disk, str]) -> None:
     disk, base = place
     file = disk.open(f"{base}/f", create=True)
     file.close()
@@ -131,7 +131,7 @@ def test_closed_file_refuses(place: tuple[Disk, str]) -> None:
             use()
 
 
-def test_unlinked_file_lives_on_in_its_handle(place: tuple[Disk, str]) -> None:
+def test_an_unlinked_file_stays_usable_through_its_handle(place: tuple[Disk, str]) -> None:
     disk, base = place
     file = disk.open(f"{base}/f", create=True)
     file.pwritev([b"still"], 0)

@@ -155,7 +155,7 @@ def test_close_flushes_first(run: Runner) -> None:
     run(case)
 
 
-def test_end_of_stream_closes_after_the_answer(run: Runner) -> None:
+def test_eof_closes_the_connection_after_the_response_is_sent(run: Runner) -> None:
     class Answering(Recorder):
         def eof_received(self) -> None:
             super().eof_received()
@@ -189,7 +189,7 @@ def half_close(end: Recorder) -> None:
     write_eof()
 
 
-def test_abort_drops_what_is_queued(run: Runner) -> None:
+def test_abort_drops_queued_bytes(run: Runner) -> None:
     async def case(server: Network, client: Network, host: str) -> None:
         _, far, near = await pair(server, client, host)
         far.transport.pause_reading()
@@ -208,7 +208,7 @@ def test_abort_drops_what_is_queued(run: Runner) -> None:
     run(case)
 
 
-def test_lost_connection_ignores_everything(run: Runner) -> None:
+def test_calls_on_a_lost_connection_are_ignored(run: Runner) -> None:
     async def case(server: Network, client: Network, host: str) -> None:
         _, far, near = await pair(server, client, host)
         near.transport.write(b"kept")
@@ -257,7 +257,7 @@ def test_listener_close_keeps_connections(run: Runner) -> None:
     run(case)
 
 
-def test_refusals(run: Runner) -> None:
+def test_listen_and_connect_raise_for_unusable_addresses(run: Runner) -> None:
     async def case(server: Network, client: Network, host: str) -> None:
         listener = await server.listen(host, 0, Recorder)
         with pytest.raises(OSError, match=rf" {errno.EADDRINUSE}\]"):

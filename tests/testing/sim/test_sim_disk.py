@@ -298,7 +298,7 @@ def test_faults_hit_the_operation_they_name() -> None:
         DiskFault("fsync")
 
 
-def test_full_disk_takes_a_part() -> None:
+def test_a_full_disk_writes_partially_and_raises() -> None:
     disk = SimDisk(capacity=10)
     file = disk.open("/f", create=True)
     file.pwritev([b"12345678"], 0)
@@ -311,7 +311,7 @@ def test_full_disk_takes_a_part() -> None:
     assert disk.usage("/") == (10, 10)
 
 
-def test_damage() -> None:
+def test_a_flipped_bit_survives_a_power_loss() -> None:
     disk = small_disk()
     disk.open("/d/f").pwritev([b"abc"], 0)
     disk.flip_bit("/d/f", 1, 0)
@@ -320,7 +320,7 @@ def test_damage() -> None:
     assert disk.open("/d/f").pread(9, 0) == b"acc"
 
 
-def test_cold_pages() -> None:
+def test_pread_nowait_declines_cold_pages() -> None:
     disk = small_disk()
     file = disk.open("/d/f")
     file.pwritev([b"abc"], 0)

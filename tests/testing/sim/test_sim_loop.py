@@ -227,7 +227,7 @@ def test_seed_decides_the_order() -> None:
     assert len({tuple(order_of(SimLoop(seed))) for seed in range(20)}) == 20
 
 
-def test_trace_tells_runs_apart() -> None:
+def test_the_trace_digest_differs_between_seeds() -> None:
     def digest(seed: int) -> str:
         loop = SimLoop(seed)
         order_of(loop)
@@ -268,7 +268,7 @@ async def _fail() -> None:
     raise ZeroDivisionError("nobody hears")
 
 
-def test_unheard_task_error_fails_the_run() -> None:
+def test_unretrieved_task_error_fails_the_run() -> None:
     async def main() -> None:
         task = asyncio.create_task(_fail())
         await asyncio.sleep(1)
@@ -341,7 +341,7 @@ OUTSIDE: dict[str, Callable[[], Any]] = {
 
 
 @pytest.mark.parametrize("way", OUTSIDE)
-def test_the_outside_is_refused(way: str, loop: SimLoop) -> None:
+def test_real_world_calls_raise_inside_the_simulation(way: str, loop: SimLoop) -> None:
     async def main() -> None:
         with pytest.raises(OutsideWorldError):
             OUTSIDE[way]()
@@ -367,7 +367,7 @@ def test_asyncio_io_is_refused_at_the_call(loop: SimLoop) -> None:
     loop.run_until_complete(main())
 
 
-def test_other_threads_keep_the_real_world(loop: SimLoop) -> None:
+def test_other_threads_keep_the_real_clock(loop: SimLoop) -> None:
     """A test broker of the whole session lives on in one while this runs."""
     go, seen = threading.Event(), list[float]()
 
@@ -388,7 +388,7 @@ def test_other_threads_keep_the_real_world(loop: SimLoop) -> None:
     assert seen[0] > EPOCH_US / 1e6 + 86_400
 
 
-def test_the_outside_comes_back(loop: SimLoop) -> None:
+def test_real_time_randomness_and_sockets_are_restored_after_a_run(loop: SimLoop) -> None:
     before = (time.time, os.urandom, random.random, socket.socket.__init__)
 
     async def main() -> float:
@@ -400,7 +400,7 @@ def test_the_outside_comes_back(loop: SimLoop) -> None:
     assert len(os.urandom(4)) == 4
 
 
-def test_closed_loop_refuses(loop: SimLoop) -> None:
+def test_a_closed_loop_raises_when_used(loop: SimLoop) -> None:
     loop.close()
     loop.close()
     with pytest.raises(RuntimeError, match="closed"):

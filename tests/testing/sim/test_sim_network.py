@@ -232,7 +232,7 @@ def test_paused_server_fills_its_backlog() -> None:
     Two(plan=FaultPlan(connect_timeout_us=60_000_000, latency_us=(10, 5000))).run(case)
 
 
-def test_paused_host_stands_still_and_goes_on() -> None:
+def test_a_paused_host_does_not_run_until_resumed() -> None:
     async def case(two: Two) -> None:
         ticks: list[float] = []
 
@@ -282,7 +282,7 @@ def test_killed_host_closes_its_connections_and_runs_no_clean_up() -> None:
     Two().run(case)
 
 
-def test_powerless_host_is_silent_until_it_is_back() -> None:
+def test_a_host_without_power_is_silent_until_it_restarts() -> None:
     async def case(two: Two) -> None:
         await two.connect()
         two.server.power_loss()
@@ -327,7 +327,7 @@ def test_crash_point_of_the_disk_stops_the_host() -> None:
     Two().run(case)
 
 
-def test_executor_takes_time_and_four_jobs_at_once() -> None:
+def test_the_executor_takes_time_and_runs_four_jobs_at_once() -> None:
     async def case(two: Two) -> None:
         running: list[float] = []
         finished: list[float] = []

@@ -51,7 +51,7 @@ def lost(seed: int, bug: str) -> list[bytes]:
     return [record for record in acknowledged if record not in kept]
 
 
-def test_calm_world() -> None:
+def test_a_run_without_faults_stores_exactly_the_acknowledged_records() -> None:
     _, acknowledged, records = run(1, calm=True)
     assert sorted(acknowledged) == sorted(records)
 

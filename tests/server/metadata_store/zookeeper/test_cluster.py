@@ -75,7 +75,9 @@ def _members_come_and_go(cluster, zk, protocol):
     eventually(lambda: not zk.exists(ids))
 
 
-def test_a_change_beyond_a_megabyte_and_snapshots(connect, monkeypatch, tmp_path):
+def test_a_metadata_change_over_a_megabyte_is_split_and_survives_snapshots(
+    connect, monkeypatch, tmp_path
+):
     monkeypatch.setattr(leadership, "SNAPSHOT_ENTRIES", 5)
     config = {"zookeeper.connect": connect}
     name = "leader.replication.throttled.replicas"

@@ -130,7 +130,7 @@ def test_nothing_is_lost_doubled_or_reordered(tmp_path):
 @pytest.mark.soak
 @pytest.mark.timeout(3_000)
 @pytest.mark.parametrize("servers", [1, 3])
-def test_every_fault(tmp_path, servers, seed):
+def test_the_cluster_survives_every_broker_and_zookeeper_fault(tmp_path, servers, seed):
     faults = [*BROKER_FAULTS, *ZOOKEEPER_FAULTS]
     random.Random(seed).shuffle(faults)
     survive(tmp_path, servers, faults)

@@ -162,7 +162,9 @@ def old(stopped_kafka, tmp_path):
 
 
 @pytest.mark.timeout(900)
-def test_to_zookeeper_and_on_to_raft(old, ensemble, connect, tmp_path):
+def test_a_kafka_cluster_is_imported_to_zookeeper_and_then_to_raft(
+    old, ensemble, connect, tmp_path
+):
     kafka_connect, before = old
     untouched = files(tmp_path)
     with pytest.raises(Exception, match="holds a cluster of Apache Kafka"):
@@ -191,7 +193,7 @@ def test_to_zookeeper_and_on_to_raft(old, ensemble, connect, tmp_path):
 
 
 @pytest.mark.timeout(900)
-def test_to_raft(old, tmp_path):
+def test_a_kafka_cluster_is_imported_directly_to_raft(old, tmp_path):
     kafka_connect, before = old
     command = ("zookeeper", "import", "--from", kafka_connect, *configs(tmp_path, None))
     marker = tmp_path / "node-3" / ".kafka_cleanshutdown"

@@ -30,7 +30,7 @@ def files(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def test_the_wrong_zookeeper_stops_the_start_and_touches_nothing(ensemble, connect, tmp_path):
+def test_the_wrong_zookeeper_fails_startup_and_changes_no_data(ensemble, connect, tmp_path):
     data, other, empty = tmp_path / "data", ensemble.new_chroot(), ensemble.new_chroot()
     with Broker({"zookeeper.connect": connect}, directory=data) as broker:
         broker.create_topic("orders")
@@ -64,7 +64,7 @@ def test_the_wrong_zookeeper_stops_the_start_and_touches_nothing(ensemble, conne
         Broker({"zookeeper.connect": empty}, directory=tmp_path / "raft").start()
 
 
-def test_a_zookeeper_that_does_not_answer_is_named():
+def test_an_unresponsive_zookeeper_is_named_in_the_error():
     config = {"zookeeper.connect": f"{HOST}:{free_port()}", "zookeeper.connection.timeout.ms": 300}
     with pytest.raises(ZooKeeperError, match=r"No session with ZooKeeper at .* within 300 ms"):
         Broker(config).start()

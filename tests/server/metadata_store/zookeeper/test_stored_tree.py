@@ -18,7 +18,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.interop
 
 
-def test_three_brokers_of_de954c2d(tmp_path):
+def test_three_brokers_open_and_extend_the_data_of_de954c2d(tmp_path):
     unpack("zookeeper-de954c2d", tmp_path)
     with Ensemble(tmp_path) as ensemble:
         connect = f"{ensemble.address}/kafka"

@@ -52,7 +52,7 @@ def test_servers_and_chroot(text, servers, chroot):
         ({"controller.quorum.voters": "0@a:1"}, "remove one of them"),
     ],
 )
-def test_refusals(changed, said):
+def test_invalid_zookeeper_configs_are_refused(changed, said):
     (error,) = support.check({**STOCK, **changed}).errors
     assert said in error
 

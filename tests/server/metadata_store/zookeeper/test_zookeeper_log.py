@@ -100,7 +100,7 @@ def exported(more):
     return run(work)
 
 
-def test_what_an_import_keeps_and_leaves_out():
+def test_an_import_keeps_metadata_but_skips_deleted_topics_and_encrypted_configs():
     found = exported(
         {
             "/brokers/topics/gone": {},
@@ -133,6 +133,6 @@ def test_what_an_import_keeps_and_leaves_out():
         ({"/kafka-acl/Topic/t": [1]}, "holds no JSON object"),
     ],
 )
-def test_what_an_import_refuses(more, said):
+def test_an_import_refuses_unsupported_znodes(more, said):
     with pytest.raises(ZooKeeperError, match=said):
         exported(more)
