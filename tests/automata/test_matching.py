@@ -62,7 +62,7 @@ def test_errors_matches_and_groups_are_those_of_re2(count, well_formed):
                 assert results(ours, name, groups) == results(theirs, name, groups), (text, name)
 
 
-def test_a_pattern_with_many_states_keeps_few():
+def test_the_state_cache_stays_bounded_for_a_pattern_with_many_states():
     pattern, text = Pattern(".*a.{20}"), "".join(random.Random(0).choices("ab", k=6_000))
     assert pattern.fullmatch(text + "a" * 21)
     assert sum(len(state) for state, *_ in pattern._transitions) < CACHE_MAX

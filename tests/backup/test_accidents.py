@@ -62,7 +62,7 @@ def test_a_run_in_a_full_folder_leaves_nothing_and_keep_frees_space(broker, fold
     backup("verify", folder)
 
 
-def test_a_time_picks_no_backup_that_a_slow_clock_has_dated(broker, folder):
+def test_a_wrong_clock_is_reported_and_its_backup_is_not_picked_by_time(broker, folder):
     add_backdated(folder, 30)
     assert "a clock was wrong" in backup("verify", folder, "--at", "-1d", code=5).err
     add_backdated(folder, -60)

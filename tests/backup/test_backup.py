@@ -103,7 +103,7 @@ def test_topics_are_restored_into_a_running_cluster(taken):
         assert read(address, "dense") == wanted
 
 
-def test_a_topic_that_was_tiered_is_whole_on_a_node_without_a_store(taken, tmp_path):
+def test_a_tiered_topic_is_restored_whole_on_a_node_without_tiered_storage(taken, tmp_path):
     folder = shutil.copytree(taken[0], tmp_path / "copy")
     repository = Repository(open_object_store(str(folder)))
     manifest = repository.find()
@@ -139,7 +139,7 @@ def test_each_restore_makes_a_cluster_with_an_id_of_its_own(taken, tmp_path):
     assert "needs --restore-id" in refused.err
 
 
-def test_a_topic_is_not_restored_under_its_running_group(taken):
+def test_a_topic_is_not_restored_while_its_group_has_members(taken):
     with Broker(SMALL) as node, Admin(bootstrap_servers=node.bootstrap_servers) as admin:
         address = node.bootstrap_servers
         restore = ["restore", taken[0], "-b", address, "--topic", "orders"]
@@ -172,7 +172,7 @@ def test_ctrl_c_names_the_incomplete_topic(taken, monkeypatch):
         assert "orders is incomplete" in backup(*restore, code=130).err
 
 
-def test_a_selection_is_told_and_an_infinite_quota_is_kept(tmp_path):
+def test_a_restore_reports_the_topic_filter_and_an_infinite_quota_is_backed_up(tmp_path):
     with Broker(SMALL) as node, Admin(bootstrap_servers=node.bootstrap_servers) as admin:
         node.create_topic("t")
         quota = QuotaAlteration({"user": "ann"}, {"request_percentage": math.inf})
@@ -238,7 +238,7 @@ def test_bad_input_gets_a_plain_error(taken, tmp_path):
 
 
 @pytest.mark.parametrize("moment", ["before", "after"])
-def test_a_commit_next_to_the_moment_is_whole_or_absent(tmp_path, monkeypatch, moment):
+def test_a_transaction_committed_during_a_backup_is_whole_or_absent(tmp_path, monkeypatch, moment):
     """The commit falls between the reading of the offsets and the windows, or after the windows."""
     observe = create._Backup._observe
 

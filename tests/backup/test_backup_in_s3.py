@@ -18,7 +18,9 @@ pytestmark = [
 ]
 
 
-def test_a_bucket_keeps_the_contract_and_a_backup(tmp_path, seed, monkeypatch):
+def test_an_s3_bucket_meets_the_object_store_contract_and_holds_a_backup(
+    tmp_path, seed, monkeypatch
+):
     draw = random.Random(seed)
     with seaweedfs(tmp_path) as (endpoint, files), Broker() as broker:
         options = {"endpoint": endpoint, "access_key_id": KEY, "secret_access_key": SECRET}

@@ -250,7 +250,7 @@ def come_back(url, options, ids):
         assert shop.numbers("clicks") == [*range(100), *range(150, 250)]
 
 
-def test_a_secured_shop_comes_back_from_each_store(tmp_path, monkeypatch):
+def test_a_secured_shop_is_restored_from_each_store(tmp_path, monkeypatch):
     for name in ("s3", "shop"):
         (tmp_path / name).mkdir()
     monkeypatch.chdir(tmp_path / "shop")

@@ -11,7 +11,7 @@ from tests.support.paths import REPOSITORY
 PAGE = REPOSITORY / "docs" / "backup.md"
 
 
-def test_the_guide_brings_back_a_topic_and_a_node(tmp_path, monkeypatch):
+def test_the_guides_commands_restore_a_topic_and_a_node(tmp_path, monkeypatch):
     *commands, start = map(
         shlex.split, re.findall(r"(?m)^\$ barnabas (.*)", PAGE.read_text("utf-8"))
     )

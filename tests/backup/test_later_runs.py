@@ -127,7 +127,7 @@ def test_only_new_records_are_read_and_small_segments_are_merged(broker):
     assert len(needed(store)) == 3
 
 
-def test_a_trimmed_or_new_topic_and_a_lost_object_are_followed(broker):
+def test_later_backups_handle_a_trimmed_or_recreated_topic_and_a_lost_object(broker):
     store = MemoryObjectStore()
     send(broker, b"a", b"b")
     take(broker, store)
@@ -226,7 +226,7 @@ def check_all_whole(store):
 
 @pytest.mark.usefixtures("deep")
 @pytest.mark.parametrize("event", ["failure", "rival"])
-def test_a_failure_or_a_rival_at_any_step_damages_no_backup(broker, event):
+def test_a_failure_or_a_concurrent_run_at_any_step_damages_no_backup(broker, event):
     first = MemoryObjectStore()
     send(broker, b"a")
     take(broker, first)
@@ -268,7 +268,7 @@ def test_pruning_spares_the_segments_of_a_run_in_progress(broker):
     check_all_whole(store)
 
 
-def test_every_goes_on_after_a_failure_and_the_metric_tells_the_last_success(
+def test_periodic_backups_continue_after_a_failure_and_the_metric_has_the_last_success(
     broker, tmp_path, monkeypatch
 ):
     metrics, seen = tmp_path / "backup.prom", []

@@ -17,7 +17,7 @@ from tests.backup.memory_store import MemoryObjectStore
 from tests.backup.store_contract import check_contract
 
 
-def test_memory_and_folder_keep_the_contract(tmp_path):
+def test_memory_and_folder_stores_meet_the_object_store_contract(tmp_path):
     check_contract(MemoryObjectStore())
     check_contract(open_object_store(f"file://{tmp_path}/new/store"))
     assert [path.name for path in (tmp_path / "new/store").rglob("*")] == [".partial"]
@@ -59,7 +59,7 @@ def test_any_range_is_read_and_any_damage_found(seed):
             stored.read(store.get, at, 1)
 
 
-def test_a_description_carries_its_version():
+def test_a_segment_description_carries_its_version():
     segment = StoredSegment(
         topic="t",
         topic_id="A" * 22,

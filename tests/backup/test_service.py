@@ -58,7 +58,7 @@ def restored(how, folder, data, settings=SMALL):
 
 
 @pytest.mark.parametrize("how", ["node", "topic"])
-def test_a_queue_goes_on_with_its_unfinished_jobs_and_its_settings(tmp_path, seed, how):
+def test_a_restored_queue_keeps_its_unfinished_jobs_and_its_settings(tmp_path, seed, how):
     released = set(random.Random(seed).sample(range(30), 6))
     with Broker(SMALL | ACLS) as node:
         node.create_topic("t")
@@ -93,7 +93,7 @@ def test_a_revoked_acl_is_listed_and_stays_revoked(tmp_path):
 
 
 @pytest.mark.parametrize("how", ["node", "topic"])
-def test_positions_and_the_pause_outlive_a_second_restore(tmp_path, how):
+def test_positions_and_the_retention_pause_survive_a_second_restore(tmp_path, how):
     with Broker(SMALL) as node, Admin(bootstrap_servers=node.bootstrap_servers) as admin:
         node.create_topic("t", configs={"retention.bytes": 10**9})
         send(node.bootstrap_servers, "t", [b"a", b"b"])
@@ -180,7 +180,7 @@ def test_logins_need_a_super_user_and_their_key(tmp_path, monkeypatch):
         assert admin.describe_user_scram_credentials() == users
 
 
-def test_a_secured_cluster_is_not_restored_open_unless_asked(tmp_path):
+def test_a_secured_cluster_is_restored_without_security_only_on_request(tmp_path):
     with Broker(SMALL) as node:
         node.create_topic("t")
         on(node, f"backup create {tmp_path}/b")

@@ -63,7 +63,7 @@ def tiny(monkeypatch):
     monkeypatch.setattr(source.PartitionReader.fetch, "__defaults__", (1,))
 
 
-def test_a_store_that_often_fails_and_never_deletes_takes_every_backup(node, bucket, seed):
+def test_backups_succeed_without_deletes_on_a_store_that_often_fails(node, bucket, seed):
     draw = random.Random(seed)
 
     def unreliable(method, _key):
@@ -123,7 +123,7 @@ def test_a_bucket_that_demands_checksums_names_the_option(node, bucket):
     assert "checksum_algorithm=SHA256" in on(node, "backup create b", code=1).err
 
 
-def test_a_backup_does_not_rest_on_archived_objects(node, bucket):
+def test_a_backup_does_not_depend_on_archived_objects(node, bucket):
     send(node.bootstrap_servers, "t", [b"a"])
     on(node, "backup create b")
     archived = {each.key for each in bucket.list("segments")}
@@ -218,7 +218,7 @@ def test_partitions_without_a_leader_stop_no_other_topic(tmp_path):
 @pytest.mark.parametrize(
     "accident", ["topics purge t", "topics delete t", "topics alter t --set retention.ms=365"]
 )
-def test_the_last_copy_of_an_early_loss_is_held_and_named(node, accident):
+def test_the_last_backup_of_prematurely_deleted_records_is_kept_and_reported(node, accident):
     send(node.bootstrap_servers, "t", [b"a"])
     on(node, "backup create b --keep 1")
     on(node, f"{accident} --yes")
@@ -232,7 +232,7 @@ def test_the_last_copy_of_an_early_loss_is_held_and_named(node, accident):
     assert repository_at("b").numbers() == [4]
 
 
-def test_records_that_expire_in_time_hold_nothing(node):
+def test_records_deleted_after_their_retention_do_not_keep_an_old_backup(node):
     send(node.bootstrap_servers, "t", [b"old"], timestamp_ms=wall_ms() - 8 * DAY_MS)
     send(node.bootstrap_servers, "t", [b"young"])
     on(node, "backup create b --keep 1")
@@ -242,7 +242,7 @@ def test_records_that_expire_in_time_hold_nothing(node):
     assert repository_at("b").numbers() == [2]
 
 
-def test_a_backup_expires_when_both_clocks_and_the_count_agree(node):
+def test_a_backup_expires_only_if_its_date_its_stored_time_and_the_count_allow(node):
     on(node, "backup create b")
     repository = repository_at("b")
     for number, (dated, stored) in enumerate([(9, 9), (9, 1), (1, 9), (9, 9), (9, 9)], 2):
@@ -318,7 +318,7 @@ def test_an_unmounted_drive_is_refused_and_an_emptied_one_is_not(node, tmp_path,
     on(node, "backup create drive/b")
 
 
-def test_backups_go_on_after_a_drive_has_emptied_some_files(node):
+def test_backups_continue_after_a_drive_has_emptied_some_files(node):
     for _ in range(2):
         on(node, "backup create b")
     for name in ("barnabas-backups.id", "backups/0000000002.json"):

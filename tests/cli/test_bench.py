@@ -11,7 +11,7 @@ from barnabas.host.random_ import HostRandom
 from barnabas.metrics.timers import Times
 
 
-def test_figures() -> None:
+def test_a_result_reports_throughput_failures_and_latency() -> None:
     times = Times()
     for _ in range(10):
         times.add(2_000_000)
@@ -24,7 +24,7 @@ def test_figures() -> None:
     assert plain["latency_ms_p999"] <= 2.0
 
 
-def test_without_latencies_there_are_none() -> None:
+def test_a_result_without_latency_samples_has_no_latency_fields() -> None:
     for times in (None, Times()):
         plain = Result(0, 0, 0, 0, times).plain()
         assert not any("latency" in name for name in plain)
@@ -32,7 +32,7 @@ def test_without_latencies_there_are_none() -> None:
 
 
 @pytest.mark.parametrize("size", [1, 100, 3_000_000])
-def test_values_are_letters_of_the_size_asked_for(size: int) -> None:
+def test_values_are_letters_of_the_requested_size(size: int) -> None:
     values = Values(size, HostRandom())
     made = [values.next() for _ in range(20)]
     assert all(len(value) == size and value.isalpha() and value.isupper() for value in made)

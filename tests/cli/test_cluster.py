@@ -38,7 +38,7 @@ def test_the_quorum(sh: Shell) -> None:
     assert "0 ms ago" in shown
 
 
-def test_levels_go_down_and_up(sh: Shell) -> None:
+def test_feature_levels_are_downgraded_and_upgraded(sh: Shell) -> None:
     sh("cluster", "features", "downgrade", "transaction.version=1", "--dry-run")
     assert level(sh, "transaction.version") == 2
     sh("cluster", "features", "downgrade", "transaction.version=1")
@@ -54,7 +54,7 @@ def test_levels_go_down_and_up(sh: Shell) -> None:
     assert sh.json("cluster", "quorum")["replicas"][0]["directory_id"]
 
 
-def test_what_is_refused_says_why(sh: Shell) -> None:
+def test_refused_feature_changes_and_unregistrations_give_the_reason(sh: Shell) -> None:
     code, told = sh.fail("cluster", "features", "downgrade", "--release-version", "4.2")
     assert code == Exit.FAILED
     assert "metadata.version cannot be set to 29" in told
@@ -71,7 +71,7 @@ def test_the_levels_of_a_release_need_no_cluster(sh: Shell) -> None:
     assert sh.json("cluster", "features", "release")["metadata.version"] == 33
 
 
-def test_a_node_that_was_unregistered_comes_back_with_its_next_start(
+def test_an_unregistered_node_registers_again_at_its_next_start(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     data = tmp_path_factory.mktemp("gone") / "data"

@@ -50,7 +50,7 @@ def topic(sh: Shell) -> Iterator[str]:
 # -- topics and configs --
 
 
-def test_the_life_of_a_topic(sh: Shell) -> None:
+def test_the_lifecycle_of_a_topic(sh: Shell) -> None:
     name = f"e2e-{os.getpid()}-life"
     sh("topics", "create", name, "-p", "2", "-c", "retention.ms=1234567")
     listed = sh.json("topics", "list")
@@ -86,7 +86,7 @@ def test_streams_reset_to_the_last_records(sh: Shell, topic: str) -> None:
     assert [each["new_offset"] for each in plan["offsets"]] == [2, 0, 0]
 
 
-def test_the_life_of_a_quota(sh: Shell) -> None:
+def test_the_lifecycle_of_a_quota(sh: Shell) -> None:
     user = f"e2e-{os.getpid()}"
     sh("quotas", "set", "--user", user, "producer_byte_rate=1e6", "request_percentage=12.5")
     sh("quotas", "set", "--user", user, "--client-id-default", "consumer_byte_rate=5")
@@ -123,7 +123,9 @@ def test_quotas_that_cannot_be_set(sh: Shell) -> None:
     assert (code, "INVALID_REQUEST" in told) == (Exit.FAILED, True)
 
 
-def test_what_the_node_refuses(sh: Shell, topic: str) -> None:
+def test_invalid_topic_names_partition_counts_and_configs_are_refused(
+    sh: Shell, topic: str
+) -> None:
     assert sh.fail("topics", "create", "no/such/name")[0] == Exit.FAILED
     assert "INVALID_PARTITIONS" in sh.fail("topics", "alter", topic, "-p", "1")[1]
     assert "INVALID_CONFIG" in sh.fail("topics", "alter", topic, "--set", "retention.ms=x")[1]
@@ -131,7 +133,7 @@ def test_what_the_node_refuses(sh: Shell, topic: str) -> None:
     assert sh.fail("topics", "describe", f"{topic}-x")[0] == Exit.NOT_FOUND
 
 
-def test_configs_are_set_added_to_taken_from_and_deleted(sh: Shell, topic: str) -> None:
+def test_configs_are_set_appended_subtracted_and_deleted(sh: Shell, topic: str) -> None:
     def policy() -> tuple[str, str]:
         [entry] = sh.json("configs", "describe", "topic", topic, "cleanup.policy")
         return entry["value"], entry["source"]
@@ -196,7 +198,9 @@ def test_subscriptions_and_groups(sh: Shell) -> None:
     assert (entry["value"], entry["source"]) == ("50000", "DYNAMIC_GROUP_CONFIG")
 
 
-def test_configs_of_everything_of_a_kind(sh: Shell, topic: str) -> None:
+def test_configs_describe_without_a_name_covers_all_topics_or_brokers(
+    sh: Shell, topic: str
+) -> None:
     sh("configs", "alter", "topic", topic, "--set", "flush.ms=77")
     sh("configs", "alter", "broker", "default", "--set", "log.flush.interval.ms=88")
     found = sh.json("configs", "describe", "topic", "--synonyms", "--documentation")
@@ -220,14 +224,16 @@ def test_the_cluster_describes_itself(sh: Shell) -> None:
 # -- records in and out --
 
 
-def test_lines_go_in_and_come_out(sh: Shell, topic: str) -> None:
+def test_produced_lines_are_consumed_unchanged(sh: Shell, topic: str) -> None:
     lines = b"".join(b"line %d\n" % n for n in range(2000))
     sh("produce", topic, "--partition", "1", stdin=lines)
     assert sh("consume", topic) == lines
     assert sh("consume", topic, "--partition", "0") == b""
 
 
-def test_an_unfinished_last_line_counts_and_empty_lines_may(sh: Shell, topic: str) -> None:
+def test_an_unterminated_last_line_is_sent_and_so_are_empty_lines_with_a_delimiter(
+    sh: Shell, topic: str
+) -> None:
     sh("produce", topic, "-p", "0", "-d", "\\n", stdin=b"a\n\nb")
     assert sh("consume", topic) == b"a\n\nb\n"
 
@@ -247,7 +253,7 @@ def test_every_kind_of_acknowledgement(sh: Shell, topic: str, acks: str) -> None
         assert reader.communicate(timeout=60)[0] == b"x\n"
 
 
-def test_bytes_are_bytes(sh: Shell, topic: str) -> None:
+def test_binary_values_round_trip(sh: Shell, topic: str) -> None:
     blob = bytes(range(256)) * 100
     sh("produce", topic, "-p", "1", "--whole", "--key", "k", stdin=blob)
     assert sh("consume", topic, "--delimiter", "") == blob
@@ -255,7 +261,7 @@ def test_bytes_are_bytes(sh: Shell, topic: str) -> None:
     assert sh("consume", topic, "-p", "2", "-d", "\\0") == b"a\nb\0c\xff\0"
 
 
-def test_json_round_trip_with_everything(sh: Shell, topic: str) -> None:
+def test_json_round_trips_keys_values_headers_and_timestamps(sh: Shell, topic: str) -> None:
     records: list[dict[str, object]] = [
         {"key": "k", "value": "v", "headers": [["h", "1"], ["h", None]], "timestamp": 1000},
         {"key": None, "value": {"base64": "/w=="}, "headers": [], "timestamp": 2000},
@@ -282,7 +288,7 @@ def test_keys_keep_their_partition_and_order(sh: Shell, topic: str) -> None:
     assert sorted(sh("consume", topic, "-k", "\\t").splitlines()) == sorted(lines.splitlines())
 
 
-def test_the_summary_and_the_report(sh: Shell, topic: str) -> None:
+def test_produce_reports_the_record_count_and_the_last_offset(sh: Shell, topic: str) -> None:
     sh("produce", topic, "-p", "1", stdin=b"a\nb\n")
     done = run(sh.address, "produce", topic, "-p", "1", "--report", stdin=b"c\n")
     told = done.stderr.decode()
@@ -312,7 +318,7 @@ def test_a_batch_that_is_too_large_is_refused_with_a_hint(sh: Shell, topic: str)
 
 
 @pytest.mark.slow
-def test_where_to_begin(sh: Shell, topic: str) -> None:
+def test_consume_starts_at_the_from_position(sh: Shell, topic: str) -> None:
     # The records are of 1970: nothing may take them for old while they are read.
     sh("configs", "alter", "topic", topic, "--set", "retention.ms=-1")
     lines = "\n".join(
@@ -348,7 +354,7 @@ def test_follow_waits_for_more_and_ctrl_c_ends_it(sh: Shell, topic: str) -> None
         assert told == b""
 
 
-def test_a_reader_that_goes_away_is_no_error_to_shout_about(sh: Shell, topic: str) -> None:
+def test_consume_exits_quietly_on_a_broken_pipe(sh: Shell, topic: str) -> None:
     sh("produce", topic, "-p", "0", stdin=b"some words\n" * 50_000)
     with sh.popen(["consume", topic]) as writer:
         assert writer.stdout is not None
@@ -362,7 +368,9 @@ def test_a_reader_that_goes_away_is_no_error_to_shout_about(sh: Shell, topic: st
 # -- the node --
 
 
-def test_the_first_screen(tmp_path: Path) -> None:
+def test_the_startup_banner_shows_the_directory_cluster_id_and_next_commands(
+    tmp_path: Path,
+) -> None:
     process = subprocess.Popen(
         [*start_arguments(tmp_path / "d"), "--log-format", "human"],
         stdout=subprocess.PIPE,
@@ -388,7 +396,7 @@ def test_the_first_screen(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_what_was_acknowledged_is_there_after_a_stop_and_after_a_kill(tmp_path: Path) -> None:
+def test_acknowledged_records_survive_a_stop_and_a_kill(tmp_path: Path) -> None:
     data = tmp_path / "data"
     written = b""
     for number, signal_number in enumerate((signal.SIGTERM, signal.SIGKILL, signal.SIGTERM)):
@@ -407,7 +415,7 @@ def test_what_was_acknowledged_is_there_after_a_stop_and_after_a_kill(tmp_path: 
     assert checked.returncode == Exit.OK, checked.stdout.decode()
 
 
-def test_a_node_in_the_way_is_told_apart(tmp_path: Path) -> None:
+def test_a_port_in_use_and_a_directory_in_use_get_different_errors(tmp_path: Path) -> None:
     node = Node(tmp_path / "one")
     port = node.address.rpartition(":")[2]
     same_port = run("", "start", "--port", port, "--data", str(tmp_path / "two"))
@@ -419,7 +427,7 @@ def test_a_node_in_the_way_is_told_apart(tmp_path: Path) -> None:
     assert node.stop() == Exit.OK
 
 
-def test_events_are_json_when_asked_for(tmp_path: Path) -> None:
+def test_log_events_are_json_on_request(tmp_path: Path) -> None:
     node = Node(tmp_path / "d", "--override", "num.partitons=3", "--log-level", "info")
     assert node.stop() == Exit.OK
     events = [json.loads(line) for line in node.log.read_text().splitlines()]

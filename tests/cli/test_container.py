@@ -44,7 +44,7 @@ def started(process):
 
 @pytest.mark.slow
 @pytest.mark.effect_of("barnabas.internal.topics.wait.ms")
-def test_topics_wait_for_their_brokers_and_internal_ones_make_do(start):
+def test_topics_wait_for_enough_brokers_and_internal_ones_use_those_available(start):
     ports = [free_port() for _ in range(3)]
     shared = {
         "CONTROLLER_QUORUM_VOTERS": f"1@127.0.0.1:{ports[2]}",

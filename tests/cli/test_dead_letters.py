@@ -39,29 +39,29 @@ LETTER = DeadLetter(0, Record(3, 0, b"eu-1", None, HEADERS), read_reason(HEADERS
         ("header.trace=a=b", False),
     ],
 )
-def test_a_filter_passes_what_it_says(text: str, passes: bool) -> None:
+def test_a_filter_matches_the_expected_dead_letters(text: str, passes: bool) -> None:
     assert parse_filter(text)(LETTER) is passes
 
 
 @pytest.mark.parametrize("text", ["", "topic", "colour=red", "key~(", "=x", "header.=x"])
-def test_other_filters_are_refused(text: str) -> None:
+def test_invalid_filters_are_refused(text: str) -> None:
     with pytest.raises(Failure) as raised:
         parse_filter(text)
     assert raised.value.code == Exit.USAGE
 
 
 @pytest.mark.parametrize("name", ["orders.dlq", "a-DLQ", "x_dlt", "t.dead-letters", "t-deadletter"])
-def test_what_dead_letter_topics_are_called(name: str) -> None:
+def test_dead_letter_topic_names_are_recognised(name: str) -> None:
     assert NAMES.fullmatch(name)
     assert not NAMES.fullmatch(name + ".more")
 
 
-def test_a_name_may_also_begin_with_dlq() -> None:
+def test_a_dead_letter_topic_name_may_begin_with_dlq() -> None:
     names = ["dlq", "dlq-orders", "dead-letters.orders", "dlqs", "deadline"]
     assert [name for name in names if NAMES.fullmatch(name)] == names[:3]
 
 
-def test_what_was_sent_back_is_told_with_its_gaps() -> None:
+def test_redriven_offsets_are_committed_with_their_gaps() -> None:
     sent = Sent({}, {0: 10})
     for offset in (10, 11, 14):
         sent.add(0, offset)
@@ -74,7 +74,7 @@ def test_what_was_sent_back_is_told_with_its_gaps() -> None:
     assert again.to_commit("t") == {("t", 0): OffsetAndMetadata(15)}
 
 
-def test_what_is_gone_by_retention_is_not_missing() -> None:
+def test_offsets_deleted_by_retention_are_not_gaps() -> None:
     sent = Sent({0: (5, NOTHING)}, {0: 10})
     sent.add(0, 10)
     assert sent.to_commit("t") == {("t", 0): OffsetAndMetadata(11)}

@@ -76,7 +76,7 @@ def sent_back(served: Served, topic: str, count: int) -> list[Event]:
     return found[6:]
 
 
-def test_letters_are_listed_counted_and_shown(sh: Shell, dlq: str, topic: str) -> None:
+def test_dead_letters_are_listed_counted_and_shown(sh: Shell, dlq: str, topic: str) -> None:
     assert {"topic": dlq, "records": 6} in sh.json("dlq", "list")
     assert dlq in sh("dlq", "list").decode()
     letters = sh.json("dlq", "list", dlq, "--filter", "exception=LookupError", "--max", "2")
@@ -102,7 +102,7 @@ def test_letters_are_listed_counted_and_shown(sh: Shell, dlq: str, topic: str) -
     assert sh.fail("dlq", "list", "there-is-none.dlq")[0] == Exit.NOT_FOUND
 
 
-def test_what_would_be_sent_back_is_told_first(
+def test_redrive_without_execute_is_a_dry_run(
     served: Served, sh: Shell, dlq: str, topic: str
 ) -> None:
     told = sh.json("dlq", "redrive", dlq, "--filter", "exception=ValueError")
@@ -117,7 +117,7 @@ def test_what_would_be_sent_back_is_told_first(
 
 
 @pytest.mark.depends_on_broker
-def test_letters_go_back_once(served: Served, sh: Shell, dlq: str, topic: str) -> None:
+def test_dead_letters_are_redriven_once(served: Served, sh: Shell, dlq: str, topic: str) -> None:
     done = sh.json("dlq", "redrive", dlq, "-f", "offset~[134]", "--rate", "1000", "--execute")
     assert done["sent"] == 3
     back = sent_back(served, topic, 3)
@@ -136,7 +136,7 @@ def test_letters_go_back_once(served: Served, sh: Shell, dlq: str, topic: str) -
     assert len(again["records"]) == 1
 
 
-def test_letters_are_edited_and_sent_elsewhere(
+def test_dead_letters_are_edited_and_sent_to_another_topic(
     served: Served, sh: Shell, dlq: str, topic: str
 ) -> None:
     filters = ("-f", "offset=1")
@@ -150,9 +150,7 @@ def test_letters_are_edited_and_sent_elsewhere(
     assert sh.json("dlq", "redrive", dlq, "--to", topic, "-n", "2", "--execute")["sent"] == 2
 
 
-def test_letters_go_back_no_faster_than_the_rate(
-    served: Served, sh: Shell, dlq: str, topic: str
-) -> None:
+def test_redrive_respects_the_rate_limit(served: Served, sh: Shell, dlq: str, topic: str) -> None:
     """Four at once, the others a second later: however slow the machine, never sooner."""
     began_ms = time.time_ns() // 1_000_000
     assert sh.json("dlq", "redrive", dlq, "--rate", "4", "--execute")["sent"] == 6
@@ -161,7 +159,7 @@ def test_letters_go_back_no_faster_than_the_rate(
     assert min(each.timestamp for each in back[4:]) >= began_ms + 1000
 
 
-def test_letters_are_edited_in_the_users_editor(
+def test_dead_letters_are_edited_in_the_users_editor(
     served: Served, sh: Shell, dlq: str, topic: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.delenv("VISUAL", raising=False)
@@ -176,7 +174,7 @@ def test_letters_are_edited_in_the_users_editor(
     assert [each.value for each in sent_back(served, topic, 3)] == [b"0", b"one", b"2"]
 
 
-def test_letters_that_do_not_tell_where_they_came_from(
+def test_redriving_dead_letters_without_an_origin_needs_a_target_topic(
     served: Served, sh: Shell, topic: str
 ) -> None:
     with Producer(bootstrap_servers=served.bootstrap_servers) as producer:

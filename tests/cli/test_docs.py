@@ -12,7 +12,7 @@ from tests.cli.documented import DOCS, commands, missing
 @pytest.mark.parametrize(
     "page", ["kafka-scripts.md", "command-line.md", "operations.md", "security.md"]
 )
-def test_what_a_page_says_can_be_typed(page: str) -> None:
+def test_documented_commands_and_options_exist(page: str) -> None:
     found = commands(page)
     assert len(found) > 5
     assert {line: words for line in found if (words := missing(line))} == {}
@@ -30,7 +30,7 @@ def test_the_index_leads_to_every_page_and_example() -> None:
     assert [link for link in links if not (DOCS / link).exists()] == []
 
 
-def test_what_is_wrong_is_seen() -> None:
+def test_the_check_finds_misspelled_commands_and_options() -> None:
     assert missing("barnabas topics creat t") == ["creat"]
     assert missing("barnabas topics create t --partition 3") == ["--partition"]
     assert missing("barnabas topics create|list") == []

@@ -50,7 +50,7 @@ def config(**overrides: str) -> BrokerConfig:
 # -- configs --
 
 
-def test_names_that_nobody_knows_and_what_is_not_built() -> None:
+def test_unknown_configs_are_warnings_and_unsupported_ones_are_errors() -> None:
     properties = default_properties("/data")
     assert bad(configuration.judge_file(properties)) == []
     assert bad(configuration.judge_file(properties | {"log.retension.ms": "1"})) == [
@@ -73,7 +73,7 @@ def test_risky_values(overrides: dict[str, str], area: str) -> None:
     assert bad(configuration.judge_values(config(**overrides))) == [(Level.WARNING, area)]
 
 
-def test_listeners_that_others_reach() -> None:
+def test_exposed_listeners_are_reported() -> None:
     assert bad(configuration.judge_listeners(config())) == []
     everywhere = "PLAINTEXT://:9092,CONTROLLER://localhost:9093"
     found = list(configuration.judge_listeners(config(listeners=everywhere)))
@@ -142,7 +142,7 @@ def test_limits_and_versions() -> None:
 # -- looking --
 
 
-def test_a_directory_of_this_machine(tmp_path: Path) -> None:
+def test_the_disk_probe_reads_a_real_directory(tmp_path: Path) -> None:
     there = preflight.look_at_disk(str(tmp_path))
     assert (there.exists, there.writable, there.in_use, there.failure) == (True, True, False, "")
     assert 0 < there.usable <= there.total
@@ -155,7 +155,7 @@ def test_a_directory_of_this_machine(tmp_path: Path) -> None:
 
 
 @pytest.mark.processes
-def test_the_lock_of_another_process(tmp_path: Path) -> None:
+def test_a_directory_locked_by_another_process_is_in_use(tmp_path: Path) -> None:
     lock = tmp_path / ".lock"
     lock.write_text("")
     holder = (
@@ -178,7 +178,7 @@ def test_the_file_systems_of_linux() -> None:
     assert preflight.file_system("/proc/self") == "proc"
 
 
-def test_this_clock_and_these_limits() -> None:
+def test_the_probes_read_the_real_clock_and_limits() -> None:
     clock = preflight.look_at_clock()
     assert clock.wall_ms > 1_700_000_000_000
     assert clock.span_ms >= 1000 * preflight.CLOCK_SPAN_S
@@ -186,7 +186,7 @@ def test_this_clock_and_these_limits() -> None:
     assert limits.open_files == -1 or limits.open_files > 0
 
 
-def test_ports_that_are_taken_and_names_that_are_not_there() -> None:
+def test_a_port_in_use_is_an_error_unless_the_node_is_running() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         problem = preflight.cannot_listen("127.0.0.1", port)
@@ -229,12 +229,12 @@ def seen(**changes: object) -> Seen:
     return made._replace(**changes)  # type: ignore[arg-type]
 
 
-def test_a_cluster_that_is_well() -> None:
+def test_a_healthy_cluster_has_no_warnings() -> None:
     assert bad(running.judge_cluster(seen())) == []
     assert "reachable from here" in texts(running.judge_cluster(seen()))
 
 
-def test_configs_that_outdo_the_file() -> None:
+def test_dynamic_configs_that_override_the_file_are_reported() -> None:
     """A node sets min.insync.replicas at run time by itself, to what its file says."""
 
     def told(beneath: str) -> str:
@@ -251,7 +251,7 @@ def test_configs_that_outdo_the_file() -> None:
     assert "outdo its file: min.insync.replicas" in told("2")
 
 
-def test_a_cluster_that_is_not() -> None:
+def test_an_unhealthy_clusters_problems_are_reported() -> None:
     topic = TopicDescription("t", bytes(16), False, (partition(0, -1, (1,)), partition(1, 1, ())))
     offline = LogDirDescription(1, "/d", ErrorCode.KAFKA_STORAGE_ERROR, -1, -1, False, ())
     full = LogDirDescription(1, "/e", ErrorCode.NONE, 100, 5, False, ())

@@ -39,14 +39,14 @@ def test_a_healthy_cluster_has_no_findings():
 
 
 @pytest.mark.parametrize("kind", [*Trouble, "of a later release"])
-def test_what_a_broker_reports_comes_before_its_effect(kind):
+def test_a_cause_that_a_broker_reports_is_listed_before_its_effect(kind):
     first, *rest = judged({2: [Condition(kind, "h1:9092", "why")]}, topics=[topic((1, 3))])
     assert first.text.startswith("Broker 2")
     assert first.fix
     assert [each.area for each in rest] == ["partitions"]
 
 
-def test_a_one_way_cut_names_the_broker_that_nobody_reaches():
+def test_a_one_way_network_partition_names_the_unreachable_broker():
     cut = [Condition(Trouble.CANNOT_CONNECT, "h1:9092", "timed out")]
     cause, effect = judged({2: cut, 3: cut}, topics=[topic((1,))])
     assert "Brokers 2, 3 cannot connect to broker 1" in cause.text
@@ -94,7 +94,7 @@ def test_the_clock_that_is_wrong_is_named(hours, text):
     assert text in found.text
 
 
-def test_a_move_is_a_note_with_its_progress():
+def test_a_reassignment_is_a_note_with_its_progress():
     directories = [
         LogDirDescription(n, "/d", ErrorCode.NONE, -1, -1, False, (replica,))
         for n, mib in ((1, 10), (2, 10), (3, 4))

@@ -64,7 +64,7 @@ def test_a_batch_shows_its_header() -> None:
     assert "producer_id" not in item
 
 
-def test_records_are_shown_when_asked_for() -> None:
+def test_records_are_shown_on_request() -> None:
     record = (None, b"\xff", 5, (("h", b"1"),))
     _, shown = items(SEGMENT, build_batch([record], base_offset=10), records=True)
     assert (shown["offset"], shown["key"], shown["value"]) == (10, None, {"base64": "/w=="})
@@ -99,13 +99,13 @@ def test_metadata_records_are_shown_by_name(directory: str, name: str) -> None:
     assert record["data"] == {"name": "orders", "topic_id": uuids.to_text(uuids.ONE)}
 
 
-def test_a_record_that_is_no_metadata_is_told_and_the_dump_goes_on() -> None:
+def test_an_invalid_metadata_record_is_reported_and_the_dump_continues() -> None:
     data = log(batch(0, 1), metadata_log())
     kinds = [item["kind"] for item in items("0" * 20 + ".log", data, "__cluster_metadata-0")]
     assert kinds == ["batch", "damage", "batch", "metadata"]
 
 
-def test_a_wrong_crc_is_told_and_the_dump_goes_on() -> None:
+def test_a_wrong_crc_is_reported_and_the_dump_continues() -> None:
     data = log(batch(10), batch(12))
     data[-1] ^= 1
     assert [item["crc_valid"] for item in items(SEGMENT, data)] == [True, False]
@@ -160,7 +160,7 @@ def test_producer_snapshots() -> None:
     assert (item["last_sequence"], item["txn_first_offset"]) == (14, -1)
 
 
-def test_a_name_that_means_nothing_is_refused() -> None:
+def test_an_unknown_file_name_is_refused() -> None:
     with pytest.raises(UnknownFile):
         items("notes.txt", b"")
 
@@ -175,7 +175,7 @@ def test_times_and_texts() -> None:
 # -- verification --
 
 
-def test_good_logs_are_good() -> None:
+def test_intact_logs_pass_verification() -> None:
     assert verify(b"") is None
     assert verify(log(batch(10), batch(12, epoch=1), batch(20, 1, epoch=1))) is None
     for codec in Codec:
@@ -207,14 +207,14 @@ def test_wrong_lengths(length: int) -> None:
 
 
 @pytest.mark.parametrize("left", [1, 16, 17, 60, 80])
-def test_a_torn_batch_begins_where_it_begins(left: int) -> None:
+def test_a_torn_batch_is_reported_at_its_first_byte(left: int) -> None:
     whole = batch(10)
     damage = verify(log(whole, batch(12)[:left]))
     assert damage is not None
     assert damage.position == len(whole)
 
 
-def test_a_tail_of_zeros_is_called_that() -> None:
+def test_a_tail_of_zeros_is_reported_as_zeros() -> None:
     damage = verify(log(batch(10), bytes(1000)))
     assert damage is not None
     assert damage.position == len(batch(10))
@@ -349,7 +349,7 @@ def test_small_files_are_checked(name: str, data: bytes, position: int) -> None:
 # -- the command --
 
 
-def test_verify_says_where_and_ends_with_its_code(
+def test_verify_reports_the_position_of_damage_and_sets_the_exit_code(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     good = tmp_path / SEGMENT
@@ -382,7 +382,7 @@ def test_a_dump_prints_an_object_per_item(
     assert f"position {len(batch(10))}: 4 bytes are left" in captured.err
 
 
-def test_a_dump_for_people_has_a_line_per_item(
+def test_a_human_readable_dump_has_a_line_per_item(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     path = tmp_path / SEGMENT
@@ -403,7 +403,7 @@ def test_unknown_files_are_an_error_only_when_named(
     assert "notes.txt" in capsys.readouterr().err
 
 
-def test_a_long_check_shows_how_far_it_is(
+def test_a_long_check_shows_its_progress(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "00000000000000000010.log"
@@ -417,7 +417,7 @@ def test_a_long_check_shows_how_far_it_is(
     assert told.out == f"{path}: 2 items, all good\n"
 
 
-def test_a_directory_stands_for_all_below_it(
+def test_a_directory_is_verified_recursively(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "data" / "t-0").mkdir(parents=True)

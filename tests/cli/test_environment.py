@@ -103,7 +103,7 @@ def shown(endpoints):
         ("KAFKA_ABC___DEF", "abc-def"),
     ],
 )
-def test_names(variable, name):
+def test_variables_map_to_config_names(variable, name):
     assert config_name(variable) == name
 
 
@@ -132,7 +132,7 @@ def test_the_compose_file_describes_three_voters_that_can_start():
     assert ids == {("jW28NQwvT7aR3qdl_Mw-0Q", node_id) for node_id in (1, 2, 3)}
 
 
-def test_what_is_not_a_config():
+def test_unrelated_and_empty_variables_do_not_become_configs():
     variables = {"PATH": "/bin", "KAFKA_": "x", "CLUSTER_ID": " ", "KAFKA_HEAP_OPTS": "-Xmx1G"}
     variables |= {"KAFKA_PORT": "tcp://10.0.0.1:9092", "KAFKA_PORT_9092_TCP": "x", "JMX_PORT": "1"}
     found = service_of(variables | {"KAFKA_ZOOKEEPER_CONNECT": "", "KAFKA_HOME": "/opt/kafka"})
@@ -199,7 +199,7 @@ def test_listeners(variables, listeners, advertised):
         (("/kafka",), "/kafka/kafka-logs-former", "/kafka/kafka-logs-former"),
     ],
 )
-def test_the_data_is_where_it_was_or_else_on_the_volume(mounts, formatted, expected):
+def test_log_dirs_default_to_the_existing_data_or_else_the_volume(mounts, formatted, expected):
     files = {f"{formatted}/meta.properties": "version=0\nbroker.id=1\n"} if formatted else {}
     assert config_of(CONFLUENT, files, *mounts).log_dirs == (expected,)
     assert config_of(CONFLUENT | {"KAFKA_LOG_DIRS": "/d"}, files, *mounts).log_dirs == ("/d",)
@@ -224,7 +224,7 @@ def test_the_data_of_an_unknown_container_is_named():
     assert "/kafka/kafka-logs-x" in found.warnings[0]
 
 
-def test_nodes_without_a_cluster_id_get_the_same_until_they_have_data():
+def test_the_default_cluster_id_applies_only_to_nodes_without_data():
     assert service_of(APACHE).cluster_id == "5L6g3nShT-eMCtK--X86sw"
     assert service_of(APACHE, {f"{OWN}/meta.properties": ""}).cluster_id is None
     assert service_of(BITNAMI | {"KAFKA_KRAFT_CLUSTER_ID": "x"}).cluster_id == "x"
@@ -286,7 +286,7 @@ def test_bitnamis_users_keep_their_names_and_passwords(users):
     assert not found.warnings
 
 
-def test_bitnamis_default_password_is_named_and_opens_no_other_images_service():
+def test_bitnamis_default_password_gets_a_warning_and_does_not_apply_to_other_images():
     assert "Bitnami's default" in service_of(BITNAMI | SASL).warnings[0]
     other = CONFLUENT | JAAS | {"KAFKA_OPTS": "", "ALLOW_PLAINTEXT_LISTENER": "yes"}
     assert "PLAIN has no users" in support.check(properties_of(other)).errors[0]
@@ -315,7 +315,7 @@ def test_a_cluster_on_zookeeper_begins_with_the_brokers_own_scram_user(mechanism
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the image is Linux")
 @pytest.mark.parametrize("mounted", [False, True])
-def test_an_init_scripts_exports_and_edits_count(mounted, tmp_path, monkeypatch):
+def test_an_init_scripts_exports_and_edits_take_effect(mounted, tmp_path, monkeypatch):
     file, jaas = tmp_path / "server.properties", tmp_path / "jaas"
     if mounted:
         file.write_text("num.partitions=2\nlog.retention.ms=5\n")
@@ -340,7 +340,9 @@ def test_an_init_scripts_exports_and_edits_count(mounted, tmp_path, monkeypatch)
         ("cd /a; ${ROOT}opt/kafka/bin/x ../usr/bin/y", False),
     ],
 )
-def test_a_command_with_paths_from_the_root_runs_there(command, from_root, monkeypatch):
+def test_a_command_with_paths_relative_to_the_root_runs_in_the_root(
+    command, from_root, monkeypatch
+):
     moves = []
     with monkeypatch.context() as patch:
         patch.setenv("BARNABAS_IN_IMAGE", "1")
@@ -386,7 +388,7 @@ def test_a_service_that_formats_with_a_random_id_can_restart(tmp_path, monkeypat
     assert format_with(second) == 1
 
 
-def test_the_jvms_tls_to_zookeeper_counts():
+def test_zookeeper_tls_settings_in_kafka_opts_are_applied():
     options = "-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location=/t.jks"
     assert (
         config_of(CONFLUENT | {"KAFKA_OPTS": options}).zookeeper.tls.truststore_location == "/t.jks"
@@ -432,7 +434,7 @@ def test_topics():
         ({"BROKER_ID_COMMAND": "exit 3"}, "", "ended with 3"),
     ],
 )
-def test_what_cannot_be_honoured_fails_the_start(variables, jaas, words):
+def test_unsupported_settings_fail_startup(variables, jaas, words):
     with pytest.raises(Failure, match=words) as raised:
         service_of(variables, {"/jaas": jaas})
     assert "secret;" not in raised.value.message

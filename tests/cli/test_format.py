@@ -32,7 +32,7 @@ def configuration(tmp_path: Path, *more: str) -> str:
     return str(path)
 
 
-def test_a_node_starts_on_what_was_formatted(tmp_path: Path) -> None:
+def test_a_node_starts_on_a_formatted_directory(tmp_path: Path) -> None:
     sh = Shell(NOWHERE)
     cluster_id = sh("random-uuid").decode().strip()
     assert uuids.to_text(uuids.from_text(cluster_id)) == cluster_id
@@ -60,7 +60,7 @@ def test_a_node_starts_on_what_was_formatted(tmp_path: Path) -> None:
     assert node.stop() == Exit.OK
 
 
-def test_formatting_again(tmp_path: Path) -> None:
+def test_formatting_again_fails_unless_formatted_directories_are_ignored(tmp_path: Path) -> None:
     sh = Shell(NOWHERE)
     data = str(tmp_path / "data")
     first = sh("format", "--data", data, "--standalone")
@@ -73,7 +73,7 @@ def test_formatting_again(tmp_path: Path) -> None:
     assert "belongs to node 1" in told
 
 
-def test_what_cannot_be_formatted(tmp_path: Path) -> None:
+def test_invalid_format_options_are_usage_errors(tmp_path: Path) -> None:
     sh = Shell(NOWHERE)
     data = ("--data", str(tmp_path / "data"))
     for arguments, complaint in (
@@ -95,7 +95,7 @@ def test_what_cannot_be_formatted(tmp_path: Path) -> None:
     assert not (tmp_path / "data").exists()
 
 
-def test_what_is_wrong_with_directories(tmp_path: Path) -> None:
+def test_log_info_reports_mismatched_and_unreadable_directories(tmp_path: Path) -> None:
     sh = Shell(NOWHERE)
     config = configuration(tmp_path, "controller.quorum.voters=7@127.0.0.1:9093")
     for name in ("a", "b"):

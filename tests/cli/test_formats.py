@@ -32,13 +32,13 @@ def test_escapes(text: str, meant: bytes) -> None:
 
 
 @pytest.mark.parametrize("text", ["\\q", "\\", "\\x1", "\\xzz"])
-def test_what_is_no_escape_is_refused(text: str) -> None:
+def test_invalid_escapes_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match="\\\\"):
         unescape(text)
 
 
 @given(st.lists(st.binary(max_size=6)), st.integers(1, 5), st.sampled_from([b"\n", b"ab", b"\0"]))
-def test_pieces_do_not_depend_on_how_the_bytes_come(
+def test_splitting_does_not_depend_on_chunk_boundaries(
     pieces: list[bytes], step: int, delimiter: bytes
 ) -> None:
     data = delimiter.join(pieces)
@@ -49,7 +49,7 @@ def test_pieces_do_not_depend_on_how_the_bytes_come(
     assert found == (expected if expected[-1] else expected[:-1])
 
 
-def test_a_piece_that_never_ends_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_overlong_record_without_a_delimiter_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("barnabas.cli.records.formats.MAX_PIECE_BYTES", 10)
     splitter = Splitter(b"\n")
     splitter.feed(b"first\n")
@@ -81,7 +81,7 @@ def test_a_line_without_separator_is_named() -> None:
         list(read([b"k\tv", b"x"]))
 
 
-def test_json_says_everything() -> None:
+def test_json_input_sets_key_value_headers_timestamp_and_partition() -> None:
     line = {
         "key": "k",
         "value": {"base64": "AP8="},
@@ -127,7 +127,7 @@ def test_wrong_json_is_named_with_its_line(line: str, complaint: str) -> None:
 
 
 @given(contents, contents, st.lists(st.tuples(st.text(max_size=5), contents), max_size=3))
-def test_what_json_prints_json_reads(
+def test_json_output_round_trips_through_json_input(
     key: bytes | None, value: bytes | None, headers: list[tuple[str, bytes | None]]
 ) -> None:
     record = Record(3, 1000, key, value, tuple(headers))
@@ -138,7 +138,7 @@ def test_what_json_prints_json_reads(
     assert again == NewRecord(key, value, tuple(headers), 1000, 1)
 
 
-def test_json_names_topic_offset_and_kind_of_time() -> None:
+def test_json_output_has_topic_offset_and_timestamp_type() -> None:
     line = json.loads(json_writer()("t", 1, "LogAppendTime", [Record(3, 9, None, b"v", ())]))
     assert (line["topic"], line["partition"], line["offset"]) == ("t", 1, 3)
     assert (line["timestamp"], line["timestamp_type"]) == (9, "LogAppendTime")

@@ -36,7 +36,9 @@ def numbers(text: bytes) -> list[int]:
 
 @PROTOCOLS
 @pytest.mark.slow
-def test_a_group_goes_on_where_it_stands(kafka_topic: str, sh: Shell, protocol: str) -> None:
+def test_a_group_resumes_from_its_committed_offsets(
+    kafka_topic: str, sh: Shell, protocol: str
+) -> None:
     group = f"{kafka_topic}-{protocol}"
     send(sh, kafka_topic, *range(10))
     member = ("consume", kafka_topic, "--group", group, "--group-protocol", protocol)
@@ -47,7 +49,7 @@ def test_a_group_goes_on_where_it_stands(kafka_topic: str, sh: Shell, protocol: 
     assert lag(sh, group) == [(10, 10)]
 
 
-def test_from_says_where_a_new_group_begins(kafka_topic: str, sh: Shell) -> None:
+def test_from_sets_where_a_new_group_starts(kafka_topic: str, sh: Shell) -> None:
     send(sh, kafka_topic, *range(5))
     found = sh("consume", kafka_topic, "--group", f"{kafka_topic}-new", "--from", "-2")
     assert numbers(found) == [3, 4]
@@ -55,7 +57,7 @@ def test_from_says_where_a_new_group_begins(kafka_topic: str, sh: Shell) -> None
 
 
 @PROTOCOLS
-def test_an_interrupt_commits_what_was_printed_and_leaves(
+def test_an_interrupt_commits_the_printed_records_and_leaves_the_group(
     kafka: Broker, kafka_topic: str, sh: Shell, protocol: str
 ) -> None:
     group = f"{kafka_topic}-{protocol}"
@@ -113,6 +115,6 @@ def test_a_static_member_stays_in_the_group(kafka_topic: str, sh: Shell) -> None
     assert numbers(sh(*member)) == [2]
 
 
-def test_options_that_do_not_go_together(kafka_topic: str, sh: Shell) -> None:
+def test_conflicting_group_options_are_usage_errors(kafka_topic: str, sh: Shell) -> None:
     assert sh.fail("consume", kafka_topic, "--group", "g", "-p", "0")[0] == Exit.USAGE
     assert sh.fail("consume", kafka_topic, "--group-instance-id", "i")[0] == Exit.USAGE

@@ -147,14 +147,14 @@ def test_offsets_from_a_file_and_for_some_partitions(
     assert "line 1" in told
 
 
-def test_what_cannot_be_asked_for(sh: Shell) -> None:
+def test_reset_offsets_needs_a_target_and_for_an_unknown_group_a_topic(sh: Shell) -> None:
     assert sh.fail("groups", "reset-offsets", "new")[0] == Exit.USAGE
     code, told = sh.fail("groups", "reset-offsets", "nobody", "--to", "end")
     assert code == Exit.NOT_FOUND
     assert "--topic" in told
 
 
-def test_a_group_that_has_committed_nothing_is_not_told_to_be_at_the_end(
+def test_lag_reports_that_a_group_has_committed_nothing(
     kafka: Broker, kafka_topic: str, sh: Shell
 ) -> None:
     send(sh, kafka_topic, 6)

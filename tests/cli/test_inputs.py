@@ -151,7 +151,7 @@ def test_bad_csv_names_the_cause(data, told):
         read(CsvInput((), key_field="id"), data)
 
 
-def test_json_keeps_numbers_and_takes_no_time():
+def test_json_keeps_exact_numbers_and_reads_timestamp_minus_one_as_unset():
     value = b'{"amount":12345678901234567.89,"p":1.10,"big":1e400}'
     [record] = JsonReader(())([b'{"timestamp":-1,"value":%b}' % value])
     assert (record.value, record.timestamp) == (value, None)
@@ -176,11 +176,11 @@ def test_bad_json_names_the_cause(line, told):
 
 
 @pytest.mark.parametrize("text", ["1970-01-01T00:00+09:00", "0001-01-01", "1969-12-31T23:59:59Z"])
-def test_a_time_before_1970_is_the_beginning_of_time(text):
+def test_a_time_before_1970_is_clamped_to_zero(text):
     assert parse_start(text).number == 0
 
 
-def test_what_others_chose_reaches_no_terminal_or_log_raw(capsys):
+def test_control_characters_are_escaped_in_terminal_output_and_logs(capsys):
     name, shown = "a\x1b[2J\n\x9b\u202e", r"a\x1b[2J\n\x9b\u202e"
     table(["GROUP"], [[name]])
     assert capsys.readouterr().out == f"GROUP\n{shown}\n"

@@ -63,7 +63,7 @@ def test_records_are_not_adopted_without_those_in_the_journal(tmp_path):
     assert "Start the node on that directory and stop it" in result.err
 
 
-def test_a_journal_that_cannot_be_read_is_not_taken_for_none(tmp_path):
+def test_an_unreadable_journal_is_not_treated_as_absent(tmp_path):
     segment = crashed(tmp_path, SIZE)
     (journal := tmp_path / names.JOURNALS[0]).unlink()
     os.symlink(journal, journal)

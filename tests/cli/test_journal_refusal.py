@@ -14,7 +14,7 @@ pytestmark = pytest.mark.processes
 @pytest.mark.parametrize(
     ("command", "code"), [("doctor --data", 9), ("log info --data", 1), ("log dump --verify", 6)]
 )
-def test_it_is_named_until_the_advice_is_followed(tmp_path, command, code):
+def test_an_incomplete_journal_is_reported_until_the_advice_is_followed(tmp_path, command, code):
     data = tmp_path / "my data"
     (data / JOURNAL_GUARD).mkdir(parents=True)
 

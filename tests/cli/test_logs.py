@@ -35,7 +35,7 @@ def write(form: str, stream: io.StringIO, level: str = "info") -> str:
     return stream.getvalue()
 
 
-def test_people_get_a_line_with_what_belongs_to_it() -> None:
+def test_the_human_format_is_one_line_with_the_events_fields() -> None:
     text = write("human", io.StringIO())
     assert text.endswith("WARNING server: half a\\nframe from me peer=1.2.3.4 bytes=7\n")
     assert text.count("\n") == 1
@@ -46,7 +46,7 @@ def test_a_terminal_gets_colour() -> None:
     assert "\x1b[33mWARNING\x1b[0m" in write("human", Terminal())
 
 
-def test_programs_get_an_object() -> None:
+def test_the_json_format_is_one_object_per_event() -> None:
     event = json.loads(write("json", io.StringIO()))
     assert event.pop("time").endswith("Z")
     assert event == {
@@ -58,13 +58,13 @@ def test_programs_get_an_object() -> None:
     }
 
 
-def test_the_level_is_the_least_that_is_shown() -> None:
+def test_events_below_the_log_level_are_hidden() -> None:
     assert "hidden" in write("human", io.StringIO(), "debug")
     assert write("human", io.StringIO(), "error") == ""
 
 
 @pytest.mark.parametrize("form", ["human", "json"])
-def test_a_bug_of_ours_comes_with_its_traceback(form: str) -> None:
+def test_an_internal_error_is_logged_with_its_traceback(form: str) -> None:
     stream = io.StringIO()
     logs.set_up(form, "info", stream)
     try:

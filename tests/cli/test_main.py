@@ -69,7 +69,7 @@ def test_help_explains_every_exit_code(capsys: pytest.CaptureFixture[str]) -> No
         assert f"{code.value:>3}  {text}" in shown
 
 
-def test_every_lazy_command_says_what_its_module_says() -> None:
+def test_every_lazy_command_loads_under_its_name() -> None:
     assert isinstance(main.cli, LazyGroup)
     context = click.Context(main.cli)
     for name in main.cli.list_commands(context):
@@ -120,7 +120,7 @@ def test_wrong_usage_is_code_2(arguments: list[str], capsys: pytest.CaptureFixtu
     [["topics", "list"], ["cluster", "describe"], ["consume", "t"], ["topics", "delete", "t"]],
     ids=" ".join,
 )
-def test_nobody_there_is_code_3_and_says_what_to_do(
+def test_an_unreachable_cluster_is_code_3_with_a_hint(
     arguments: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main.run([*arguments, "-b", NOBODY]) == Exit.CANNOT_CONNECT
@@ -150,14 +150,14 @@ def test_the_bootstrap_address_comes_from_the_environment(
         (Failure("x", Exit.DAMAGED), Exit.DAMAGED),
     ],
 )
-def test_errors_have_their_codes(error: Exception, code: Exit) -> None:
+def test_errors_map_to_exit_codes(error: Exception, code: Exit) -> None:
     failure = explain.explain(error)
     assert failure is not None
     assert failure.code is code
     assert failure.message.endswith(".") or failure is error
 
 
-def test_a_bug_of_ours_is_not_explained_away() -> None:
+def test_an_internal_error_gets_no_user_explanation() -> None:
     assert explain.explain(KeyError("x")) is None
 
 
@@ -188,7 +188,7 @@ def imported_by(*arguments: str) -> set[str]:
 
 
 @pytest.mark.processes
-def test_start_does_not_pay_for_what_it_does_not_need() -> None:
+def test_start_does_not_import_modules_that_it_does_not_need() -> None:
     modules = imported_by("start", "--help")
     assert "barnabas.cli.node.start" in modules
     assert not modules & {"rich", "yaml", "barnabas.client", "cramjam", "uvloop"}

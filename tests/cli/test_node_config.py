@@ -49,7 +49,7 @@ def test_port_0_takes_any_port_for_both_listeners() -> None:
     assert {endpoint.port for endpoint in made.listeners} == {0}
 
 
-def test_the_controller_has_a_port_beside_every_port() -> None:
+def test_the_controller_port_is_adjacent_even_for_port_65535() -> None:
     properties = node_properties(None, options(port=65_535), "/data")
     ports = {e.port for e in BrokerConfig.from_properties(properties).listeners}
     assert ports == {65_534, 65_535}
@@ -71,7 +71,7 @@ def test_a_host_replaces_the_host_of_the_client_listener_only() -> None:
     assert properties["listeners"] == "CONTROLLER://localhost:9093,INSIDE://10.0.0.1:9092"
 
 
-def test_every_address_is_an_empty_host() -> None:
+def test_a_wildcard_address_becomes_an_empty_listener_host() -> None:
     for host in ("0.0.0.0", "::", "*"):
         properties = node_properties(None, options(host=host), "/here")
         made = BrokerConfig.from_properties(properties)
@@ -93,7 +93,7 @@ def test_overrides_win_over_everything() -> None:
     assert properties["listeners"] == "X://:1"
 
 
-def test_metrics_are_offered_where_clients_are() -> None:
+def test_the_metrics_listener_uses_the_client_listeners_host() -> None:
     def listener(**asked: str | int) -> tuple[str, int] | None:
         made = options(host=asked.get("host"), metrics_port=9404)  # type: ignore[arg-type]
         return BrokerConfig.from_properties(node_properties(None, made, "/d")).metrics_listener

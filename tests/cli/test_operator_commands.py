@@ -40,7 +40,7 @@ def findings(bootstrap: str, *settings: str) -> list[str]:
 
 
 @pytest.mark.slow
-def test_a_decommission_is_interrupted_and_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_decommission_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     with Cluster(4) as cluster:
         at = ("-b", cluster.bootstrap_servers)
         create(cluster, "t", [3, 1, 2], [1, 2, 3], [1, 2, 4])

@@ -29,7 +29,7 @@ def test_addresses(text: str, addresses: list[tuple[str, int]]) -> None:
 
 
 @pytest.mark.parametrize("text", ["", ",", ":1", "a:", "a:0", "a:65536", "a:b", "a:-1", "a:\u0661"])
-def test_what_is_no_address(text: str) -> None:
+def test_invalid_addresses_are_refused(text: str) -> None:
     with pytest.raises(Failure) as caught:
         parse_bootstrap(text)
     assert caught.value.code is Exit.USAGE
@@ -40,7 +40,7 @@ def test_pairs_keep_further_equal_signs() -> None:
 
 
 @pytest.mark.parametrize("pair", ["a", "=1", ""])
-def test_what_is_no_pair(pair: str) -> None:
+def test_invalid_key_value_pairs_are_refused(pair: str) -> None:
     with pytest.raises(Failure, match="--x takes KEY=VALUE"):
         parse_pairs([pair], "--x")
 
@@ -49,7 +49,7 @@ def ops(**given: tuple[str, ...]) -> dict[str, tuple[str, ...]]:
     return {f"op_{name}": given.get(name, ()) for name in ("set", "delete", "append", "subtract")}
 
 
-def test_changes() -> None:
+def test_options_become_config_changes() -> None:
     assert changes_from(ops(set=("a=1",), delete=("b",), append=("c=x",), subtract=("d=y",))) == [
         ConfigChange("a", AlterOp.SET, "1"),
         ConfigChange("b", AlterOp.DELETE),

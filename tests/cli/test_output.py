@@ -12,7 +12,7 @@ from barnabas.cli.common.output import counted, emit, table
 DATA = [{"name": "é", "n": 1, "none": None, "list": [1, 2]}]
 
 
-def test_programs_get_back_what_was_given(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_and_yaml_output_round_trip(capsys: pytest.CaptureFixture[str]) -> None:
     emit(DATA, "json")
     assert json.loads(capsys.readouterr().out) == DATA
     emit(DATA, "yaml")
@@ -42,5 +42,5 @@ def test_on_a_terminal_cells_are_data_not_markup(
     assert "[bold]x[/bold]" in capsys.readouterr().out
 
 
-def test_one_of_a_thing_is_singular() -> None:
+def test_a_count_of_one_is_singular() -> None:
     assert [counted(n, "record") for n in (0, 1, 2)] == ["0 records", "1 record", "2 records"]

@@ -28,7 +28,7 @@ from barnabas.client.positions import Anchor, Start, clamp, parse_start
         ("2026-01-31T13:00:00+01:00", Start(Anchor.TIME, 1_769_860_800_000)),
     ],
 )
-def test_where_to_begin(text: str, start: Start) -> None:
+def test_start_positions_are_parsed(text: str, start: Start) -> None:
     assert parse_start(text) == start
 
 
@@ -39,10 +39,10 @@ def test_a_time_without_zone_is_local() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "-1y", "1h", "--1", "@x", "2026-13-01"])
-def test_anything_else_is_refused_with_what_may_be_said(text: str) -> None:
+def test_an_invalid_position_is_refused_with_the_valid_forms(text: str) -> None:
     with pytest.raises(ValueError, match="use beginning, end"):
         parse_start(text)
 
 
-def test_positions_are_clamped_to_what_is_there() -> None:
+def test_positions_are_clamped_to_the_partitions_offset_range() -> None:
     assert [clamp(wanted, 5, 9) for wanted in (-3, 5, 7, 9, 12)] == [5, 5, 7, 9, 9]

@@ -46,7 +46,7 @@ def test_a_number_keeps_its_value_or_stays_text_with_advice(data, mark, form, pl
 
 
 @pytest.mark.parametrize("odd", ["007", "+49", "12E3", "1" * 19, "NaN", "1.2.3", "10.100.200.100"])
-def test_one_code_keeps_its_column_text(odd):
+def test_one_code_like_cell_keeps_its_whole_column_as_text(odd):
     assert typed(table(["1", "", odd]))[0] == ["1", "", odd]
 
 
@@ -113,7 +113,7 @@ def test_a_csv_file_without_a_clear_header_keeps_all_its_lines(
     assert ("--format csv" in "".join(source.warnings)) == (records == 2)
 
 
-def test_a_tie_of_separators_is_said_and_goes_against_the_comma():
+def test_an_ambiguous_separator_gets_a_warning_and_the_comma_loses():
     source = CsvInput(())
     [record] = source.feed(b"item;price, EUR\ntea;1,50\n", True)
     assert json.loads(record.value) == {"item": "tea", "price, EUR": "1,50"}

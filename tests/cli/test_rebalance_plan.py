@@ -84,7 +84,7 @@ def test_by_bytes_partitions_are_swapped_where_no_move_helps():
 
 
 @given(assignments([1, 2, 3, 4, 5], 2), st.booleans())
-def test_a_closed_broker_gets_nothing_and_racks_are_kept(current, by_bytes):
+def test_a_closed_broker_gets_no_new_replicas_and_racks_are_kept(current, by_bytes):
     racks = {1: "a", 2: "a", 3: "a", 4: "b", 5: "c", 6: "a"}
     sizes = {key: 1 + key[1] for key in current} if by_bytes else None
     for key, replicas in plan(current, racks, closed={2, 6}, sizes=sizes).items():

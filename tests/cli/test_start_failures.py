@@ -20,14 +20,14 @@ def start_failure(code: int, where: str, port: int, **more: str) -> Failure:
     return found
 
 
-def test_a_port_that_is_kept_for_root_is_no_trouble_of_the_directory() -> None:
+def test_a_privileged_port_is_not_blamed_on_the_data_directory() -> None:
     failure = start_failure(errno.EACCES, "PLAINTEXT://localhost:80", 80)
     assert failure.message == "Cannot listen on PLAINTEXT://localhost:80: Permission denied."
     assert failure.hint is not None
     assert "kept for root. Choose another port with --port" in failure.hint
 
 
-def test_a_port_that_the_node_itself_has_taken() -> None:
+def test_a_port_configured_for_two_listeners_is_reported() -> None:
     where = "CONTROLLER://localhost:9093"
     failure = start_failure(
         errno.EADDRINUSE, where, 9092, barnabas_metrics_listener="localhost:9093"

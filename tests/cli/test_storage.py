@@ -46,7 +46,7 @@ def starts(sh: Shell, name: str) -> list[int]:
 
 
 @pytest.mark.slow
-def test_purge_deletes_what_comes_before_a_place(sh: Shell) -> None:
+def test_purge_deletes_records_before_a_position(sh: Shell) -> None:
     make(sh, "orders")
     sh("topics", "purge", "orders", "--before", "3", "--partition", "0")
     assert starts(sh, "orders") == [3, 0]
@@ -64,13 +64,13 @@ def test_purge_deletes_what_comes_before_a_place(sh: Shell) -> None:
     assert sh("consume", "orders") == b""
 
 
-def test_purge_without_a_place_empties_the_topic(sh: Shell) -> None:
+def test_purge_without_a_position_empties_the_topic(sh: Shell) -> None:
     make(sh, "everything")
     sh("topics", "purge", "everything")
     assert starts(sh, "everything") == [10, 10]
 
 
-def test_what_cannot_be_purged(sh: Shell) -> None:
+def test_purge_refuses_compacted_topics_unknown_partitions_and_bad_positions(sh: Shell) -> None:
     sh("topics", "create", "compacted", "--config", "cleanup.policy=compact")
     sh("produce", "compacted", "--key-separator", ":", stdin=b"k:v")
     code, told = sh.fail("topics", "purge", "compacted")

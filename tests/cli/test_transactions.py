@@ -81,7 +81,9 @@ def test_the_transaction_of_an_id_is_aborted_and_its_producer_fenced(
         made.commit_transaction(PATIENCE_S)
 
 
-def test_what_hangs_is_found_and_ended(kafka: Broker, kafka_topic: str, sh: Shell) -> None:
+def test_find_hanging_skips_a_live_transaction_and_abort_ends_it_by_offset(
+    kafka: Broker, kafka_topic: str, sh: Shell
+) -> None:
     name = f"z-{kafka_topic}"
     made = producer(kafka, name)
     begin(made, kafka_topic)
@@ -128,7 +130,7 @@ def test_a_hanging_transaction_is_found_among_all_partitions() -> None:
         assert sh.json("transactions", "find-hanging") == []
 
 
-def test_questions_without_an_answer(sh: Shell) -> None:
+def test_unknown_ids_and_invalid_options_are_refused(sh: Shell) -> None:
     code, told = sh.fail("transactions", "describe", "nobody")
     assert code == Exit.NOT_FOUND
     assert "transactions list" in told
@@ -147,7 +149,7 @@ def test_questions_without_an_answer(sh: Shell) -> None:
         assert "it is empty" in told
 
 
-def test_an_id_that_there_is_not_is_not_aborted(sh: Shell) -> None:
+def test_aborting_an_unknown_id_fails_and_does_not_create_it(sh: Shell) -> None:
     """To fence its producer would make it."""
     code, told = sh.fail("transactions", "abort", "typo")
     assert code == Exit.NOT_FOUND
@@ -156,7 +158,7 @@ def test_an_id_that_there_is_not_is_not_aborted(sh: Shell) -> None:
 
 
 @pytest.mark.parametrize("option", ["--partition", "--start-offset"])
-def test_an_id_is_not_aborted_at_a_place(
+def test_abort_refuses_an_id_together_with_a_partition_or_offset(
     kafka: Broker, kafka_topic: str, sh: Shell, option: str
 ) -> None:
     name = f"w-{kafka_topic}"

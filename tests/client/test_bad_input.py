@@ -41,7 +41,7 @@ TOPICS: list[tuple[Any, type[Exception], str]] = [
 ]
 
 
-def test_asyncio() -> None:
+def test_the_asyncio_producer_refuses_bad_input_and_keeps_working() -> None:
     async def main(address: str) -> None:
         async with Producer(bootstrap_servers=address) as producer:
             assert (await producer.send("t", b"first")).offset == 0
@@ -62,7 +62,7 @@ def test_asyncio() -> None:
         asyncio.run(main(broker.bootstrap_servers))
 
 
-def test_blocking() -> None:
+def test_the_blocking_producer_refuses_bad_input_and_keeps_working() -> None:
     with Broker() as broker, sync.Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
         assert producer.send("t", b"first").result(30).offset == 0
         for options, error, told in BAD:

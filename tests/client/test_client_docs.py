@@ -57,7 +57,7 @@ def test_an_example_runs(
     exec(compile(code, str(PAGE), "exec", dont_inherit=True), {"__name__": __name__})
 
 
-def test_the_page_names_every_setting() -> None:
+def test_the_docs_list_every_setting() -> None:
     levels = re.sub(
         r"\{(\w+),(\w+),(\w+)\}\.level", r"\1.level compression.\2.level compression.\3.level", TEXT
     )

@@ -186,7 +186,7 @@ def test_exit_handlers_can_still_send(run):
     )
 
 
-def test_close_in_a_signal_handler_returns_and_commits_nothing_in_hand(run, broker, tmp_path):
+def test_close_in_a_signal_handler_returns_and_commits_no_unfinished_event(run, broker, tmp_path):
     program = """
         import itertools, signal
         with Producer(**S) as producer:

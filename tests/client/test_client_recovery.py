@@ -130,7 +130,7 @@ def test_the_end_of_a_transaction_can_be_repeated_after_a_timeout(broker, end):
         assert values(consumer, len(wanted)) == wanted
 
 
-def test_flush_reports_a_refused_record_that_nobody_looked_at(broker):
+def test_flush_reports_a_refused_record_whose_result_was_not_checked(broker):
     with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
         for _known_topic in (False, True):
             producer.send("t", bytes(2_000_000))

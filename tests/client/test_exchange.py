@@ -45,7 +45,7 @@ def test_responses_come_in_the_order_of_requests() -> None:
     assert talk.outstanding == 0
 
 
-def test_a_response_out_of_order_breaks_the_conversation() -> None:
+def test_a_response_out_of_order_breaks_the_connection() -> None:
     talk = exchange()
     talk.send(MetadataRequest(), 12, MetadataResponse, "first")
     talk.send(MetadataRequest(), 12, MetadataResponse, "second")
@@ -54,12 +54,12 @@ def test_a_response_out_of_order_breaks_the_conversation() -> None:
     assert talk.abandon() == ["first", "second"]
 
 
-def test_an_unsolicited_response_breaks_it_too() -> None:
+def test_an_unsolicited_response_breaks_the_connection() -> None:
     with pytest.raises(ProtocolError, match="without a request"):
         exchange().receive(response_frame(MetadataResponse(), 12, 0))
 
 
-def test_a_request_without_answer_waits_for_none() -> None:
+def test_an_acks_0_request_expects_no_response() -> None:
     talk = exchange()
     talk.send(ProduceRequest(acks=0), 9, None, None)
     assert talk.outstanding == 0
@@ -115,7 +115,7 @@ def test_an_accepted_api_versions_needs_no_fallback() -> None:
 
 
 @pytest.mark.parametrize("behind", ["a response without a request", "frame of -1 bytes"])
-def test_what_is_good_in_front_of_what_is_not_is_handed_out(behind: str) -> None:
+def test_a_valid_response_before_an_invalid_one_is_delivered(behind: str) -> None:
     talk = exchange()
     talk.send(MetadataRequest(), 12, MetadataResponse, "good")
     good = bytes(response_frame(MetadataResponse(), 12, 0))

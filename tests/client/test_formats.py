@@ -66,7 +66,9 @@ def made(name: str, registry: RegistryClient) -> tuple[Any, Any]:
 
 
 @pytest.mark.parametrize("name", ["json", "msgpack", "avro", "jsonschema", "protobuf"])
-def test_a_format_is_a_setting(served: Served, registry: RegistryClient, name: str) -> None:
+def test_each_format_works_as_a_serializer_setting(
+    served: Served, registry: RegistryClient, name: str
+) -> None:
     topic, letters = f"format-{name}", f"format-{name}-letters"
     format_, value = made(name, registry)
     servers = {"bootstrap.servers": served.bootstrap_servers}

@@ -90,7 +90,7 @@ def test_every_table_of_calls_was_found() -> None:
     assert [len(calls(table)) for _, table in SECTIONS] == [8, 6, 24, 14]
 
 
-def test_their_calls_exist() -> None:
+def test_the_other_clients_documented_calls_exist() -> None:
     for _, table in SECTIONS:
         for row in rows(table):
             for name in re.findall(r"`([a-z_]+)\(", row[0]):

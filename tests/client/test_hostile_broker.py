@@ -238,7 +238,7 @@ def check_outcome(work: str, name: str, found: object) -> None:
 
 @pytest.mark.parametrize("name", NOISES)
 @pytest.mark.parametrize("work", WORKS)
-def test_noise_comes_back_as_an_error(node: Broker, work: str, name: str) -> None:
+def test_garbled_frames_raise_errors(node: Broker, work: str, name: str) -> None:
     check_outcome(work, name, asyncio.run(met(node, WORKS[work], {}, NOISES[name])))
 
 
@@ -251,7 +251,7 @@ def test_noise_comes_back_as_an_error(node: Broker, work: str, name: str) -> Non
         if any(work in TOUCHES.get(api, WORKS) for api in lies)
     ],
 )
-def test_lies_come_back_as_errors(node: Broker, work: str, name: str) -> None:
+def test_responses_with_false_values_raise_errors(node: Broker, work: str, name: str) -> None:
     check_outcome(work, name, asyncio.run(met(node, WORKS[work], LIES[name], whole)))
 
 
@@ -273,7 +273,7 @@ IN_TURN: dict[str, tuple[Work, str]] = {
 
 @pytest.mark.parametrize("name", ALWAYS_FIT)
 @pytest.mark.parametrize("work", IN_TURN)
-def test_every_answer_may_be_a_lie(node: Broker, work: str, name: str) -> None:
+def test_false_values_in_each_apis_response_are_handled(node: Broker, work: str, name: str) -> None:
     """One after the other, each time another answer."""
     doing, apis = IN_TURN[work]
 
@@ -299,7 +299,9 @@ def test_a_transactional_producer_refuses_a_negative_id(node: Broker) -> None:
 
 @pytest.mark.parametrize("name", NOISES)
 @pytest.mark.parametrize("work", ["administer", "transact"])
-def test_noise_for_others(node: Broker, work: str, name: str) -> None:
+def test_garbled_frames_raise_errors_in_the_other_clients(
+    node: Broker, work: str, name: str
+) -> None:
     found = asyncio.run(met(node, IN_TURN[work][0], {}, NOISES[name]))
     assert isinstance(found, TROUBLE) or name in HARMLESS, found
 
@@ -345,7 +347,7 @@ def read_in_bounds(
 
 @pytest.mark.parametrize("codec", [codec for codec in Codec if codec])
 @pytest.mark.processes
-def test_a_bomb_is_not_inflated(node: Broker, codec: Codec) -> None:
+def test_a_decompression_bomb_is_not_inflated(node: Broker, codec: Codec) -> None:
     bomb(codec)
     assert "damaged data at offset 0" in read_in_bounds(node, {"Fetch": explode(codec)})
 
@@ -369,6 +371,6 @@ def test_huge_numbers_take_little_memory(node: Broker, name: str) -> None:
 
 
 @pytest.mark.usefixtures("patient")
-def test_honest_answers_are_taken(node: Broker) -> None:
+def test_unaltered_responses_are_accepted(node: Broker) -> None:
     for work in ("consume", "sync consume", "join"):
         assert asyncio.run(met(node, WORKS[work], {}, whole)) == STORED

@@ -78,7 +78,7 @@ def good(name: str) -> bytes:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_every_cut(name: str) -> None:
+def test_every_truncated_response_decodes_or_raises_protocol_error(name: str) -> None:
     body = good(name)
     for end in range(len(body) + 1):
         receive(name, body[:end])
@@ -86,7 +86,9 @@ def test_every_cut(name: str) -> None:
 
 @pytest.mark.parametrize("name", CASES)
 @pytest.mark.parametrize("byte", [0x00, 0x7F, 0x80, 0xFF])
-def test_every_byte_replaced(name: str, byte: int) -> None:
+def test_a_response_with_any_byte_replaced_decodes_or_raises_protocol_error(
+    name: str, byte: int
+) -> None:
     body = bytearray(good(name))
     for position in range(len(body)):
         before, body[position] = body[position], byte
@@ -95,7 +97,7 @@ def test_every_byte_replaced(name: str, byte: int) -> None:
 
 
 @given(st.sampled_from(sorted(CASES)), st.binary(max_size=200))
-def test_noise(name: str, noise: bytes) -> None:
+def test_random_bytes_decode_or_raise_protocol_error(name: str, noise: bytes) -> None:
     receive(name, bytes(4) + noise)
 
 

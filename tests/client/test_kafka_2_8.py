@@ -85,7 +85,7 @@ def values(consumer, count):
 
 
 @pytest.mark.parametrize(("codec", "strategy"), [("none", "range"), ("zstd", "cooperative-sticky")])
-def test_a_group_reads_and_goes_on_where_it_committed(old, codec, strategy):
+def test_a_group_reads_and_resumes_from_its_committed_offsets(old, codec, strategy):
     group = {
         "group_id": codec,
         "auto_offset_reset": "earliest",
@@ -152,7 +152,7 @@ def test_administration(old):
         admin.delete_topics(["a"])
 
 
-def test_what_the_broker_lacks_is_an_error_at_once(old):
+def test_features_that_the_broker_lacks_raise_unsupported_version(old):
     with (
         Admin(**old) as admin,
         pytest.raises((AdminError, KafkaError), match="UNSUPPORTED_VERSION"),

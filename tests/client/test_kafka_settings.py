@@ -46,7 +46,7 @@ def test_every_name_of_kafkas_clients_is_known(kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_what_asks_for_nothing_changes_nothing(kind: str) -> None:
+def test_settings_without_effect_are_accepted_and_change_nothing(kind: str) -> None:
     take, beside = KINDS[kind]
     needless: dict[str, object] = {
         name: "x" if only is None else (*only.values, "")[0] for name, only in beside.items()
@@ -74,7 +74,7 @@ def test_what_asks_for_nothing_changes_nothing(kind: str) -> None:
         ("admin", "bootstrap.controllers", "c:9093", "give bootstrap.servers"),
     ],
 )
-def test_what_is_not_built_is_refused_with_what_to_do(
+def test_unsupported_settings_are_refused_with_advice(
     kind: str, name: str, value: object, told: str
 ) -> None:
     with pytest.raises(ValueError, match=told) as caught:

@@ -58,7 +58,7 @@ def test_topics_that_are_not_mentioned_stay() -> None:
     assert set(cache.topics) == {"t", "u"}
 
 
-def test_a_leader_that_is_no_live_node_is_none() -> None:
+def test_a_leader_that_is_not_a_live_node_counts_as_no_leader() -> None:
     cache = MetadataCache()
     cache.update(response(9, 5), 0)
     assert cache.leader("t", 0) == -1

@@ -108,7 +108,9 @@ def placed(broker: Node, topic: str, count: int) -> dict[bytes | None, int]:
 
 
 @pytest.mark.parametrize("name", sorted(HASHES.keys() - {"default", "random"}))
-def test_keys_go_where_librdkafka_puts_them(broker: Node, name: str, seed: int) -> None:
+def test_keys_get_the_same_partitions_as_with_librdkafka(
+    broker: Node, name: str, seed: int
+) -> None:
     chance = Random(f"{seed}/{name}")
     keys = list({chance.randbytes(1 + chance.randrange(40)) for _ in range(1000)})
     theirs, ours, many = (
@@ -130,7 +132,7 @@ def test_keys_go_where_librdkafka_puts_them(broker: Node, name: str, seed: int) 
     assert placed(broker, many, len(keys)) == expected
 
 
-def test_keys_go_where_java_puts_them(broker: Node, java: object, seed: int) -> None:
+def test_keys_get_the_same_partitions_as_with_java(broker: Node, java: object, seed: int) -> None:
     assert java
     chance = Random(seed)
     letters = "abcdefghijklmnopqrstuvwxyz0123456789-äß€"
@@ -186,6 +188,6 @@ def test_nothing_is_lost_or_doubled_when_the_node_is_killed(broker: Node) -> Non
 
 
 @pytest.mark.parametrize("settings", SETTINGS)
-def test_batches_are_cut_when_the_limit_falls(broker: Node, settings: str) -> None:
+def test_batches_are_split_when_the_size_limit_is_lowered(broker: Node, settings: str) -> None:
     topic = new_topic(broker, 1)
     asyncio.run(produce_while_the_limit_falls(broker.address, topic, SETTINGS[settings]))

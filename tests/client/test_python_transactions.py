@@ -73,7 +73,7 @@ async def fails(producer: Producer, topic: str) -> None:
         raise ZeroDivisionError
 
 
-def test_what_is_committed_is_seen_and_what_is_aborted_is_not(broker: Node) -> None:
+def test_committed_records_are_visible_and_aborted_ones_are_not(broker: Node) -> None:
     topic = new_topic(broker, 2)
 
     async def main() -> None:

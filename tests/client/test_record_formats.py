@@ -33,7 +33,7 @@ KEY = Context("topic", "key")
     ],
     ids=lambda each: each if each in FORMATS else "",
 )
-def test_guesses(data, form, text):
+def test_formats_are_guessed_from_the_bytes(data, form, text):
     found = RecordDecoder().decode(data, KEY)
     assert (found.format, found.text()) == (form, text)
 

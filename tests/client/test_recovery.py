@@ -74,7 +74,7 @@ def test_without_recovery_only_known_nodes_are_tried() -> None:
     play(work, ClientConfig(rebootstrap=False))
 
 
-def test_a_node_that_gives_no_metadata_is_left_for_another() -> None:
+def test_metadata_is_requested_from_another_node_when_one_gives_none() -> None:
     """It can be reached, and answers what it is asked first: that alone is no reason to stay."""
 
     async def work(cluster: Cluster, first: FakeNode, second: FakeNode, start: Start) -> None:
@@ -93,7 +93,7 @@ def test_a_node_that_gives_no_metadata_is_left_for_another() -> None:
     play(work)
 
 
-def test_an_address_that_fails_is_left_alone_for_longer_each_time() -> None:
+def test_the_reconnect_backoff_grows_with_each_failure() -> None:
     async def work(cluster: Cluster, first: FakeNode, _second: FakeNode, _start: Start) -> None:
         first.stop()
         clock, tried = cluster.ports.clock, []
@@ -108,7 +108,7 @@ def test_an_address_that_fails_is_left_alone_for_longer_each_time() -> None:
     play(work, ClientConfig(reconnect_backoff_ms=1_000, reconnect_backoff_max_ms=4_000))
 
 
-def test_more_time_for_an_address_that_did_not_answer_in_time() -> None:
+def test_the_connection_setup_timeout_grows_after_each_timeout() -> None:
     async def work(cluster: Cluster, first: FakeNode, _second: FakeNode, _start: Start) -> None:
         first.stop_connections()
         first.mute = True

@@ -44,7 +44,7 @@ def test_one_failure_is_not_logged_and_success_resets_the_count(
     assert told(caplog) == []
 
 
-def test_what_is_remembered_is_bounded() -> None:
+def test_the_number_of_tracked_failures_is_bounded() -> None:
     retry_log = RetryLog()
     for number in range(10_000):
         retry_log.failed(f"Fetch from node {number}", "no answer")

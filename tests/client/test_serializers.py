@@ -98,7 +98,7 @@ def test_threads_send_and_read_objects_with_plain_functions(node: Served) -> Non
 
 
 @pytest.mark.parametrize("loop", [True, False])
-def test_what_cannot_be_serialized_is_not_sent(node: Served, loop: bool) -> None:
+def test_a_record_that_cannot_be_serialized_is_not_sent(node: Served, loop: bool) -> None:
     topic = f"refused-{loop}"
     message = f"the value of a record for {topic} cannot be serialized: .*no Order"
     if loop:
@@ -121,7 +121,7 @@ def test_what_cannot_be_serialized_is_not_sent(node: Served, loop: bool) -> None
         assert producer.send(topic, ORDERS[0]).result().offset == 0
 
 
-def test_a_record_that_cannot_be_read_stays_until_it_is_passed(node: Served) -> None:
+def test_a_record_that_cannot_be_deserialized_raises_until_it_is_skipped(node: Served) -> None:
     topic = "damaged"
     put(node, topic, b"1", b"2", b"x", b"4")
 
@@ -155,7 +155,9 @@ def numbers(event: Event[bytes, int]) -> None:
 
 
 @pytest.mark.parametrize("where", ["loop", "threads", "processes"])
-def test_process_buries_what_cannot_be_read_as_it_was(node: Served, where: str) -> None:
+def test_process_dead_letters_an_undeserializable_record_unchanged(
+    node: Served, where: str
+) -> None:
     topic, letters = f"worked-{where}", f"dead-{where}"
     put(node, topic, b"1", b"x", b"3")
     node.create_topic(letters)
@@ -227,7 +229,7 @@ class Asked:
         return int(data)
 
 
-def test_whoever_has_to_ask_never_holds_the_loop_and_keeps_the_order(
+def test_a_registry_lookup_does_not_block_the_loop_or_reorder_records(
     node: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(encoding, "MAX_WAITING", 10)
@@ -262,7 +264,7 @@ def test_whoever_has_to_ask_never_holds_the_loop_and_keeps_the_order(
     asyncio.run(main())
 
 
-def test_nobody_answers_and_flush_and_the_transaction_tell(node: Served) -> None:
+def test_a_failed_registry_lookup_is_raised_by_flush_and_by_the_transaction(node: Served) -> None:
     async def main() -> None:
         asked = Asked()
         asked.error = OSError("no registry")

@@ -55,7 +55,7 @@ def numbers(node: FakeNode) -> list[int]:
     return sorted(found)
 
 
-def test_what_is_sent_arrives_once_and_in_order() -> None:
+def test_sent_records_arrive_once_and_in_order() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         offsets = await send_numbers(cluster, 200)
         assert numbers(node) == list(range(200))
@@ -67,7 +67,7 @@ def test_what_is_sent_arrives_once_and_in_order() -> None:
 
 
 @pytest.mark.parametrize("number", range(12))
-def test_nothing_is_lost_or_doubled_whatever_the_connection_does(number: int, seed: int) -> None:
+def test_no_record_is_lost_or_duplicated_under_connection_faults(number: int, seed: int) -> None:
     chance = Random(f"{seed}/{number}")
 
     def prepare(node: FakeNode) -> None:
@@ -80,7 +80,7 @@ def test_nothing_is_lost_or_doubled_whatever_the_connection_does(number: int, se
     play(work, seed=chance.randrange(1 << 30), partitions=3, prepare=prepare)
 
 
-def test_a_node_that_never_answers_is_left_after_the_request_timeout() -> None:
+def test_an_unresponsive_node_is_dropped_after_the_request_timeout() -> None:
     def prepare(node: FakeNode) -> None:
         node.faults.append(silence)
 
@@ -110,7 +110,7 @@ def test_a_refused_batch_fails_alone() -> None:
     play(work, prepare=prepare)
 
 
-def test_time_runs_out_when_the_node_is_gone() -> None:
+def test_delivery_times_out_when_the_node_is_gone() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         async with Sender(cluster, ProducerConfig(delivery_timeout_ms=3000)) as producer:
             await producer.prepare("t")
@@ -122,7 +122,7 @@ def test_time_runs_out_when_the_node_is_gone() -> None:
     play(work)
 
 
-def test_a_full_memory_waits_and_goes_on() -> None:
+def test_sending_resumes_when_a_full_buffer_has_capacity_again() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         small = ProducerConfig(batch_size=150, buffer_memory=400, linger_ms=1000)
         async with Sender(cluster, small) as producer:
@@ -138,7 +138,7 @@ def test_a_full_memory_waits_and_goes_on() -> None:
     play(work)
 
 
-def test_acks_0_has_no_answers() -> None:
+def test_acks_0_gets_no_responses() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         loose = ProducerConfig(acks=0, enable_idempotence=False, linger_ms=0)
         async with Sender(cluster, loose) as producer:
@@ -166,7 +166,7 @@ async def read(cluster: Cluster, count: int, partitions: int) -> list[int]:
 
 
 @pytest.mark.parametrize("number", range(6))
-def test_everything_is_read_once_whatever_the_connection_does(number: int, seed: int) -> None:
+def test_every_record_is_read_once_under_connection_faults(number: int, seed: int) -> None:
     chance = Random(f"{seed}/{number}")
 
     async def work(cluster: Cluster, node: FakeNode) -> None:
@@ -177,7 +177,7 @@ def test_everything_is_read_once_whatever_the_connection_does(number: int, seed:
     play(work, seed=chance.randrange(1 << 30), partitions=3)
 
 
-def test_a_fetcher_sees_what_comes_later() -> None:
+def test_a_fetcher_returns_records_produced_later() -> None:
     async def work(cluster: Cluster, _node: FakeNode) -> None:
         async with Fetcher(cluster) as fetcher:
             await fetcher.assign({("t", 0): 0})
@@ -203,7 +203,7 @@ def test_a_node_that_cannot_be_fetched_from_is_reported(monkeypatch: pytest.Monk
     play(work)
 
 
-def test_offsets_of_both_ends() -> None:
+def test_list_offsets_returns_the_earliest_and_latest_offsets() -> None:
     async def work(cluster: Cluster, _node: FakeNode) -> None:
         await send_numbers(cluster, 5)
         await cluster.topic("t")
@@ -216,7 +216,7 @@ def test_offsets_of_both_ends() -> None:
 # -- connections --
 
 
-def test_an_older_node_is_asked_in_its_own_version() -> None:
+def test_an_older_node_gets_requests_in_its_own_version() -> None:
     def prepare(node: FakeNode) -> None:
         node.api_versions_max = 2
 
@@ -250,7 +250,7 @@ def test_an_unreachable_cluster_is_reported_with_the_address() -> None:
     world.run(main())
 
 
-def test_what_waits_fails_when_the_connection_goes() -> None:
+def test_a_request_on_a_closed_connection_fails_and_the_cluster_reconnects() -> None:
     def prepare(node: FakeNode) -> None:
         node.faults.append(silence)
 
@@ -266,7 +266,7 @@ def test_what_waits_fails_when_the_connection_goes() -> None:
     play(work, prepare=prepare)
 
 
-def test_an_answer_that_does_not_come_is_a_timeout() -> None:
+def test_a_missing_response_is_a_timeout() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         node.mute = True
         connection = await cluster.any_connection()
@@ -278,7 +278,7 @@ def test_an_answer_that_does_not_come_is_a_timeout() -> None:
 
 
 @pytest.mark.parametrize("acks", [-1, 0])
-def test_a_throttled_client_is_silent_for_as_long_as_it_is_asked_to_be(acks: int) -> None:
+def test_a_throttled_client_sends_nothing_for_the_throttle_time(acks: int) -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         clock = cluster.ports.clock
         node.faults.append(throttle(5000))
@@ -314,7 +314,7 @@ def test_throttling_is_capped_at_the_request_timeout() -> None:
     play(work)
 
 
-def test_a_throttled_connection_that_is_lost_fails_what_it_holds() -> None:
+def test_a_request_held_by_throttling_is_retried_when_the_connection_is_lost() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         node.faults.append(throttle(5000))
         async with Sender(cluster, ProducerConfig(linger_ms=0)) as producer:
@@ -332,7 +332,7 @@ def test_a_throttled_connection_that_is_lost_fails_what_it_holds() -> None:
 @pytest.mark.parametrize(
     ("host", "port"), [("x" * 70, 9092), ("a..b", 1), ("\0", 1), ("::1", 70_000)]
 )
-def test_an_address_that_is_none_can_not_be_connected_to(host: str, port: int) -> None:
+def test_an_invalid_address_raises_cannot_connect(host: str, port: int) -> None:
     async def main() -> None:
         ports = open_ports(asyncio.get_running_loop())
         with pytest.raises(CannotConnect):

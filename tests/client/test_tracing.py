@@ -132,7 +132,7 @@ def test_the_records_of_one_call_share_a_span(
     ]
 
 
-def test_what_was_not_sent_ends_as_an_error_that_others_still_hear_of(
+def test_a_failed_send_ends_its_span_with_an_error_and_is_still_raised(
     node: Served, spans: InMemorySpanExporter
 ) -> None:
     node.create_topic("refused", configs={"cleanup.policy": "compact"})  # it wants keys
@@ -177,7 +177,7 @@ def test_a_handlers_span_is_linked_to_the_senders(
     assert about["error.type"] == "LookupError"
 
 
-def test_others_hear_that_a_trace_is_not_sampled(
+def test_an_unsampled_trace_is_propagated_as_unsampled(
     node: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     exporter = listen(monkeypatch, sampler=ALWAYS_OFF)
@@ -206,7 +206,7 @@ def test_a_record_keeps_the_context_in_which_it_was_created(
     assert [linked(span) for span in spans.get_finished_spans()] == [[created[1]]] * 2
 
 
-def test_without_a_listener_the_methods_are_as_they_were(node: Served) -> None:
+def test_without_a_tracer_provider_send_is_not_wrapped(node: Served) -> None:
     """OpenTelemetry is imported here, and nobody has set it up."""
     with sync.Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         assert "send" not in vars(producer)

@@ -58,7 +58,7 @@ def committed(broker: Served | Broker, topic: str) -> list[bytes | None]:
     return asyncio.run(read())
 
 
-def test_an_abort_drops_what_waits_for_its_topic(broker: Served) -> None:
+def test_an_abort_drops_records_that_wait_for_metadata(broker: Served) -> None:
     async def main() -> None:
         async with Producer(settings(broker, "parked")) as producer:
             await producer.init_transactions()
@@ -113,7 +113,7 @@ def test_many_transactions_in_a_row(broker: Served) -> None:
     assert committed(broker, "row") == [b"%d" % n for n in range(0, 30, 2) for _ in range(3)]
 
 
-def test_transactions_go_on_over_a_restart(broker: Served) -> None:
+def test_transactions_continue_across_a_restart(broker: Served) -> None:
     broker.create_topic("restart")
     with sync.Producer(settings(broker, "restart")) as producer:
         producer.init_transactions()
@@ -201,7 +201,7 @@ def test_closing_aborts(broker: Served) -> None:
     assert committed(broker, "closing") == [b"kept"]
 
 
-def test_what_is_sent_during_the_commit_is_refused(broker: Served) -> None:
+def test_a_send_during_the_commit_is_refused(broker: Served) -> None:
     broker.create_topic("late")
 
     async def main() -> None:
@@ -220,7 +220,7 @@ def test_what_is_sent_during_the_commit_is_refused(broker: Served) -> None:
     assert committed(broker, "late") == [b"kept"]
 
 
-def test_a_commit_that_was_cancelled_leaves_the_producer_of_use(broker: Served) -> None:
+def test_the_producer_is_usable_after_a_cancelled_commit(broker: Served) -> None:
     broker.create_topic("cancelled")
 
     async def main() -> None:
@@ -243,7 +243,7 @@ def test_a_commit_that_was_cancelled_leaves_the_producer_of_use(broker: Served) 
     assert committed(broker, "cancelled") == [b"kept"]
 
 
-def test_a_commit_that_was_not_awaited(broker: Served) -> None:
+def test_the_producer_is_usable_after_a_transaction_block_times_out(broker: Served) -> None:
     """It comes through or not; the producer goes on, and its caller sees that time was up."""
 
     async def work(producer: Producer[Any, Any]) -> None:
@@ -278,7 +278,9 @@ ONE_TRY = {"request.timeout.ms": 2000, "max.block.ms": 1000}
 
 
 @pytest.mark.slow
-def test_an_abort_after_the_commit_came_through_says_so(answers_lost: Broker) -> None:
+def test_an_abort_after_a_timed_out_commit_succeeded_raises_already_committed(
+    answers_lost: Broker,
+) -> None:
     with sync.Producer({**settings(answers_lost, "late"), **ONE_TRY}) as producer:
         producer.init_transactions()
         producer.begin_transaction()
@@ -294,7 +296,9 @@ def test_an_abort_after_the_commit_came_through_says_so(answers_lost: Broker) ->
 
 
 @pytest.mark.slow
-def test_a_block_whose_commit_came_through_ends_well(answers_lost: Broker) -> None:
+def test_a_transaction_block_succeeds_if_only_the_commit_response_was_lost(
+    answers_lost: Broker,
+) -> None:
     options = {**settings(answers_lost, "block"), **ONE_TRY}
 
     async def main() -> None:
@@ -340,7 +344,7 @@ def test_a_cancelled_commit_that_succeeded_is_reported(answers_lost: Broker) -> 
     assert committed(answers_lost, "t") == [b"once"]
 
 
-def test_a_block_whose_commit_did_not_come_through_is_aborted(answers_lost: Broker) -> None:
+def test_a_transaction_block_whose_commit_failed_is_aborted(answers_lost: Broker) -> None:
     with sync.Producer({**settings(answers_lost, "undone"), **ONE_TRY}) as producer:
         producer.init_transactions()
         answers_lost.faults.fail("EndTxn", ErrorCode.UNKNOWN_SERVER_ERROR)

@@ -26,7 +26,7 @@ def record(*fields, name="Order"):
     return json.dumps({"type": "record", "name": name, "fields": fields}, ensure_ascii=False)
 
 
-def test_the_guide_runs(cli, schema_registry, fresh_kafka, monkeypatch):
+def test_the_guides_commands_run(cli, schema_registry, fresh_kafka, monkeypatch):
     monkeypatch.setenv("BARNABAS_BOOTSTRAP", fresh_kafka.bootstrap_servers)
     page = (REPOSITORY / "docs/schemas.md").read_text()
     session = page.split("```console\n")[1].split("```")[0]
@@ -73,7 +73,7 @@ def test_a_file_is_read_however_it_was_saved(cli, admin, encoding):
 
 
 @pytest.mark.processes
-def test_the_type_is_recognised_or_asked_for(cli, admin):
+def test_the_schema_type_is_detected_or_must_be_given(cli, admin):
     texts = {"PROTOBUF": '// x\nsyntax = "proto3"; message M {}', "JSON": '{"type": "object"}'}
     for kind, text in texts.items():
         assert cli("schemas", "register", kind, "-", stdin=text).code == 0
@@ -159,7 +159,7 @@ def test_an_import_with_a_conflict_changes_nothing(cli, admin):
         assert cli("schemas", "import", "-", stdin=text).code == 2
 
 
-def test_an_import_tells_a_space_in_a_string_from_layout(cli, admin):
+def test_an_import_ignores_whitespace_in_a_schema_except_inside_strings(cli, admin):
     admin.add("a", Content(schema=record(NOTE)))
     exported = cli("schemas", "export").out
     spaced = exported.replace('\\"fields\\":', '\\"fields\\" : ')
@@ -207,7 +207,7 @@ def test_a_config_file_reaches_every_command(cli, guarded, fresh_kafka, monkeypa
     assert cli("topics", "list").err == ""
 
 
-def test_a_login_stays_with_its_registry(guarded):
+def test_credentials_are_not_sent_to_another_registry(guarded):
     elsewhere = guarded | {"schema.registry.url": "http://127.0.0.1:1"}
     with pytest.raises(RegistryError, match="status 401"):
         registry_of(elsewhere, guarded["schema.registry.url"]).names()
@@ -223,7 +223,9 @@ def test_converters_use_the_workers_registry(guarded, caplog):
 
 @pytest.mark.slow
 @pytest.mark.processes
-def test_the_console_shows_sets_and_produces(guarded, fresh_kafka):
+def test_the_console_shows_subjects_sets_compatibility_and_produces_with_a_schema(
+    guarded, fresh_kafka
+):
     registry = registry_of(guarded)
     registry.add("t-value", Content(schema=record(ID, NOTE)))
     fresh_kafka.create_topic("t")

@@ -61,7 +61,7 @@ def trip():
     ],
     ids=range(11),
 )
-def test_avro(trip, kind, kept, refused):
+def test_json_round_trips_through_avro_or_is_refused(trip, kind, kept, refused):
     there_and_back = trip(record(kind))
     for text in kept:
         assert there_and_back(f'{{"v":{text}}}') == f'{{"v":{text}}}'
@@ -117,7 +117,7 @@ def test_an_avro_duration_is_given_as_its_bytes(trip):
     assert trip(record(DURATION))('{"v":"AAAAAAIAAAADAAAA"}') == '{"v":"P2DT0.003S"}'
 
 
-def test_protobuf(trip):
+def test_json_round_trips_through_protobuf_or_is_refused(trip):
     there_and_back = trip(PROTO, "PROTOBUF", "M")
     value = {"big_one": 2**53 + 1, "f": 0.1, "b": "/wA=", "m": {"1": 0.5}, "yes": True, "r": [1]}
     value |= {"at": "2026-01-02T03:04:05.000000007Z", "s": {"n": 1.5}, "e": "B"}
@@ -140,7 +140,7 @@ def test_protobuf(trip):
             there_and_back(f"{{{text}}}")
 
 
-def test_json_schema(trip):
+def test_json_round_trips_through_json_schema_or_is_refused(trip):
     schema = {"type": "object", "properties": {"n": {"type": "number"}, "s": {"type": "string"}}}
     exact = '{"n":0.12345678901234567891,"s":"1"}'
     assert trip(schema, "JSON")(exact) == exact

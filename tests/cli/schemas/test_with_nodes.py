@@ -40,7 +40,9 @@ def test_the_console_and_the_admins_file_find_the_registry(cli, tmp_path, monkey
             node.communicate()
 
 
-def test_the_console_is_not_led_to_another_registry(schema_registry, tmp_path, monkeypatch):
+def test_the_console_does_not_use_another_registry_that_holds_the_nodes_registry_port(
+    schema_registry, tmp_path, monkeypatch
+):
     monkeypatch.delenv("BARNABAS_SCHEMA_REGISTRY", raising=False)
     arguments = [*PROGRAM, "start", "--data", tmp_path / "data", "--port", "0"]
     arguments += ["--registry-port", str(schema_registry.port), "--console-port", "0"]

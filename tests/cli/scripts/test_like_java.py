@@ -80,7 +80,9 @@ def told(story: str, tool, directory: Path, closed_port: int) -> list[Result]:
 
 
 @pytest.mark.parametrize("name", STORIES)
-def test_a_story_reads_the_same(name: str, tmp_path: Path, free_port: int) -> None:
+def test_command_sequences_give_javas_output_and_exit_codes(
+    name: str, tmp_path: Path, free_port: int
+) -> None:
     lines = STORIES[name].strip().split("\n")
     ours = told(STORIES[name], script, tmp_path / "ours", free_port)
     theirs = told(STORIES[name], java, tmp_path / "java", free_port)
@@ -91,7 +93,7 @@ def test_a_story_reads_the_same(name: str, tmp_path: Path, free_port: int) -> No
     assert not differences, "\n".join(differences)
 
 
-def test_groups_with_members_read_the_same() -> None:
+def test_groups_with_members_give_javas_output() -> None:
     with Broker(FAST) as broker, ExitStack() as members:
         address = broker.bootstrap_servers
         broker.create_topic("t", partitions=1)
@@ -113,7 +115,7 @@ def test_groups_with_members_read_the_same() -> None:
             assert comparable(line, script(line)) == comparable(line, java(line)), line
 
 
-def test_a_cluster_with_a_stopped_broker_reads_the_same() -> None:
+def test_a_cluster_with_a_stopped_broker_gives_javas_output() -> None:
     with Cluster(3) as cluster:
         server = f"--bootstrap-server {cluster.node(1).bootstrap_servers}"
         topics = f"kafka-topics {server}"

@@ -107,7 +107,7 @@ def test_old_spellings_and_abbreviations(address: str) -> None:
 
 
 @pytest.mark.interop
-def test_zookeeper_leads_to_the_brokers(zookeeper_connect: str) -> None:
+def test_scripts_find_the_brokers_through_zookeeper(zookeeper_connect: str) -> None:
     assert script(f"cub zk-ready {zookeeper_connect} 60").code == 0
     assert script(f"cub kafka-ready -z {zookeeper_connect} 1 1").code == 1
     with Broker({"zookeeper.connect": zookeeper_connect}):

@@ -103,7 +103,7 @@ def test_the_cluster_and_configs(found: Found) -> None:
     assert set(configs["refused"].values()) == {"INVALID_CONFIG", "UNKNOWN_TOPIC_OR_PARTITION"}
 
 
-def test_asyncio_calls_run_side_by_side_and_what_passes_is_repeated() -> None:
+def test_asyncio_calls_run_concurrently_and_retry_transient_errors() -> None:
     async def main(broker: Broker) -> None:
         async with Admin(bootstrap_servers=broker.bootstrap_servers, retry_backoff_ms=1) as admin:
             await asyncio.gather(*(admin.create_topics([NewTopic(f"t{n}", 1)]) for n in range(5)))

@@ -31,7 +31,9 @@ def found(
 
 
 @pytest.mark.parametrize("part", PARTS)
-def test_ours_and_apache_kafka_are_found_alike(found: tuple[Found, Found], part: str) -> None:
+def test_results_from_barnabas_and_apache_kafka_are_equal(
+    found: tuple[Found, Found], part: str
+) -> None:
     ours, theirs = found
     assert tuple(ours) == PARTS == tuple(theirs)
     different = {

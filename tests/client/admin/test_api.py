@@ -48,7 +48,7 @@ def test_every_call_documents_its_errors_and_takes_a_timeout() -> None:
         assert "Raises" in (inspect.getdoc(getattr(Admin, name)) or ""), name
 
 
-def test_all_that_a_call_takes_or_returns_can_be_imported_from_one_place() -> None:
+def test_all_exports_of_barnabas_admin_can_be_imported() -> None:
     for name in barnabas.admin.__all__:
         assert getattr(barnabas.admin, name) is not None
     assert barnabas.AdminError is barnabas.admin.AdminError
@@ -75,7 +75,7 @@ def test_an_unknown_setting_is_refused_with_the_nearest_name() -> None:
         Admin(retries=-1)
 
 
-def test_the_page_names_every_setting() -> None:
+def test_the_docs_list_every_setting() -> None:
     page = (REPOSITORY / "docs" / "admin.md").read_text(encoding="utf-8")
     assert [name for name in ADMIN if name not in page] == []
 
@@ -92,7 +92,7 @@ def test_an_unreachable_cluster_is_reported_at_once() -> None:
         asyncio.run(main())
 
 
-def test_an_admin_that_is_not_started_or_closed_says_so() -> None:
+def test_an_unstarted_or_closed_admin_raises_an_error() -> None:
     async def main(address: str) -> None:
         admin = Admin(bootstrap_servers=address)
         with pytest.raises(RuntimeError, match="not started"):

@@ -18,18 +18,18 @@ def of(*items: str) -> CallProgress[str, int]:
     return CallProgress(items, COORDINATOR)
 
 
-def test_all_that_is_answered_is_the_outcome_in_the_order_asked() -> None:
+def test_results_are_in_request_order() -> None:
     progress = of("a", "b")
     progress.answered(["a", "b"], {"b": 2, "a": 1})
     assert progress.left == []
     assert list(progress.outcome().items()) == [("a", 1), ("b", 2)]
 
 
-def test_an_item_given_twice_is_asked_for_once() -> None:
+def test_a_duplicate_item_is_requested_once() -> None:
     assert of("a", "b", "a").left == ["a", "b"]
 
 
-def test_what_passes_keeps_an_item_and_what_does_not_ends_it() -> None:
+def test_a_retriable_error_keeps_an_item_pending_and_another_error_fails_it() -> None:
     progress = of("a", "b", "c")
     progress.answered(["a", "b", "c"], {"a": LOADING, "b": REFUSED, "c": 3})
     assert progress.left == ["a"]
@@ -41,7 +41,7 @@ def test_what_passes_keeps_an_item_and_what_does_not_ends_it() -> None:
     assert str(caught.value) == "b: GROUP_AUTHORIZATION_FAILED"
 
 
-def test_an_item_without_an_answer_has_failed() -> None:
+def test_an_item_missing_from_the_response_fails() -> None:
     progress = of("a", "b")
     progress.answered(["a", "b"], {"b": 2})
     with pytest.raises(AdminError, match="a: the response omits a"):
@@ -54,7 +54,7 @@ def test_a_result_for_an_item_that_was_not_requested_is_ignored() -> None:
     assert progress.outcome() == {"a": 1}
 
 
-def test_a_lost_connection_keeps_its_items_and_an_old_node_does_not() -> None:
+def test_a_lost_connection_keeps_items_pending_and_an_unsupported_version_fails_them() -> None:
     progress = of("a", "b")
     progress.failed(["a"], ConnectionLost("gone"))
     progress.failed(["b"], UnsupportedVersion("too old"))
@@ -70,7 +70,7 @@ def test_an_item_that_times_out_fails_with_its_last_error() -> None:
     assert progress.left == []
 
 
-def test_a_topic_that_no_node_knows_is_asked_for_again_a_few_times_only() -> None:
+def test_an_unknown_topic_is_retried_only_a_few_times() -> None:
     progress: CallProgress[str, int] = CallProgress(["t", "u"], LEADER)
     unknown = KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     for _ in range(UNKNOWN_RETRIES):
@@ -83,7 +83,7 @@ def test_a_topic_that_no_node_knows_is_asked_for_again_a_few_times_only() -> Non
     assert progress.failures == {"t": unknown}
 
 
-def test_an_error_names_its_items_as_people_do_and_not_all_of_a_thousand() -> None:
+def test_an_error_names_its_items_readably_and_truncates_a_long_list() -> None:
     assert item_text(("orders", 3)) == "orders-3"
     assert item_text(bytes(16)) == "AAAAAAAAAAAAAAAAAAAAAA"
     many: dict[str, KafkaError | ClientError] = {f"g{n:03}": REFUSED for n in range(1000)}

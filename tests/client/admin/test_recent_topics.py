@@ -67,7 +67,7 @@ def test_each_call_waits_for_a_new_topic(connect, lag, call):
 
 
 @pytest.mark.parametrize("call", ["offsets", "group", "share"])
-def test_another_admin_waits_briefly_with_offsets(connect, lag, call):
+def test_offset_calls_of_another_admin_retry_a_new_topic_briefly(connect, lag, call):
     with connect() as one, connect() as other:
         topic = create(one)
         lag(UNKNOWN_RETRIES)

@@ -190,7 +190,7 @@ def play(
     return truth
 
 
-def test_what_is_the_controllers_business_goes_to_the_controller_after_a_refusal() -> None:
+def test_a_controller_request_is_resent_to_the_controller_after_a_refusal() -> None:
     async def work(admin: Admin, _truth: Truth) -> None:
         assert list(await admin.create_topics([NewTopic("a"), NewTopic("b")])) == ["a", "b"]
 
@@ -198,7 +198,7 @@ def test_what_is_the_controllers_business_goes_to_the_controller_after_a_refusal
     assert asked == [(1, "create", ["a", "b"]), (2, "create", ["a", "b"])]
 
 
-def test_only_the_partition_whose_leader_moved_is_asked_for_again_at_the_new_one() -> None:
+def test_only_the_partition_whose_leader_moved_is_retried_at_the_new_leader() -> None:
     async def work(admin: Admin, truth: Truth) -> None:
         truth.leaders[1] = 2
         wanted = {("t", 0): OffsetSpec.LATEST, ("t", 1): OffsetSpec.LATEST}
@@ -245,7 +245,7 @@ def test_a_coordinator_that_moved_is_looked_up_again() -> None:
     assert all(each[2] == ["g", "h"] for each in asked)
 
 
-def test_an_item_that_the_answer_leaves_out_fails_and_the_others_do_not() -> None:
+def test_only_the_item_missing_from_a_response_fails() -> None:
     async def work(admin: Admin, truth: Truth) -> None:
         truth.controller, truth.silent_about = 1, "b"
         with pytest.raises(AdminError, match="the response omits b") as caught:
@@ -255,7 +255,7 @@ def test_an_item_that_the_answer_leaves_out_fails_and_the_others_do_not() -> Non
     assert len(play(work).asked) == 1
 
 
-def test_a_node_that_never_answers_costs_the_time_out_and_no_more() -> None:
+def test_a_call_to_an_unresponsive_node_fails_exactly_at_the_timeout() -> None:
     async def work(admin: Admin, truth: Truth) -> None:
         clock = admin._calls().cluster.ports.clock
         truth.mute = True
@@ -268,7 +268,7 @@ def test_a_node_that_never_answers_costs_the_time_out_and_no_more() -> None:
     assert play(work).asked == []
 
 
-def test_no_retry_is_made_beyond_their_number() -> None:
+def test_retries_stop_at_the_configured_limit() -> None:
     async def work(admin: Admin, truth: Truth) -> None:
         truth.controller = 9
         with pytest.raises(AdminError, match="a: NOT_CONTROLLER"):
@@ -278,7 +278,7 @@ def test_no_retry_is_made_beyond_their_number() -> None:
     assert len(asked) == 3
 
 
-def test_pages_that_go_round_in_circles_end() -> None:
+def test_pagination_that_makes_no_progress_fails() -> None:
     async def work(admin: Admin, _truth: Truth) -> None:
         with pytest.raises(AdminError, match="paging makes no progress") as caught:
             await admin.describe_topics(["t"])
@@ -288,7 +288,7 @@ def test_pages_that_go_round_in_circles_end() -> None:
     assert asked == [False, True]
 
 
-def test_a_node_without_pages_describes_by_its_metadata() -> None:
+def test_describe_topics_falls_back_to_metadata_on_a_node_without_pagination() -> None:
     async def work(admin: Admin, _truth: Truth) -> None:
         found = (await admin.describe_topics(["t"]))["t"]
         assert (found.id, [each.leader for each in found.partitions]) == (TOPIC_ID, [1, 1])

@@ -58,7 +58,9 @@ def numbers(names: list[TopicPartition]) -> list[int]:
 
 @PROTOCOLS
 @pytest.mark.depends_on_broker
-def test_a_group_goes_on_behind_what_was_processed(node: Served, topic: str, protocol: str) -> None:
+def test_a_group_resumes_after_the_processed_records(
+    node: Served, topic: str, protocol: str
+) -> None:
     send(node, topic, *range(12), partition=0)
     options = settings(node, group_id=topic, group_protocol=protocol)
 
@@ -89,7 +91,9 @@ def test_a_group_goes_on_behind_what_was_processed(node: Served, topic: str, pro
     asyncio.run(main())
 
 
-def test_nobody_commits_what_was_lost_as_another_member(node: Served, topic: str) -> None:
+def test_a_rejoined_member_cannot_commit_records_of_its_lost_assignment(
+    node: Served, topic: str
+) -> None:
     """Put out and back in its group, it still has records that are no longer its own."""
     send(node, topic, 0, partition=0)
 
@@ -117,7 +121,9 @@ def test_nobody_commits_what_was_lost_as_another_member(node: Served, topic: str
 
 @PROTOCOLS
 @pytest.mark.depends_on_broker
-def test_members_share_and_the_listener_hears_it(node: Served, topic: str, protocol: str) -> None:
+def test_members_share_partitions_and_the_rebalance_listener_is_called(
+    node: Served, topic: str, protocol: str
+) -> None:
     options = settings(node, group_id=topic, group_protocol=protocol)
 
     async def main() -> None:
@@ -140,7 +146,7 @@ def test_members_share_and_the_listener_hears_it(node: Served, topic: str, proto
 
 
 @PROTOCOLS
-def test_a_handler_that_blocks_its_loop_keeps_its_partitions_and_is_refused_late(
+def test_a_handler_that_blocks_its_loop_keeps_its_partitions_but_a_late_commit_is_refused(
     node: Served, topic: str, protocol: str
 ) -> None:
     send(node, topic, *range(8))
@@ -235,7 +241,7 @@ def test_offsets_seek_pause_and_time(node: Served, topic: str) -> None:
 
 
 @pytest.mark.depends_on_broker
-def test_a_position_that_is_gone_is_reset(node: Served, topic: str) -> None:
+def test_an_out_of_range_position_is_reset(node: Served, topic: str) -> None:
     send(node, topic, *range(3), partition=0)
 
     async def main() -> None:
@@ -253,7 +259,7 @@ def test_a_position_that_is_gone_is_reset(node: Served, topic: str) -> None:
     asyncio.run(main())
 
 
-def test_a_group_may_begin_so_long_ago(node: Served, topic: str) -> None:
+def test_auto_offset_reset_by_duration_starts_at_that_age(node: Served, topic: str) -> None:
     now, hour = time.time_ns() // 1_000_000, 3_600_000
     with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         for number, age in enumerate((3 * hour, 2 * hour, hour // 2, 0)):
@@ -268,7 +274,7 @@ def test_a_group_may_begin_so_long_ago(node: Served, topic: str) -> None:
     asyncio.run(main())
 
 
-def test_topics_that_there_are_not_are_made_unless_told_otherwise(node: Served, topic: str) -> None:
+def test_missing_topics_are_auto_created_unless_disabled(node: Served, topic: str) -> None:
     async def main() -> None:
         no, yes = f"{topic}-no", f"{topic}-yes"
         async with (
@@ -284,9 +290,7 @@ def test_topics_that_there_are_not_are_made_unless_told_otherwise(node: Served, 
     asyncio.run(main())
 
 
-def test_a_pattern_leaves_internal_topics_out_unless_told_otherwise(
-    node: Served, topic: str
-) -> None:
+def test_a_pattern_excludes_internal_topics_by_default(node: Served, topic: str) -> None:
     pattern = re.compile(f"{re.escape(topic)}|__consumer_offsets")
 
     async def found(**more: Any) -> set[str]:
@@ -300,7 +304,7 @@ def test_a_pattern_leaves_internal_topics_out_unless_told_otherwise(
 
 
 @pytest.mark.depends_on_broker
-def test_a_pattern_finds_topics_that_come_later(node: Served, topic: str) -> None:
+def test_a_pattern_finds_topics_created_later(node: Served, topic: str) -> None:
     first, second = f"{topic}-one", f"{topic}-two"
     node.create_topic(first)
 
@@ -333,7 +337,9 @@ def test_batches_are_columns(node: Served, topic: str) -> None:
 
 
 @PROTOCOLS
-def test_the_blocking_face(node: Served, topic: str, protocol: str) -> None:
+def test_the_blocking_consumer_reads_commits_and_calls_its_listener(
+    node: Served, topic: str, protocol: str
+) -> None:
     send(node, topic, *range(9), partition=0)
     options = settings(node, group_id=topic, group_protocol=protocol)
     heard: list[str] = []
@@ -367,7 +373,7 @@ def test_the_blocking_face(node: Served, topic: str, protocol: str) -> None:
         consumer.get_many()
 
 
-def test_what_ends_the_membership_is_raised_by_every_call(node: Served, topic: str) -> None:
+def test_a_fatal_membership_error_is_raised_by_every_call(node: Served, topic: str) -> None:
     options = settings(node, group_id=topic)
 
     async def main() -> None:
@@ -381,7 +387,7 @@ def test_what_ends_the_membership_is_raised_by_every_call(node: Served, topic: s
     asyncio.run(main())
 
 
-def test_settings_that_there_are_not(node: Served) -> None:
+def test_unknown_and_invalid_settings_are_refused(node: Served) -> None:
     with pytest.raises(ValueError, match=r"did you mean 'group.id'"):
         Consumer({"group.idd": "x"})
     with pytest.raises(ValueError, match=r"did you mean 'group_id'"):
@@ -399,7 +405,7 @@ def test_settings_that_there_are_not(node: Served) -> None:
     asyncio.run(main())
 
 
-def test_a_topic_that_comes_later_is_looked_for(
+def test_a_topic_created_after_the_subscription_is_read(
     node: Served, caplog: pytest.LogCaptureFixture
 ) -> None:
     name = "comes-later"
@@ -416,7 +422,7 @@ def test_a_topic_that_comes_later_is_looked_for(
 
 
 @pytest.mark.depends_on_broker
-def test_read_committed_shows_what_is_committed_and_nothing_else(node: Served, topic: str) -> None:
+def test_read_committed_returns_only_committed_records(node: Served, topic: str) -> None:
     with Producer(bootstrap_servers=node.bootstrap_servers, transactional_id=topic) as producer:
         producer.init_transactions()
         for value in range(4):

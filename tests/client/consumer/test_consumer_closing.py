@@ -91,7 +91,7 @@ def test_loops_end_when_another_task_stops_the_consumer(node: Served) -> None:
         asyncio.run(main(how))
 
 
-def test_the_event_at_hand_in_a_rebalance_is_committed_at_the_end(node: Served) -> None:
+def test_the_current_event_during_a_rebalance_is_committed_on_close(node: Served) -> None:
     node.create_topic("at-hand", 2)
     send(node, "at-hand", 1, 2, partition=0)
     send(node, "at-hand", 1, 2, partition=1)
@@ -112,7 +112,7 @@ def test_the_event_at_hand_in_a_rebalance_is_committed_at_the_end(node: Served) 
     asyncio.run(main())
 
 
-def test_a_consumer_that_nobody_waited_for_leaves_nothing(node: Served) -> None:
+def test_a_cancelled_consumer_start_leaks_no_threads(node: Served) -> None:
     async def main() -> None:
         for pause in (0, 0.001, 0.003, 0.01, 0.02):
             consumer = Consumer(**settings(node))
@@ -132,7 +132,7 @@ def threads_of_clients() -> set[threading.Thread]:
 
 @PROTOCOLS
 @pytest.mark.parametrize("at_work", [True, False], ids=["at work", "waiting"])
-def test_a_loop_that_is_cancelled_leaves_its_group_and_the_event_at_hand(
+def test_a_cancelled_loop_leaves_its_group_and_does_not_commit_an_unfinished_event(
     node: Served, protocol: str, at_work: bool
 ) -> None:
     topic = f"cancelled-loop-{protocol}-{at_work}"
@@ -166,7 +166,7 @@ def test_a_loop_that_is_cancelled_leaves_its_group_and_the_event_at_hand(
     asyncio.run(main())
 
 
-def test_an_admin_that_is_cancelled_in_a_call_leaves_nothing(node: Served) -> None:
+def test_an_admin_cancelled_during_a_call_is_closed_without_leaks(node: Served) -> None:
     proxy = LyingProxy(node.port, noise=at("ListGroups", lambda _: []))
 
     async def ask(admin: Admin) -> None:

@@ -38,7 +38,7 @@ def test_assign_takes_start_offsets_and_lag_follows_the_position(node, topic):
             consumer.assign([(topic, 4)])
 
 
-def test_a_pause_keeps_what_was_fetched(node, topic):
+def test_a_pause_keeps_the_fetched_records(node, topic):
     for first in (0, 3):
         send(node, topic, *range(first, first + 3), partition=0)
     with (
@@ -68,7 +68,7 @@ def test_paused_partitions_above_the_memory_limit_are_fetched_again(node, topic)
 
 
 @PROTOCOLS
-def test_unsubscribe_leaves_the_group_and_the_consumer_can_go_on(node, topic, protocol):
+def test_unsubscribe_leaves_the_group_and_the_consumer_stays_usable(node, topic, protocol):
     send(node, topic, 0, 1, partition=0)
     with Consumer(topic, **settings(node, group_id=topic, group_protocol=protocol)) as consumer:
         assert offsets(consumer, 1) == [(0, 0)]

@@ -21,7 +21,7 @@ SECONDS = 30
 """Much less than what a call may take that waits for what never comes (default.api.timeout.ms)."""
 
 
-def test_records_side_by_side_go_on_behind_what_retention_took(node: Served) -> None:
+def test_concurrent_processing_resumes_after_records_deleted_by_retention(node: Served) -> None:
     """What was fetched before is handled all the same."""
     node.create_topic("retained")
     sent, kept = 3_000, 2_500
@@ -76,7 +76,7 @@ def test_a_deleted_topic_does_not_hold_up_the_commits_of_others(node: Served) ->
     asyncio.run(main())
 
 
-def test_what_an_election_lost_is_read_as_it_is_now(tmp_path: Path) -> None:
+def test_a_log_truncated_by_an_election_is_reread_from_the_divergence(tmp_path: Path) -> None:
     """An older copy of the log becomes the leader's, and is written on (KIP-320)."""
     now, before = tmp_path / "now", tmp_path / "before"
     broker = Broker(directory=now)

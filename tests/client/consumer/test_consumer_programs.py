@@ -38,7 +38,7 @@ def run(node: Served, topic: str, body: str, records: int = 10) -> list[str]:
     return done.stdout.splitlines()
 
 
-def test_a_forked_process_gets_nothing_of_its_parents_consumer(node: Served) -> None:
+def test_a_forked_process_cannot_use_its_parents_consumer(node: Served) -> None:
     body = """
     def refused(call):
         try:
@@ -64,7 +64,7 @@ def test_a_forked_process_gets_nothing_of_its_parents_consumer(node: Served) -> 
     assert run(node, "forked", body) == ["0", "1 2 3 4 5 6 7 8 9"]
 
 
-def test_ctrl_c_in_a_loop_leaves_the_event_at_hand_to_the_next_consumer(node: Served) -> None:
+def test_ctrl_c_in_a_loop_leaves_the_current_event_to_the_next_consumer(node: Served) -> None:
     body = """
     def interrupt_when_all_is_committed(consumer):
         # The last one counts once the loop has asked for another: then it waits.
@@ -93,7 +93,7 @@ def test_ctrl_c_in_a_loop_leaves_the_event_at_hand_to_the_next_consumer(node: Se
     assert run(node, "interrupted", body) == ["in the loop", "waiting 5 6 7 8 9"]
 
 
-def test_ctrl_c_beside_handlers_commits_what_they_have_done(node: Served) -> None:
+def test_ctrl_c_during_process_commits_the_handled_records(node: Served) -> None:
     body = """
     done = []
 

@@ -63,7 +63,7 @@ def test_automatic_commits_stay_in_front_of_the_slowest_thread(
     assert committed(node, topic) == 4
 
 
-def test_a_commit_and_a_seek_speak_for_their_own_thread(
+def test_a_commit_and_a_seek_affect_only_their_own_threads_events(
     node: Served, topic: str, other: ThreadPoolExecutor
 ) -> None:
     with member(node, topic, enable_auto_commit=False) as consumer:
@@ -76,7 +76,7 @@ def test_a_commit_and_a_seek_speak_for_their_own_thread(
         assert committed(node, topic) == 6
 
 
-def test_what_a_thread_had_when_it_ended_is_not_committed(
+def test_events_held_by_a_thread_that_ended_are_not_committed(
     node: Served, topic: str, other: ThreadPoolExecutor, caplog: pytest.LogCaptureFixture
 ) -> None:
     with member(node, topic) as consumer:
@@ -98,7 +98,7 @@ def test_the_event_in_another_threads_loop_is_not_committed(
     assert committed(node, topic) == 1
 
 
-def test_the_event_of_a_loop_whose_thread_has_ended_comes_again(
+def test_the_event_of_a_loop_whose_thread_has_ended_is_redelivered(
     node: Served, topic: str, other: ThreadPoolExecutor
 ) -> None:
     with member(node, topic) as consumer:
@@ -108,7 +108,7 @@ def test_the_event_of_a_loop_whose_thread_has_ended_comes_again(
         assert next(iter(consumer)).offset == 1
 
 
-def test_the_event_of_a_loop_that_ended_in_a_pause_comes_again(
+def test_the_event_of_a_loop_that_ended_in_a_pause_is_redelivered(
     node: Served, topic: str, other: ThreadPoolExecutor
 ) -> None:
     with member(node, topic) as consumer:
@@ -134,7 +134,7 @@ def test_a_rebalance_waits_for_every_thread(
             eventually(lambda: committed(node, topic) == 2)
 
 
-def test_a_thread_that_was_too_slow_is_told_whatever_the_others_do(
+def test_a_thread_that_misses_the_revoke_timeout_gets_commit_refused(
     node: Served, topic: str, other: ThreadPoolExecutor
 ) -> None:
     eager = {"partition_assignment_strategy": "range", "revoke_timeout_ms": 100}

@@ -13,7 +13,7 @@ from barnabas.host import open_ports
 from barnabas.testing import Broker
 
 
-def test_two_that_look_for_it_at_once_share_one_connection() -> None:
+def test_concurrent_coordinator_lookups_share_one_connection() -> None:
     async def main(host: str, port: int) -> None:
         ports = open_ports(asyncio.get_running_loop())
         async with Cluster(ports, [(host, port)]) as cluster:
@@ -29,7 +29,7 @@ def test_two_that_look_for_it_at_once_share_one_connection() -> None:
         asyncio.run(main(host, int(port)))
 
 
-def test_a_connection_that_is_not_waited_for_any_more_is_closed() -> None:
+def test_a_cancelled_coordinator_lookup_closes_its_connection() -> None:
     async def main() -> None:
         asked, gone = asyncio.Event(), asyncio.Event()
 

@@ -70,7 +70,7 @@ async def with_one_ready(cluster: Cluster, node: FakeNode) -> Engine:
     return engine
 
 
-def test_changes_that_come_before_their_partitions_are_not_overtaken() -> None:
+def test_a_revocation_or_loss_signalled_before_the_assignment_still_applies() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         engine = engine_of(cluster, node)
         await engine.open()
@@ -109,7 +109,7 @@ def test_a_closing_consumer_is_assigned_nothing_more() -> None:
     play(work, partitions=2)
 
 
-def test_a_beginning_that_failed_is_tried_again() -> None:
+def test_a_failed_start_offset_lookup_is_retried() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         await fill(cluster, 0)
         engine = engine_of(cluster, node)
@@ -129,7 +129,7 @@ def test_a_beginning_that_failed_is_tried_again() -> None:
 
 
 @pytest.mark.slow
-def test_a_seek_of_the_listener_is_not_fetched_twice() -> None:
+def test_a_seek_in_the_rebalance_listener_does_not_duplicate_records() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         async def listener(_what: str, _partitions: list[TopicPartition]) -> None:
             await engine.seek({P0: 0})
@@ -147,7 +147,7 @@ def test_a_seek_of_the_listener_is_not_fetched_twice() -> None:
     play(work, partitions=2)
 
 
-def test_what_was_fetched_is_handed_out_before_a_reset() -> None:
+def test_fetched_records_are_returned_before_an_offset_reset() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         await fill(cluster, 0)
         node.faults.extend([serve, refuse(ErrorCode.OFFSET_OUT_OF_RANGE)])
@@ -186,7 +186,7 @@ def test_unread_errors_do_not_pile_up() -> None:
 
 @pytest.mark.parametrize("asked", [True, False])
 @pytest.mark.slow
-def test_the_next_request_waits_until_the_application_has_what_little_came(asked: bool) -> None:
+def test_the_fetch_after_a_small_response_waits_for_the_application_or_a_delay(asked: bool) -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         engine = await with_one_ready(cluster, node)
         fetches = node.seen.count("Fetch")

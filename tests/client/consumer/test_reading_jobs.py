@@ -109,7 +109,7 @@ def test_a_timeout_is_extended_only_once_and_only_by_a_coordinator(monkeypatch, 
     ("join_wait_ms", "timeout_ms", "said"),
     [(50, None, "has not given this consumer partitions yet"), (10**9, 1, "Leave timeout_ms out")],
 )
-def test_a_consumer_that_gets_no_partitions_says_so(
+def test_a_consumer_that_gets_no_partitions_logs_it_once(
     monkeypatch, caplog, join_wait_ms, timeout_ms, said
 ):
     monkeypatch.setattr(joining, "JOIN_WAIT_MS", join_wait_ms)
@@ -207,7 +207,7 @@ def is_stable(topic):
     return all(each.transaction_start in (None, -1) for state in states for each in state)
 
 
-def test_a_consumer_reads_on_after_the_end(topic):
+def test_a_consumer_can_continue_after_until_end(topic):
     topic.send(0, 1)
     with topic.consumer() as consumer:
         for _ in consumer.events(until_end=True):
@@ -274,7 +274,7 @@ def test_a_dropped_consumer_commits_and_hands_over(topic, in_a_cycle, caplog):
     assert "earlier consumer" not in caplog.text
 
 
-def test_a_consumer_that_is_kept_is_named(topic, caplog):
+def test_an_earlier_consumer_of_the_group_that_is_still_open_is_logged(topic, caplog):
     topic.send(0)
     with topic.consumer() as first:
         assert numbers(first.events(until_end=True)) == [0]

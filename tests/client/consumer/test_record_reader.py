@@ -66,7 +66,7 @@ def harness() -> Harness:
     return Harness()
 
 
-def test_events_come_in_order_and_count_when_the_next_are_asked_for(harness: Harness) -> None:
+def test_events_are_in_order_and_count_as_processed_at_the_next_call(harness: Harness) -> None:
     harness.give(0, b"a", b"b", b"c")
     harness.give(3, b"d")
     assert harness.offsets(2) == [0, 1]
@@ -77,7 +77,7 @@ def test_events_come_in_order_and_count_when_the_next_are_asked_for(harness: Har
     assert harness.assigned.processed == 4
 
 
-def test_one_by_one(harness: Harness) -> None:
+def test_one_by_one_marks_an_event_processed_when_the_next_is_taken(harness: Harness) -> None:
     harness.give(0, b"a", b"b", b"c")
     events = harness.reader.one_by_one()
     assert next(events).offset == 0
@@ -127,7 +127,7 @@ def test_markers_move_the_position_and_show_nothing(harness: Harness) -> None:
     assert harness.assigned.processed == 2
 
 
-def test_a_seek_forgets_what_was_there(harness: Harness) -> None:
+def test_a_seek_discards_buffered_events(harness: Harness) -> None:
     harness.give(0, b"a", b"b")
     harness.give(2, b"c")
     events = harness.reader.one_by_one()
@@ -140,7 +140,7 @@ def test_a_seek_forgets_what_was_there(harness: Harness) -> None:
 
 
 @pytest.mark.parametrize("how", ["one_by_one", "take"])
-def test_what_was_handed_out_before_a_pause_is_processed_all_the_same(
+def test_an_event_returned_before_a_pause_still_counts_as_processed(
     harness: Harness, how: str
 ) -> None:
     harness.give(0, b"a", b"b")
@@ -202,7 +202,7 @@ class Meanwhile:
     ],
     ids=["revoked", "paused", "sought"],
 )
-def test_what_goes_while_it_is_reached_for_stays_unhanded(
+def test_an_event_invalidated_while_it_is_being_taken_is_not_returned(
     harness: Harness, meanwhile: Callable[[AssignedPartition], object], position: int, how: str
 ) -> None:
     """Else the event would be skipped when it is fetched again from where the core saw the position."""
@@ -228,7 +228,7 @@ def test_damaged_data_is_reported_each_time_until_it_is_skipped(harness: Harness
     assert harness.offsets() == [2]
 
 
-def test_columns(harness: Harness) -> None:
+def test_take_batch_returns_columns_and_splits_a_batch(harness: Harness) -> None:
     harness.give(0, b"a", b"b", b"c")
     part = harness.reader.take_batch(2)
     assert part is not None

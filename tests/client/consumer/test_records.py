@@ -60,7 +60,7 @@ def read(way: type, batch: FetchedBatch) -> Batch:
     return found
 
 
-def test_a_batch_is_lists(way: type) -> None:
+def test_a_batch_exposes_its_fields_as_lists(way: type) -> None:
     batch = read(way, fetched())
     assert len(batch) == COUNT
     assert batch.offsets == list(range(1_000, 1_000 + COUNT))
@@ -82,7 +82,7 @@ def test_a_position_inside_a_batch_gets_the_rest(way: type) -> None:
 
 
 @pytest.mark.parametrize("nulls", [True, False])
-def test_buffers_hold_what_the_lists_hold(way: type, nulls: bool) -> None:
+def test_buffers_and_lists_hold_the_same_data(way: type, nulls: bool) -> None:
     batch = read(way, fetched(nulls=nulls)).cut(5, COUNT - 5)
     offsets, timestamps, keys, values = batch.buffers()
     assert memoryview(offsets).tolist() == batch.offsets
@@ -92,7 +92,7 @@ def test_buffers_hold_what_the_lists_hold(way: type, nulls: bool) -> None:
     assert strings(values) == batch.values
 
 
-def test_buffers_can_be_sent_on(way: type) -> None:
+def test_buffers_can_be_produced_again(way: type) -> None:
     batch = read(way, fetched())
     _, timestamps, keys, values = batch.buffers()
     (rows,) = ColumnRows(values, keys, timestamps, None, 1 << 20).parts()
@@ -100,7 +100,7 @@ def test_buffers_can_be_sent_on(way: type) -> None:
     assert (sent.keys, sent.values, sent.timestamps) == (batch.keys, batch.values, batch.timestamps)
 
 
-def test_a_table_of_arrow(way: type) -> None:
+def test_a_batch_converts_to_arrow(way: type) -> None:
     batch = read(way, fetched())
     found = batch.to_arrow()
     found.validate(full=True)
@@ -131,7 +131,7 @@ def test_damaged_data_is_an_error_at_once(way: type) -> None:
         read(way, batch._replace(data=bytes(data)))
 
 
-def test_offsets_that_compaction_took_are_missing() -> None:
+def test_offsets_removed_by_compaction_are_missing() -> None:
     header = fetched().header
     assert offsets_of(header, [0, 2, 5]) == [1_000, 1_002, 1_005]
     assert offsets_of(header, [0, 1, 2]) == range(1_000, 1_003)

@@ -42,7 +42,7 @@ def test_unfinished_records_are_committed_only_explicitly() -> None:
     assert offsets(subscriptions.to_commit(processed_only=False)) == {A: 9, B: 7}
 
 
-def test_what_is_committed_is_not_committed_again_and_never_goes_back() -> None:
+def test_a_committed_offset_is_not_committed_again_and_never_decreases() -> None:
     subscriptions = begun(5, 7)
     give(subscriptions.held[A], 9)
     subscriptions.committed(subscriptions.to_commit(processed_only=False))
@@ -51,7 +51,7 @@ def test_what_is_committed_is_not_committed_again_and_never_goes_back() -> None:
     assert subscriptions.to_commit(processed_only=True) == {}
 
 
-def test_what_is_done_behind_an_offset_is_committed_with_it_once() -> None:
+def test_completed_ranges_are_committed_once_with_their_offset() -> None:
     subscriptions = begun(5, 7)
     subscriptions.committed(subscriptions.to_commit(processed_only=True))
     assigned = subscriptions.held[A]
@@ -82,7 +82,7 @@ def test_a_partition_without_a_position_is_not_committed() -> None:
     assert subscriptions.to_commit(processed_only=True) == {}
 
 
-def test_a_closing_partition_hands_out_nothing_and_takes_commits() -> None:
+def test_a_closing_partition_returns_no_records_and_accepts_commits() -> None:
     subscriptions = begun(5, 7)
     give(subscriptions.held[A], 6)
     (assigned,) = subscriptions.close([A])
@@ -93,7 +93,7 @@ def test_a_closing_partition_hands_out_nothing_and_takes_commits() -> None:
     assert subscriptions.checked({A: OffsetAndMetadata(6)})
 
 
-def test_commits_for_what_is_gone_are_refused() -> None:
+def test_commits_for_unassigned_partitions_are_refused() -> None:
     subscriptions = begun(5, 7)
     subscriptions.close([A])
     subscriptions.end([A])
@@ -114,7 +114,7 @@ def test_a_partition_lost_with_unfinished_records_is_reported_once() -> None:
     subscriptions.refuse_late()
 
 
-def test_a_partition_that_comes_back_is_another_lease() -> None:
+def test_a_reassigned_partition_gets_a_new_lease() -> None:
     subscriptions = begun(5, 7)
     old = subscriptions.held[A]
     give(old, 99)
@@ -127,7 +127,7 @@ def test_a_partition_that_comes_back_is_another_lease() -> None:
     assert offsets(subscriptions.to_commit(processed_only=True)) == {B: 7}
 
 
-def test_no_commit_passes_what_a_thread_holds() -> None:
+def test_no_commit_passes_a_record_that_a_thread_holds() -> None:
     (assigned,) = SubscriptionState().begin([("t", 0)])
     assigned.move(0)
     for holder, end in (("quick", 2), ("slow", 4), ("dying", 6), ("quick", 8)):
@@ -168,7 +168,7 @@ def test_ctrl_c_while_a_loop_is_ended_counts_nothing_as_handed_out(
 
 
 @pytest.mark.slow
-def test_a_pause_from_another_thread_knows_exactly_what_has_passed() -> None:
+def test_a_pause_from_another_thread_neither_skips_nor_repeats_events() -> None:
     """Else an event would be skipped, or come twice, when the rest is fetched again."""
     (assigned,) = SubscriptionState(Lock()).begin([A])
     assigned.move(0)

@@ -62,7 +62,7 @@ def test_records_come_in_order_and_move_the_position() -> None:
     assert fetch.high_watermark(T0) == 99
 
 
-def test_a_partition_is_asked_for_again_when_all_was_handed_out() -> None:
+def test_a_partition_is_fetched_again_once_its_records_are_consumed() -> None:
     fetch = core()
     assert fetch.wanted(0) == [(T0, 0)]
     give(fetch, batch(0, b"a"))
@@ -77,7 +77,7 @@ def test_records_before_the_position_are_left_out() -> None:
     assert values(fetch) == [b"c", b"d"]
 
 
-def test_an_answer_for_another_offset_is_ignored() -> None:
+def test_a_response_for_another_offset_is_ignored() -> None:
     fetch = core(5)
     give(fetch, batch(0, b"a"), at=0)
     fetch.assign({("u", 0): 0})
@@ -112,7 +112,7 @@ def test_compressed_batches_and_append_time() -> None:
 # -- transactions --
 
 
-def test_control_batches_are_never_handed_out_but_count() -> None:
+def test_control_batches_are_hidden_but_advance_the_position() -> None:
     fetch = core()
     give(fetch, batch(0, b"a", producer=7, txn=True), marker(1, 7, commit=False))
     assert values(fetch) == [b"a"]
@@ -162,7 +162,7 @@ def test_read_uncommitted_shows_everything() -> None:
 # -- failures --
 
 
-def test_a_retriable_error_pauses_the_partition_and_asks_for_metadata() -> None:
+def test_a_retriable_error_pauses_the_partition_and_requests_metadata() -> None:
     fetch = core()
     error = PartitionData(error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER)
     fetch.received(T0, 0, error, 1000)
@@ -231,7 +231,7 @@ def sent_to(fetch: FetchCore, replica: int, now: int = 0) -> None:
     fetch.received(T0, 0, PartitionData(preferred_read_replica=replica), now)
 
 
-def test_a_new_leader_that_an_answer_names_is_asked_at_once() -> None:
+def test_a_new_leader_named_in_a_response_is_fetched_from_at_once() -> None:
     fetch = core()
     refused(fetch, ErrorCode.NOT_LEADER_OR_FOLLOWER, moved=True)
     assert fetch.wanted(0) == [(T0, 0)]
@@ -249,7 +249,7 @@ def test_repeated_leader_redirects_back_off() -> None:
     assert fetch.wanted(1_000) == [(T0, 0)]
 
 
-def test_the_replica_that_the_leader_names_is_read_for_a_while() -> None:
+def test_the_preferred_read_replica_is_used_until_it_expires() -> None:
     fetch = FetchCore(FetchConfig(client_rack="b", replica_max_age_ms=1_000))
     fetch.assign({T0: 0})
     assert fetch.replica(T0, 0) == -1
@@ -260,7 +260,7 @@ def test_the_replica_that_the_leader_names_is_read_for_a_while() -> None:
     assert fetch.replica(("other", 0), 0) == -1
 
 
-def test_a_replica_that_is_behind_sends_back_to_the_leader() -> None:
+def test_offset_out_of_range_at_a_follower_falls_back_to_the_leader() -> None:
     fetch = FetchCore(FetchConfig(reset_out_of_range=True))
     fetch.assign({T0: 0})
     sent_to(fetch, 2)
@@ -289,14 +289,14 @@ def test_a_truncated_log_is_reported(reset: bool) -> None:
 
 
 @pytest.mark.parametrize("moved", [False, True])
-def test_a_replica_that_refuses_is_left(moved: bool) -> None:
+def test_an_error_from_a_follower_falls_back_to_the_leader(moved: bool) -> None:
     fetch = core()
     sent_to(fetch, 2)
     refused(fetch, ErrorCode.NOT_LEADER_OR_FOLLOWER, moved=moved)
     assert fetch.replica(T0, 0) == -1
 
 
-def test_a_replica_that_does_not_answer_is_left() -> None:
+def test_an_unresponsive_follower_falls_back_to_the_leader() -> None:
     fetch = core()
     sent_to(fetch, 2)
     fetch.postpone([T0], 500)
@@ -315,7 +315,7 @@ def test_a_replica_that_does_not_answer_is_left() -> None:
         ({"max.partition.fetch.bytes": 300}, 1, 300),
     ],
 )
-def test_few_partitions_bring_more_each_unless_a_bound_was_given(
+def test_few_partitions_get_a_larger_fetch_size_unless_a_limit_is_set(
     given: dict[str, object], partitions: int, asked: int
 ) -> None:
     fetch = FetchCore(consumer_settings(given, {}).config.fetching())

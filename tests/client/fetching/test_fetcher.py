@@ -133,7 +133,7 @@ async def value(fetcher: Fetcher) -> bytes | None:
             return taken.records[0].value
 
 
-def test_a_leader_that_a_refusal_names_is_found_without_a_pause_or_metadata() -> None:
+def test_a_leader_named_in_an_error_response_is_used_without_backoff_or_metadata() -> None:
     async def work(two: Two, fetcher: Fetcher, _nodes: dict[int, OneOfTwo]) -> None:
         two.leader = 2
         fetcher._cluster.metadata.nodes.pop(2)  # a node that is new to us, too
@@ -189,7 +189,7 @@ def test_a_partition_missing_from_a_response_is_reported_and_fetched_again(
     assert "the response omits some partitions" in told
 
 
-def test_a_reader_over_its_quota_gets_an_empty_answer_and_no_warning(
+def test_a_reader_over_its_quota_gets_an_empty_response_and_no_warning(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     async def work(two: Two, fetcher: Fetcher, _nodes: dict[int, OneOfTwo]) -> None:
@@ -224,7 +224,7 @@ def test_a_partition_at_its_end_does_not_hold_up_others() -> None:
     calm(scenario)
 
 
-def test_large_responses_take_the_memory_of_earlier_ones_for_a_while() -> None:
+def test_large_responses_reuse_buffers_that_are_freed_later() -> None:
     """Each is smaller than the one before, and the last is small: nobody waits for more of it."""
     values = [bytes([size]) * size * 100_000 for size in (8, 6, 4, 2)] + [b"small"]
 
@@ -245,7 +245,7 @@ def test_large_responses_take_the_memory_of_earlier_ones_for_a_while() -> None:
     calm(scenario)
 
 
-def test_a_partition_alone_is_asked_for_all_that_is_shared() -> None:
+def test_a_single_partition_is_fetched_with_all_of_shared_fetch_bytes() -> None:
     async def scenario(s: Session) -> None:
         await s.create("t", 1)
         for _ in range(10):

@@ -18,11 +18,11 @@ def begun() -> FetchSession:
     return session
 
 
-def test_the_first_request_asks_for_a_session_and_names_everything() -> None:
+def test_the_first_request_opens_a_session_and_lists_all_partitions() -> None:
     assert FetchSession().request({A: 5, B: 6}, IDS) == (0, 0, [A, B], [])
 
 
-def test_then_only_changes_are_named() -> None:
+def test_later_requests_list_only_changed_partitions() -> None:
     session = begun()
     assert session.request({A: 0, B: 9, C: 1}, IDS) == (77, 1, [B, C], [])
     session.answered(ErrorCode.NONE, 77)
@@ -51,7 +51,7 @@ def test_a_node_with_a_full_session_cache_gets_full_requests() -> None:
         ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
     ],
 )
-def test_an_error_of_the_session_begins_a_new_one(code: ErrorCode) -> None:
+def test_a_session_error_starts_a_new_session(code: ErrorCode) -> None:
     session = begun()
     session.request({A: 0}, IDS)
     session.answered(code, 0)
@@ -64,7 +64,7 @@ def test_a_lost_connection_resets_the_session() -> None:
     assert session.request({A: 0}, IDS) == (0, 0, [A], [])
 
 
-def test_the_epoch_goes_round_without_touching_what_has_a_meaning() -> None:
+def test_the_session_epoch_wraps_around_to_one() -> None:
     session = begun()
     session._epoch = 0x7FFFFFFF
     assert session.request({A: 0, B: 0}, IDS).epoch == 0x7FFFFFFF

@@ -31,7 +31,7 @@ def test_range_gives_each_topic_in_ranges() -> None:
     }
 
 
-def test_range_asks_only_subscribers_and_skips_what_is_not_there() -> None:
+def test_range_assigns_only_to_subscribers_and_skips_missing_topics() -> None:
     members = {"a": Subscription(("t",)), "b": Subscription(("u", "gone"))}
     assert shares("range", {"t": 2, "u": 1, "nobody": 4}, members) == {
         "a": parts("t", 0, 1),
@@ -72,7 +72,7 @@ def sticky(owned: list[tuple[str, int]], generation: int = 1) -> Subscription:
     return Subscription(T, encode_sticky(owned, generation))
 
 
-def test_sticky_leaves_what_is_even_where_it_is() -> None:
+def test_sticky_keeps_a_balanced_assignment() -> None:
     members = {"a": sticky(parts("t", 1, 3)), "b": sticky(parts("t", 0, 2))}
     assert shares("sticky", {"t": 4}, members) == {"a": parts("t", 1, 3), "b": parts("t", 0, 2)}
 
@@ -89,7 +89,7 @@ def test_sticky_moves_no_more_than_it_must() -> None:
     assert set(found["b"]) < set(parts("t", 3, 4, 5))
 
 
-def test_of_two_claims_the_newer_counts() -> None:
+def test_sticky_gives_a_partition_claimed_twice_to_the_newer_generation() -> None:
     members = {"a": sticky(parts("t", 0), 3), "b": sticky(parts("t", 0, 1), 4)}
     assert shares("sticky", {"t": 2}, members) == {"a": parts("t", 1), "b": parts("t", 0)}
 
@@ -132,7 +132,7 @@ def groups(draw: st.DrawFn) -> dict[str, Subscription]:
 @pytest.mark.parametrize("name", sorted(ASSIGNORS))
 @given(counts=SIZES, members=groups())
 @pytest.mark.slow
-def test_everything_is_owned_once_by_a_subscriber(
+def test_every_partition_is_assigned_to_exactly_one_subscriber(
     name: str, counts: dict[str, int], members: dict[str, Subscription]
 ) -> None:
     found = shares(name, counts, members)
@@ -163,7 +163,7 @@ def test_equal_subscriptions_are_divided_evenly(
 
 
 @given(counts=SIZES, members=groups())
-def test_unequal_subscriptions_leave_no_single_move_that_evens(
+def test_with_unequal_subscriptions_no_single_move_improves_the_balance(
     counts: dict[str, int], members: dict[str, Subscription]
 ) -> None:
     found = shares("sticky", counts, members)

@@ -75,7 +75,7 @@ def test_the_first_join_lists_the_members_protocols() -> None:
     assert send.timeout_ms == 305_000
 
 
-def test_a_member_id_that_is_demanded_is_used_at_once() -> None:
+def test_member_id_required_rejoins_at_once_with_that_id() -> None:
     harness = classic("range")
     join_error(harness, ErrorCode.MEMBER_ID_REQUIRED, "m-1")
     assert harness.sent(JoinGroupRequest)[1].member_id == "m-1"
@@ -89,7 +89,7 @@ def test_an_unknown_member_joins_as_a_new_one() -> None:
 
 
 @pytest.mark.parametrize("code", LOST_COORDINATOR)
-def test_join_at_the_wrong_node_looks_for_the_right_one(code: ErrorCode) -> None:
+def test_join_at_the_wrong_node_rediscovers_the_coordinator(code: ErrorCode) -> None:
     harness = classic("range")
     join_error(harness, code)
     assert harness.effects == [FindCoordinator(100)]
@@ -122,7 +122,7 @@ def test_join_tries_again_after_a_pause(code: ErrorCode) -> None:
         ErrorCode.UNKNOWN_SERVER_ERROR,
     ],
 )
-def test_join_gives_up_where_nothing_helps(code: ErrorCode) -> None:
+def test_a_fatal_join_error_fails_the_member(code: ErrorCode) -> None:
     harness = classic("range")
     join_error(harness, code)
     error = harness.only(Fail).error
@@ -131,7 +131,7 @@ def test_join_gives_up_where_nothing_helps(code: ErrorCode) -> None:
     assert harness(Tick(), after_ms=1_000_000) == []
 
 
-def test_a_lost_connection_is_a_lost_coordinator_with_growing_pauses() -> None:
+def test_a_lost_connection_rediscovers_the_coordinator_with_growing_backoff() -> None:
     harness = classic("range")
     for pause in (100, 200, 400, 800, 1_000, 1_000):
         token, _ = harness.sent(JoinGroupRequest)
@@ -140,13 +140,13 @@ def test_a_lost_connection_is_a_lost_coordinator_with_growing_pauses() -> None:
         harness(CoordinatorFound(), after_ms=pause)
 
 
-def test_a_coordinator_that_cannot_be_had_ends_it() -> None:
+def test_a_refused_coordinator_lookup_fails_the_member() -> None:
     harness = classic("range")
     error = KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     assert harness(CoordinatorRefused(error)) == [Fail(error)]
 
 
-def test_an_answer_to_an_earlier_join_changes_nothing() -> None:
+def test_a_response_to_an_earlier_join_is_ignored() -> None:
     harness = classic("range")
     token, _ = harness.sent(JoinGroupRequest)
     harness.lose_connection(token)
@@ -207,7 +207,7 @@ def test_the_leader_looks_up_everybodys_topics_and_assigns() -> None:
     assert found == {"m": parts(0, 1), "n": parts(2) | {("u", 0)}}
 
 
-def test_a_static_leader_that_is_back_assigns_nothing() -> None:
+def test_a_returning_static_leader_skips_the_assignment() -> None:
     harness = lead(skip=True)
     assert harness.sent(SyncGroupRequest)[1].assignments == []
 
@@ -228,7 +228,7 @@ def test_the_leader_rejoins_when_topics_change(after: dict[str, int], again: boo
     )
 
 
-def test_a_follower_does_not() -> None:
+def test_a_follower_does_not_rejoin_when_topics_change() -> None:
     harness = stable()
     assert harness(Topics({"t": 4}, {})) == []
 
@@ -242,7 +242,7 @@ def test_the_leader_heartbeats_while_it_looks_topics_up() -> None:
 # -- syncing ---------------------------------------------------------------------------------------
 
 
-def test_an_assignment_begins() -> None:
+def test_a_sync_response_assigns_its_partitions() -> None:
     harness = classic("range")
     joined(harness)
     synced(harness, 0, 2)
@@ -260,7 +260,7 @@ def test_sync_in_another_rebalance_joins_again_with_the_same_id() -> None:
 @pytest.mark.parametrize(
     ("code", "member"), [(ErrorCode.UNKNOWN_MEMBER_ID, ""), (ErrorCode.ILLEGAL_GENERATION, "m")]
 )
-def test_sync_in_a_generation_that_is_over(code: ErrorCode, member: str) -> None:
+def test_sync_in_an_old_generation_rejoins(code: ErrorCode, member: str) -> None:
     harness = classic("range")
     joined(harness)
     sync_error(harness, code)
@@ -268,7 +268,7 @@ def test_sync_in_a_generation_that_is_over(code: ErrorCode, member: str) -> None
 
 
 @pytest.mark.parametrize("code", LOST_COORDINATOR)
-def test_sync_at_the_wrong_node(code: ErrorCode) -> None:
+def test_sync_at_the_wrong_node_rediscovers_the_coordinator(code: ErrorCode) -> None:
     harness = classic("range")
     joined(harness)
     sync_error(harness, code)
@@ -283,7 +283,7 @@ def test_sync_at_the_wrong_node(code: ErrorCode) -> None:
         ErrorCode.UNKNOWN_SERVER_ERROR,
     ],
 )
-def test_sync_gives_up_where_nothing_helps(code: ErrorCode) -> None:
+def test_a_fatal_sync_error_fails_the_member(code: ErrorCode) -> None:
     harness = classic("range")
     joined(harness)
     sync_error(harness, code)
@@ -335,7 +335,7 @@ def test_heartbeats_come_at_their_interval_one_at_a_time() -> None:
     harness.sent(HeartbeatRequest)
 
 
-def test_a_rebalance_makes_an_eager_member_give_up_all_first() -> None:
+def test_a_rebalance_makes_an_eager_member_revoke_all_partitions_first() -> None:
     harness = stable(0, 1)
     beat(harness, ErrorCode.REBALANCE_IN_PROGRESS)
     assert harness.effects == [Revoke(parts(0, 1))]
@@ -363,7 +363,7 @@ def test_a_member_that_was_dropped_has_lost_its_partitions(code: ErrorCode, memb
     assert harness.core.commits_as == ("", -1)
 
 
-def test_a_member_that_is_dropped_while_it_gives_up_joins_when_that_is_done() -> None:
+def test_a_member_dropped_during_a_revocation_rejoins_when_it_finishes() -> None:
     harness = stable(0, 1)
     beat(harness, ErrorCode.REBALANCE_IN_PROGRESS)
     beat(harness, ErrorCode.UNKNOWN_MEMBER_ID)
@@ -392,7 +392,7 @@ def test_a_fenced_member_reports_an_error(code: ErrorCode) -> None:
     harness.only(Fail)
 
 
-def test_a_late_answer_of_an_earlier_generation_is_ignored() -> None:
+def test_a_late_response_of_an_earlier_generation_is_ignored() -> None:
     harness = stable(0)
     harness(Tick(), after_ms=3_000)
     token, _ = harness.sent(HeartbeatRequest)
@@ -407,7 +407,7 @@ def test_a_late_answer_of_an_earlier_generation_is_ignored() -> None:
 # -- cooperative members ---------------------------------------------------------------------------
 
 
-def test_a_cooperative_member_keeps_its_partitions_and_says_so() -> None:
+def test_a_cooperative_member_keeps_its_partitions_and_lists_them_in_its_join() -> None:
     harness = stable(0, 1, strategy="cooperative-sticky")
     beat(harness, ErrorCode.REBALANCE_IN_PROGRESS)
     said = decode_subscription(harness.sent(JoinGroupRequest)[1].protocols[0].metadata)
@@ -415,7 +415,7 @@ def test_a_cooperative_member_keeps_its_partitions_and_says_so() -> None:
     assert not harness.has(Revoke)
 
 
-def test_it_gives_up_what_moves_and_joins_again() -> None:
+def test_a_cooperative_member_revokes_moved_partitions_and_rejoins() -> None:
     harness = stable(0, 1, strategy="cooperative-sticky")
     beat(harness, ErrorCode.REBALANCE_IN_PROGRESS)
     joined(harness, 2)
@@ -427,7 +427,7 @@ def test_it_gives_up_what_moves_and_joins_again() -> None:
     assert sorted(said.owned) == sorted(parts(0, 2))
 
 
-def test_it_gives_up_topics_that_it_does_not_want_any_more() -> None:
+def test_a_cooperative_member_revokes_unsubscribed_topics() -> None:
     harness = stable(0, strategy="cooperative-sticky")
     harness(Subscribed(frozenset({"u"})))
     assert harness.effects == [Revoke(parts(0))]
@@ -435,7 +435,7 @@ def test_it_gives_up_topics_that_it_does_not_want_any_more() -> None:
     harness.sent(JoinGroupRequest)
 
 
-def test_losing_the_generation_also_loses_what_was_being_given_up() -> None:
+def test_losing_the_generation_also_loses_partitions_being_revoked() -> None:
     harness = stable(0, 1, strategy="cooperative-sticky")
     beat(harness, ErrorCode.REBALANCE_IN_PROGRESS)
     joined(harness, 2)
@@ -461,7 +461,7 @@ def test_sticky_reports_its_last_assignment_after_revoking_it() -> None:
 # -- commits and the end ---------------------------------------------------------------------------
 
 
-def test_a_refused_commit_is_as_good_as_a_heartbeat() -> None:
+def test_commit_errors_are_handled_like_heartbeat_errors() -> None:
     harness = stable(0)
     assert (
         harness(CommitAnswered(ErrorCode.ILLEGAL_GENERATION, 0)) == []

@@ -84,7 +84,7 @@ def test_the_first_heartbeat_sends_all_fields() -> None:
     assert (request.subscribed_topic_names, request.topic_partitions) == (["t"], [])
 
 
-def test_an_assignment_is_taken_when_its_topics_have_names_and_acknowledged_at_once() -> None:
+def test_an_assignment_is_applied_and_acknowledged_once_its_topic_ids_resolve() -> None:
     harness = begin()
     hear(harness, 3, 0, 1)
     assert Describe(frozenset({"t"}), frozenset({ID})) in harness.effects
@@ -98,13 +98,13 @@ def test_an_assignment_is_taken_when_its_topics_have_names_and_acknowledged_at_o
     assert request.rebalance_timeout_ms == -1
 
 
-def test_an_empty_assignment_counts_too() -> None:
+def test_an_empty_assignment_is_applied() -> None:
     harness = begin()
     hear(harness, 3)
     assert Assign(parts()) in harness.effects
 
 
-def test_what_has_a_name_does_not_wait_for_what_has_none() -> None:
+def test_resolved_topics_are_assigned_without_waiting_for_unresolved_ids() -> None:
     harness = stable(0)
     harness.wait()
     token, _ = harness.sent(Request)
@@ -125,7 +125,7 @@ def test_heartbeats_follow_the_coordinators_interval_and_send_only_changes() -> 
     assert harness(Tick(), after_ms=60_000) == []  # one at a time
 
 
-def test_partitions_are_given_up_before_others_are_taken() -> None:
+def test_partitions_are_revoked_before_others_are_assigned() -> None:
     harness = stable(0, 1)
     harness.wait()
     hear(harness, 3, 1, 2)
@@ -149,7 +149,7 @@ def test_a_new_subscription_is_sent_at_once() -> None:
 
 
 @pytest.mark.parametrize("code", [ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID])
-def test_a_fenced_member_puts_everything_down_and_joins_again(code: ErrorCode) -> None:
+def test_a_fenced_member_loses_its_partitions_and_rejoins(code: ErrorCode) -> None:
     harness = stable(0, 1)
     harness.wait()
     refuse(harness, code)
@@ -160,7 +160,7 @@ def test_a_fenced_member_puts_everything_down_and_joins_again(code: ErrorCode) -
     assert harness.core.commits_as == ("", -1)
 
 
-def test_a_member_that_is_fenced_while_it_gives_up_joins_when_that_is_done() -> None:
+def test_a_member_fenced_during_a_revocation_rejoins_when_it_finishes() -> None:
     harness = stable(0, 1)
     harness.wait()
     hear(harness, 3, 1)
@@ -185,7 +185,7 @@ def test_a_coordinator_that_moved_is_found_and_gets_all_fields(code: ErrorCode) 
     assert request.rebalance_timeout_ms == 300_000
 
 
-def test_a_lost_answer_is_asked_for_with_everything() -> None:
+def test_a_full_heartbeat_follows_a_lost_response() -> None:
     harness = stable(0)
     harness.wait()
     harness.lose_connection(harness.sent(Request)[0])
@@ -197,7 +197,7 @@ def test_a_lost_answer_is_asked_for_with_everything() -> None:
 @pytest.mark.parametrize(
     "code", [ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.TOPIC_AUTHORIZATION_FAILED]
 )
-def test_patience(code: ErrorCode) -> None:
+def test_a_retriable_heartbeat_error_backs_off_and_keeps_the_partitions(code: ErrorCode) -> None:
     harness = stable(0)
     harness.wait()
     refuse(harness, code)
@@ -220,7 +220,7 @@ def test_patience(code: ErrorCode) -> None:
         ErrorCode.GROUP_ID_NOT_FOUND,
     ],
 )
-def test_what_ends_it(code: ErrorCode) -> None:
+def test_a_fatal_heartbeat_error_loses_the_partitions_and_fails_the_member(code: ErrorCode) -> None:
     harness = stable(0, instance="i")
     harness.wait()
     refuse(harness, code)
@@ -229,7 +229,7 @@ def test_what_ends_it(code: ErrorCode) -> None:
     assert harness(Tick(), after_ms=60_000) == []
 
 
-def test_a_commit_may_say_that_the_coordinator_moved() -> None:
+def test_not_coordinator_on_a_commit_rediscovers_the_coordinator() -> None:
     harness = stable(0)
     assert harness(CommitAnswered(ErrorCode.STALE_MEMBER_EPOCH, 3)) == []
     assert harness(CommitAnswered(ErrorCode.NOT_COORDINATOR, 3)) == [FindCoordinator(100)]
@@ -246,7 +246,9 @@ def test_a_commit_carries_the_newest_epoch() -> None:
 @pytest.mark.parametrize(
     ("instance", "stay", "epoch"), [(None, False, -1), ("i", True, -2), ("i", False, -1)]
 )
-def test_leaving(instance: str | None, stay: bool, epoch: int) -> None:
+def test_leaving_sends_a_last_heartbeat_with_the_leave_epoch(
+    instance: str | None, stay: bool, epoch: int
+) -> None:
     harness = stable(0, instance=instance)
     harness(Leave(stay))
     _, request = harness.sent(Request)

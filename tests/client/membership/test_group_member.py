@@ -153,6 +153,6 @@ def test_a_custom_assignor_sends_user_data_both_ways():
 @pytest.mark.parametrize(
     ("given", "message"), [("rang", "is none of"), (Echo, "an instance"), (3, "has no 'name'")]
 )
-def test_what_is_no_assignor_is_refused(given, message):
+def test_an_invalid_assignor_is_refused(given, message):
     with pytest.raises(ValueError, match=message):
         assignor_of(given)

@@ -21,7 +21,7 @@ from barnabas.wire.errors import ProtocolError
 FULL = Subscription(("a", "b"), b"data", (("a", 0), ("a", 2), ("b", 1)), 7, "rack-1")
 
 
-def test_a_subscription_survives_the_way_there_and_back() -> None:
+def test_a_subscription_round_trips() -> None:
     assert decode_subscription(encode_subscription(FULL)) == FULL
 
 
@@ -57,7 +57,7 @@ def test_a_broken_subscription_is_refused(data: bytes) -> None:
         decode_subscription(data)
 
 
-def test_an_assignment_survives_the_way_there_and_back() -> None:
+def test_an_assignment_round_trips() -> None:
     share = frozenset({("a", 0), ("a", 1), ("b", 3)})
     assert decode_assignment(encode_assignment(share)) == share
     assert decode_assignment(encode_assignment([])) == frozenset()

@@ -53,7 +53,7 @@ def test_encoding_round_trips(holes: set[int], position: int) -> None:
     assert set(range(found.frontier, frontier)) <= set(missing)
 
 
-def test_the_bounds_under_which_everything_fits() -> None:
+def test_ranges_within_the_size_limits_are_encoded_completely() -> None:
     every_other = list(range(0, BITS_SPAN, 2))
     assert decode(0, encode(0, every_other, BITS_SPAN)) == CompletedRanges(
         BITS_SPAN, tuple(every_other)
@@ -63,7 +63,7 @@ def test_the_bounds_under_which_everything_fits() -> None:
     assert decode(0, encode(0, far, frontier)) == CompletedRanges(frontier, tuple(far))
 
 
-def test_what_does_not_fit_is_left_out_from_the_end() -> None:
+def test_ranges_that_do_not_fit_are_dropped_from_the_end() -> None:
     many = list(range(0, 4 * BITS_SPAN, 2))
     text = encode(0, many, 4 * BITS_SPAN)
     assert len(text) <= MAX_CHARS

@@ -59,7 +59,7 @@ def test_the_error_text_is_bounded() -> None:
     assert len(reason.stacktrace or "") == MAX_TRACE_CHARS
 
 
-def test_text_that_is_no_unicode_does_not_matter() -> None:
+def test_invalid_unicode_in_the_error_text_is_replaced() -> None:
     reason = read_reason(dead_letter_headers(EVENT, failure("\udc80"), 1, None))
     assert reason.message == "?"
 
@@ -87,7 +87,7 @@ def test_reasons_of_kafka_connect_and_kafka_streams_are_read() -> None:
     assert streams[6:8] == ("E", "m")
 
 
-def test_a_record_without_a_reason_and_damaged_numbers() -> None:
+def test_missing_and_damaged_reason_headers_read_as_unset() -> None:
     assert set(read_reason(())) == {None, 0}
     assert read_reason(((PREFIX + "offset", b"x"), (PREFIX + "partition", None)))[1:3] == (
         None,
@@ -95,7 +95,7 @@ def test_a_record_without_a_reason_and_damaged_numbers() -> None:
     )
 
 
-def test_a_record_that_goes_back_loses_its_reason_and_is_counted() -> None:
+def test_a_redriven_record_loses_its_reason_and_counts_its_redrives() -> None:
     buried = dead_letter_headers(EVENT, failure(), 5, "billing")
     once = redriven_headers(buried)
     assert once == (*EVENT.headers, (REDRIVES, b"1"))

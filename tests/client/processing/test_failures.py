@@ -29,7 +29,7 @@ def verdict(
     return judge(retry, attempts, error, dead_letter=dead_letter, below=lambda n: n // 2)
 
 
-def test_pauses_double_up_to_a_bound() -> None:
+def test_backoff_doubles_up_to_a_limit() -> None:
     retry = Retry(attempts=6, backoff_ms=100, backoff_max_ms=500)
     found = [verdict(retry, attempt) for attempt in range(1, 6)]
     assert found == [
@@ -41,22 +41,22 @@ def test_pauses_double_up_to_a_bound() -> None:
     ]
 
 
-def test_pauses_are_spread() -> None:
+def test_backoff_has_jitter() -> None:
     retry = Retry(attempts=2, backoff_ms=100)
     least = judge(retry, 1, ERROR, dead_letter=True, below=lambda _n: 0)
     most = judge(retry, 1, ERROR, dead_letter=True, below=lambda n: n - 1)
     assert (least, most) == (RetryLater(80), RetryLater(120))
 
 
-def test_after_the_last_attempt_it_is_a_dead_letter() -> None:
+def test_a_record_becomes_a_dead_letter_after_its_last_attempt() -> None:
     assert verdict(Retry(attempts=3), 3) == SendToDlq()
 
 
-def test_without_a_dead_letter_topic_all_stops() -> None:
+def test_without_a_dead_letter_topic_the_last_failure_stops_processing() -> None:
     assert verdict(Retry(attempts=3), 3, dead_letter=False) == Stop()
 
 
-def test_a_delay_comes_behind_a_series_and_another_series_behind_the_delay() -> None:
+def test_long_delays_alternate_with_series_of_quick_retries() -> None:
     retry = Retry(attempts=2, backoff_ms=100, delays_ms=(60_000, 600_000))
     found = [verdict(retry, attempt) for attempt in range(1, 7)]
     assert found == [
@@ -74,7 +74,7 @@ def test_a_rejected_record_is_not_tried_again() -> None:
     assert verdict(Retry(), 1, Reject("no"), dead_letter=False) == Stop()
 
 
-def test_only_what_may_pass_is_tried_again() -> None:
+def test_only_the_listed_exceptions_are_retried() -> None:
     retry = Retry(backoff_ms=100, only=(OSError,))
     assert verdict(retry, 1) == SendToDlq()
     assert verdict(retry, 1, ConnectionError()) == RetryLater(100)
@@ -96,7 +96,7 @@ def test_a_delay_is_a_finite_number(delay) -> None:
         RetryAfter(delay)
 
 
-def test_nonsense_is_refused() -> None:
+def test_zero_attempts_and_negative_delays_are_refused() -> None:
     with pytest.raises(ValueError, match="attempts"):
         Retry(attempts=0)
     with pytest.raises(ValueError, match="negative"):

@@ -35,7 +35,7 @@ def test_records_of_a_partition_come_one_after_the_other() -> None:
     assert harness.start() == [1]
 
 
-def test_without_an_order_all_begin() -> None:
+def test_without_ordering_records_of_one_key_start_together() -> None:
     harness = Harness("none")
     harness.begin("aaa")
     assert harness.start() == [0, 1, 2]
@@ -56,7 +56,7 @@ def test_partitions_take_turns() -> None:
     assert harness.start() == [0, 100, 1, 101]
 
 
-def test_a_key_is_one_of_its_partition() -> None:
+def test_equal_keys_in_different_partitions_run_concurrently() -> None:
     harness = Harness()
     harness.begin("a")
     harness.begin("a", start=100, partition=1)
@@ -66,7 +66,7 @@ def test_a_key_is_one_of_its_partition() -> None:
 # -- bounds --
 
 
-def test_no_more_than_the_concurrency_is_at_work() -> None:
+def test_running_records_are_limited_by_the_concurrency() -> None:
     harness = Harness(concurrency=2)
     harness.begin("abc")
     assert harness.start() == [0, 1]
@@ -75,7 +75,7 @@ def test_no_more_than_the_concurrency_is_at_work() -> None:
     assert harness.start() == [2]
 
 
-def test_no_more_is_begun_and_not_committed_than_may_be_in_flight() -> None:
+def test_started_but_uncommitted_records_are_limited_by_the_in_flight_limit() -> None:
     harness = Harness(concurrency=2, in_flight=3)
     harness.begin("abcde")
     harness.start()
@@ -88,7 +88,7 @@ def test_no_more_is_begun_and_not_committed_than_may_be_in_flight() -> None:
     assert harness.start() == [3, 4]
 
 
-def test_a_commit_settles_only_what_it_covers() -> None:
+def test_a_commit_settles_only_the_records_that_it_covers() -> None:
     harness = Harness(in_flight=2)
     harness.begin("abcd")
     harness.start()
@@ -100,7 +100,7 @@ def test_a_commit_settles_only_what_it_covers() -> None:
     assert harness.start() == [2]
 
 
-def test_no_more_is_received_than_may_be_held() -> None:
+def test_buffered_records_are_limited_by_count() -> None:
     harness = Harness(held=4)
     part = harness.begin("abc")
     assert harness.lanes.capacity() == 1
@@ -111,7 +111,7 @@ def test_no_more_is_received_than_may_be_held() -> None:
     assert harness.lanes.capacity() == 1
 
 
-def test_no_more_bytes_are_received_than_may_be_held() -> None:
+def test_buffered_records_are_limited_by_bytes() -> None:
     harness = Harness(held_bytes=100)
     part = harness.lanes.begin(("t", 0), 0)
     harness.lanes.received(part, [event(0, "a", size=100)], 1)
@@ -121,7 +121,7 @@ def test_no_more_bytes_are_received_than_may_be_held() -> None:
     assert harness.lanes.capacity() > 0
 
 
-def test_where_there_are_several_a_partition_leaves_as_much_as_it_holds() -> None:
+def test_one_of_several_partitions_takes_at_most_half_the_free_record_capacity() -> None:
     harness = Harness("partition", held=90)
     harness.lanes.partitions = 2
     first = harness.lanes.begin(("t", 0), 0)
@@ -135,7 +135,7 @@ def test_where_there_are_several_a_partition_leaves_as_much_as_it_holds() -> Non
     assert harness.lanes.capacity(None) > 0  # for a third
 
 
-def test_where_there_are_several_a_partition_leaves_as_many_bytes_as_it_holds() -> None:
+def test_one_of_several_partitions_takes_at_most_half_the_free_byte_capacity() -> None:
     harness = Harness(held_bytes=100)
     harness.lanes.partitions = 2
     part = harness.lanes.begin(("t", 0), 0)
@@ -158,7 +158,7 @@ def test_a_full_partition_is_held_until_it_is_half_empty() -> None:
     assert harness.lanes.holds() == [(part, False)]
 
 
-def test_one_partition_alone_takes_all_and_is_not_held_up() -> None:
+def test_a_single_partition_uses_the_whole_capacity_and_is_not_paused() -> None:
     harness = Harness("partition", held=3)
     harness.begin("...")
     assert harness.lanes.holds() == []
@@ -166,7 +166,7 @@ def test_one_partition_alone_takes_all_and_is_not_held_up() -> None:
 
 
 @pytest.mark.slow
-def test_what_is_done_always_fits_into_a_commit() -> None:
+def test_completed_ranges_always_fit_into_a_commit() -> None:
     harness = Harness(in_flight=10 * BITS_SPAN, concurrency=10 * BITS_SPAN, held=10 * BITS_SPAN)
     part = harness.begin("a" + "." * (2 * BITS_SPAN))
     for _ in range(10):
@@ -186,7 +186,7 @@ def test_what_is_done_always_fits_into_a_commit() -> None:
 # -- commits --
 
 
-def test_the_position_is_the_first_that_is_not_done() -> None:
+def test_the_commit_position_is_the_first_unfinished_offset() -> None:
     harness = Harness()
     part = harness.begin("abcd")
     harness.start()
@@ -200,7 +200,7 @@ def test_the_position_is_the_first_that_is_not_done() -> None:
     assert part.to_commit() == (4, "")
 
 
-def test_what_has_not_begun_is_not_done() -> None:
+def test_unstarted_records_are_not_committed() -> None:
     harness = Harness(concurrency=1)
     part = harness.begin("ab")
     harness.start()
@@ -220,7 +220,7 @@ def test_offsets_without_a_record_do_not_hold_a_commit_up() -> None:
     assert part.to_commit() == (12, "")
 
 
-def test_what_an_earlier_owner_has_done_is_left_out() -> None:
+def test_records_completed_by_an_earlier_owner_are_skipped() -> None:
     harness = Harness("none")
     part = harness.begin("......", start=10, known=CompletedRanges(14, (10, 12)))
     assert harness.start() == [10, 12, 14, 15]
@@ -241,7 +241,7 @@ def test_an_earlier_owners_progress_is_kept_in_commits_before_it_is_read() -> No
     assert decode(position, text).missing == (12,)
 
 
-def test_when_to_commit() -> None:
+def test_a_commit_is_due_after_the_interval_or_enough_finished_records() -> None:
     harness = Harness(in_flight=8)
     harness.begin("abcdefgh")
     due = harness.lanes.commit_due
@@ -254,7 +254,7 @@ def test_when_to_commit() -> None:
     assert due(0)
 
 
-def test_to_commit_at_once_when_work_waits_for_it() -> None:
+def test_a_commit_is_due_at_once_when_records_wait_for_it() -> None:
     harness = Harness(in_flight=8)
     harness.begin("abcdefghi")
     harness.start()
@@ -262,7 +262,7 @@ def test_to_commit_at_once_when_work_waits_for_it() -> None:
     assert harness.lanes.commit_due(0)
 
 
-def test_to_commit_at_once_when_nothing_is_at_work() -> None:
+def test_a_commit_is_due_at_once_when_no_record_is_running() -> None:
     harness = Harness()
     harness.begin("a")
     harness.start()
@@ -273,7 +273,7 @@ def test_to_commit_at_once_when_nothing_is_at_work() -> None:
 # -- attempts --
 
 
-def test_a_record_that_failed_waits_for_its_time_and_only_its_key_with_it() -> None:
+def test_a_failed_record_waits_for_its_retry_and_blocks_only_its_key() -> None:
     harness = Harness()
     part = harness.begin("aab")
     harness.start()
@@ -289,7 +289,7 @@ def test_a_record_that_failed_waits_for_its_time_and_only_its_key_with_it() -> N
     assert harness.start(501) == [1]
 
 
-def test_a_record_that_waits_takes_no_place() -> None:
+def test_a_record_awaiting_retry_counts_as_neither_running_nor_in_flight() -> None:
     harness = Harness(concurrency=1, in_flight=1)
     harness.begin("ab")
     harness.start()
@@ -297,7 +297,7 @@ def test_a_record_that_waits_takes_no_place() -> None:
     assert harness.start() == [1]
 
 
-def test_a_record_that_waits_is_held() -> None:
+def test_a_record_awaiting_retry_counts_against_the_buffer() -> None:
     harness = Harness(held=2)
     harness.begin("ab")
     harness.start()
@@ -308,7 +308,7 @@ def test_a_record_that_waits_is_held() -> None:
 # -- partitions that go --
 
 
-def test_of_a_partition_that_is_revoked_nothing_more_begins() -> None:
+def test_no_more_records_of_a_revoked_partition_start() -> None:
     harness = Harness(concurrency=2)
     part = harness.begin("aabc")
     harness.start()
@@ -334,7 +334,7 @@ def test_a_record_that_fails_during_a_revocation_is_left_to_the_next_owner() -> 
     assert part.to_commit() == (0, "")
 
 
-def test_what_waits_for_its_time_does_not_hold_a_revocation_up() -> None:
+def test_a_record_awaiting_retry_does_not_delay_a_revocation() -> None:
     harness = Harness()
     part = harness.begin("aa")
     harness.start()
@@ -345,7 +345,7 @@ def test_what_waits_for_its_time_does_not_hold_a_revocation_up() -> None:
     assert part.to_commit() == (0, "")
 
 
-def test_what_ends_after_its_partition_is_gone_does_not_count() -> None:
+def test_a_record_that_finishes_after_its_partition_is_lost_does_not_count() -> None:
     harness = Harness(in_flight=2)
     part = harness.begin("ab")
     harness.start()
@@ -356,7 +356,7 @@ def test_what_ends_after_its_partition_is_gone_does_not_count() -> None:
     assert (harness.lanes.done, harness.lanes.running, harness.lanes.mark()) == (0, 0, [])
 
 
-def test_a_partition_that_comes_back_waits_for_what_is_still_at_work_of_a_key() -> None:
+def test_a_reassigned_partition_waits_for_a_keys_record_that_is_still_running() -> None:
     harness = Harness()
     part = harness.begin("ab")
     harness.start()
@@ -379,7 +379,7 @@ def test_a_reassigned_partition_drops_its_queued_records() -> None:
     assert harness.lanes.waiting == 0
 
 
-def test_of_a_paused_partition_nothing_begins() -> None:
+def test_no_record_of_a_paused_partition_starts() -> None:
     harness = Harness()
     part = harness.begin("a")
     harness.lanes.pause(part, True)

@@ -69,7 +69,7 @@ def side_by_side(
     return handled, most
 
 
-def test_coroutines_side_by_side_in_the_order_of_their_keys(node: Served, topic: str) -> None:
+def test_coroutines_run_concurrently_in_key_order(node: Served, topic: str) -> None:
     sent = send(node, topic, 300)
     handled, most = side_by_side(node, topic, 300, 20, lambda event: 0.001 * (event.offset % 3))
     assert check_transformed(sent, [handled], str, key_of) == []
@@ -88,7 +88,9 @@ def test_a_thousand_keys_of_one_partition_keep_their_order(node: Served, topic: 
 
 
 @pytest.mark.parametrize("order", ["partition", "none"])
-def test_other_orders(node: Served, topic: str, order: Any) -> None:
+def test_partition_order_and_no_order_handle_every_record(
+    node: Served, topic: str, order: Any
+) -> None:
     sent = send(node, topic, 100)
     handled: list[str] = []
     at_work: Counter[int] = Counter()
@@ -247,7 +249,7 @@ def test_a_partition_that_is_stuck_does_not_hold_up_another(node: Served, topic:
     assert counts == {"stuck": 5_000, "free": 3_000}
 
 
-def test_a_paused_partition_waits_and_goes_on(node: Served, topic: str) -> None:
+def test_a_paused_partition_is_processed_after_it_is_resumed(node: Served, topic: str) -> None:
     sent = send(node, topic, 200)
     handled: list[str] = []
 
@@ -269,7 +271,7 @@ def test_a_paused_partition_waits_and_goes_on(node: Served, topic: str) -> None:
     assert check_transformed(sent, [handled], str, key_of) == []
 
 
-def test_a_commit_in_a_handler_is_of_what_is_done(node: Served, topic: str) -> None:
+def test_a_commit_in_a_handler_covers_only_finished_records(node: Served, topic: str) -> None:
     send(node, topic, 10, keys=1)
 
     async def main() -> None:

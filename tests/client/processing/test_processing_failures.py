@@ -46,7 +46,7 @@ def topic(node: Served, request: pytest.FixtureRequest) -> str:
     return str(name)
 
 
-def test_what_keeps_failing_becomes_a_dead_letter(
+def test_a_record_that_keeps_failing_becomes_a_dead_letter(
     node: Served, topic: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     send(node, topic, 20)
@@ -86,7 +86,7 @@ def test_what_keeps_failing_becomes_a_dead_letter(
     assert len([each for each in caplog.records if "dead letter" in each.message]) == 3
 
 
-def test_a_key_waits_for_its_record_and_others_do_not(node: Served, topic: str) -> None:
+def test_a_retry_blocks_only_its_own_key(node: Served, topic: str) -> None:
     sent = send(node, topic, 60)
     handled: list[str] = []
     failed = False
@@ -112,7 +112,7 @@ def test_a_key_waits_for_its_record_and_others_do_not(node: Served, topic: str) 
     assert handled[-len(behind_others) :] == behind_others
 
 
-def test_without_a_dead_letter_topic_the_error_ends_it_and_what_is_done_is_committed(
+def test_without_a_dead_letter_topic_process_raises_and_commits_finished_records(
     node: Served, topic: str
 ) -> None:
     send(node, topic, 30)
@@ -142,7 +142,7 @@ def test_without_a_dead_letter_topic_the_error_ends_it_and_what_is_done_is_commi
     assert len(set(handled)) == 30  # no record was worked on twice, for all the gaps
 
 
-def test_a_dead_letter_topic_that_there_is_not(topic: str) -> None:
+def test_a_missing_dead_letter_topic_is_an_error(topic: str) -> None:
     with Broker({"auto.create.topics.enable": "false"}) as strict:
         strict.create_topic(topic, 2)
 
@@ -203,7 +203,7 @@ def test_chunks_for_processes_keep_the_order_of_keys(
     check_order(log, names)
 
 
-def test_a_process_that_dies_takes_only_its_own_record_along(node: Served, topic: str) -> None:
+def test_a_handler_process_that_dies_fails_only_its_own_record(node: Served, topic: str) -> None:
     with Producer(bootstrap_servers=node.bootstrap_servers) as producer:
         for number in range(20):
             producer.send(topic, b"die" if number == 5 else b"live")
@@ -247,7 +247,7 @@ async def later(_event: Event) -> None:
     """A handler."""
 
 
-def test_a_cancelled_process_lets_what_has_begun_end(node: Served, topic: str) -> None:
+def test_cancelling_process_lets_running_handlers_finish(node: Served, topic: str) -> None:
     send(node, topic, 10)
     ended: list[str] = []
 
@@ -277,9 +277,7 @@ def test_a_cancelled_process_lets_what_has_begun_end(node: Served, topic: str) -
     assert len(ended) == 1
 
 
-def test_a_handler_that_does_not_end_is_cancelled_after_the_time_to_revoke(
-    node: Served, topic: str
-) -> None:
+def test_a_stuck_handler_is_cancelled_after_the_revoke_timeout(node: Served, topic: str) -> None:
     send(node, topic, 10)
 
     async def main() -> None:
@@ -304,7 +302,9 @@ def test_a_handler_that_does_not_end_is_cancelled_after_the_time_to_revoke(
     asyncio.run(main())
 
 
-def test_closing_the_consumer_ends_the_process_first(node: Served, topic: str) -> None:
+def test_closing_the_consumer_stops_processing_and_commits_the_handled_records(
+    node: Served, topic: str
+) -> None:
     send(node, topic, 10)
 
     async def main() -> None:

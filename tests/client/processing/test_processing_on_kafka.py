@@ -114,7 +114,7 @@ def test_a_killed_consumer_repeats_no_more_than_was_in_flight(
     )
 
 
-def test_a_killed_process_of_a_handler_repeats_no_more_than_it_had(
+def test_a_killed_handler_process_repeats_only_its_in_flight_records(
     broker: Node, tmp_path: Path, seed: int
 ) -> None:
     topic, log, count, concurrency = new_topic(broker, 1), tmp_path / "log", 4_000, 100
@@ -132,7 +132,7 @@ def test_a_killed_process_of_a_handler_repeats_no_more_than_it_had(
     check_order(log, names)
 
 
-def test_retries_then_a_dead_letter_then_back_to_its_topic(broker: Node) -> None:
+def test_a_record_is_retried_then_dead_lettered_then_redriven(broker: Node) -> None:
     topic = new_topic(broker, 1)
     letters = new_topic(broker, 1)
     with Producer(bootstrap_servers=broker.address) as producer:

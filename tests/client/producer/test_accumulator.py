@@ -95,7 +95,7 @@ def test_single_and_many_share_a_batch_in_order() -> None:
 
 
 @pytest.mark.parametrize("nulls", [False, True])
-def test_keys_go_where_their_hash_says_in_order(nulls: bool, seed: int) -> None:
+def test_keys_are_partitioned_by_hash_and_stay_in_order(nulls: bool, seed: int) -> None:
     chance = Random(seed)
     gathered = Gathered(partitions=5)
     keys: list[bytes | None] = [b"k%d" % chance.randrange(400) for _ in range(6000)]
@@ -172,14 +172,14 @@ def test_chunks_are_bounded_and_complete(longest: int) -> None:
         ([b"x" * LIMIT], None, RecordTooLarge, "max.request.size"),
     ],
 )
-def test_what_is_no_column_of_bytes_is_refused(
+def test_invalid_value_and_key_columns_are_refused(
     values: list[bytes | None], keys: list[bytes | None] | None, error: type[Exception], told: str
 ) -> None:
     with pytest.raises(error, match=told):
         checked(values, keys, 5, None, LIMIT)
 
 
-def test_what_may_change_is_copied() -> None:
+def test_mutable_values_are_copied() -> None:
     changing = bytearray(b"before")
     values: list[Any] = [changing, memoryview(b"view")]
     rows = checked(values, None, 5, None, LIMIT)

@@ -111,7 +111,7 @@ def test_headers_arrive(node: Served) -> None:
     assert [event.headers for event in found] == HEADERS
 
 
-def test_what_was_read_can_be_sent_on(node: Served) -> None:
+def test_a_consumed_arrow_table_can_be_produced_again(node: Served) -> None:
     before = sent(node, pa.array(SPARSE), headers=HEADERS, timestamps_ms=TIMES)
     with reader(node) as consumer:
         consumer.assign([("arrow", 0)])
@@ -134,7 +134,7 @@ def test_what_was_read_can_be_sent_on(node: Served) -> None:
         ({"timestamps_ms": pa.array([1, 2])}, "5 values and 2 timestamps"),
     ],
 )
-def test_what_is_no_column(node: Served, options: dict[str, Any], message: str) -> None:
+def test_invalid_columns_are_refused(node: Served, options: dict[str, Any], message: str) -> None:
     with (
         Producer(bootstrap_servers=node.bootstrap_servers) as producer,
         pytest.raises((TypeError, ValueError), match=message),

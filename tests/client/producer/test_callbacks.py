@@ -100,7 +100,7 @@ def test_a_result_does_not_wait_for_a_callback_that_waits_for_it(settings):
 
 
 @pytest.mark.parametrize("looks", [True, False])
-def test_flush_raises_only_what_no_callback_has_looked_at(settings, looks):
+def test_flush_raises_only_errors_that_no_callback_has_retrieved(settings, looks):
     def slowly(done):
         threading.Event().wait(0.1)
         return looks and done.exception()

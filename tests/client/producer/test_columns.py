@@ -84,7 +84,9 @@ def test_columns_stay_in_step(kind: str, count: int, seed: int) -> None:
         (pa.array([b"", b""]), [b"", b""]),
     ],
 )
-def test_other_layouts(values: object, expected: list[bytes | None]) -> None:
+def test_other_buffer_layouts_give_the_same_values(
+    values: object, expected: list[bytes | None]
+) -> None:
     assert lists(values)["values"] == expected
 
 
@@ -130,7 +132,7 @@ def test_bad_columns_are_refused_at_once(
         ColumnRows(values, keys, times, None, MOST)
 
 
-def test_the_limit_is_on_each_record() -> None:
+def test_the_size_limit_applies_to_each_record() -> None:
     half = bytes(MOST // 2)
     ColumnRows(column([half, b""]), column([b"", half]), TIME, None, MOST)
     with pytest.raises(RecordTooLarge):
@@ -139,13 +141,13 @@ def test_the_limit_is_on_each_record() -> None:
         ColumnRows(column([half]), None, TIME, [(("h", half),)], MOST)
 
 
-def test_a_part_of_long_values_is_short() -> None:
+def test_large_values_are_chunked_into_fewer_rows() -> None:
     parts = ColumnRows(np.zeros((30, CHUNK_BYTES // 10), np.uint8), None, TIME, None, MOST).parts()
     assert [len(rows.lists.values) for rows in parts] == [10] * 3
 
 
 @pytest.mark.simulated
-def test_a_producer_sends_all_or_none() -> None:
+def test_one_oversized_record_refuses_the_whole_call() -> None:
     values: list[bytes | None] = [b"%d" % n for n in range(5000)]
 
     async def work(cluster: Cluster, node: FakeNode) -> None:
@@ -166,7 +168,7 @@ def test_a_producer_sends_all_or_none() -> None:
     play(work)
 
 
-def test_lists_may_change_as_soon_as_they_are_taken() -> None:
+def test_changing_the_input_lists_afterwards_does_not_change_the_records() -> None:
     last = bytearray(b"b")
     values: list[Any] = [b"a", last]
     rows = checked(values, values, TIME, None, MOST)

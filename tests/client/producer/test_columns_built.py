@@ -54,7 +54,7 @@ def test_columns_give_the_bytes_of_records(count: int, kind: str, seed: int) -> 
     )
 
 
-def test_a_batch_gets_another_sequence_in_a_copy() -> None:
+def test_restamping_a_batch_changes_only_the_copy() -> None:
     content = Content(0)
     for value in (b"a", b"b"):
         content.add(None, value, TIME, ())

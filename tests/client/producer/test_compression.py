@@ -74,7 +74,7 @@ def test_large_batches_are_compressed_with_one_notification_for_all() -> None:
     assert harness.ended == 2
 
 
-def test_what_has_its_bytes_or_is_on_its_way_is_left_alone() -> None:
+def test_built_or_in_flight_batches_are_not_compressed() -> None:
     harness, sent, stamped = Harness(), closed(), closed()
     sent.state = BatchState.IN_FLIGHT
     stamped.data = bytearray(b"bytes")
@@ -89,7 +89,7 @@ def test_without_a_thread_a_batch_stays_as_it_is() -> None:
     assert (batch.packing, batch.packed, bool(batch.encoded)) == (False, None, True)
 
 
-def test_nothing_is_compressed_that_was_given_up_meanwhile() -> None:
+def test_a_batch_that_failed_meanwhile_is_not_compressed() -> None:
     harness, batch = Harness(), closed()
     harness.packing.begin([batch])
     batch.finish(RuntimeError("over"))

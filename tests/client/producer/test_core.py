@@ -43,7 +43,7 @@ def test_records_share_a_batch_in_order() -> None:
     assert [r.value for r in read_records(batch.data, limit=1000)] == [b"a", b"b"]
 
 
-def test_records_without_key_move_on_when_their_batch_is_full() -> None:
+def test_keyless_records_switch_partition_when_their_batch_is_full() -> None:
     rig = Rig(partitions=2)
     first = rig.add(partition=None)
     second = rig.add(partition=None)
@@ -75,7 +75,7 @@ def test_memory_is_counted_until_the_batch_is_done() -> None:
     assert rig.core.records.buffered_bytes == 0
 
 
-def test_full_memory_sends_what_still_lingers() -> None:
+def test_a_full_buffer_sends_lingering_batches() -> None:
     rig = Rig(ProducerConfig(batch_size=10_000, buffer_memory=90, linger_ms=1000))
     rig.identify()
     assert rig.drain() == []
@@ -109,7 +109,7 @@ def test_sequences_follow_each_other_per_partition() -> None:
     assert [stamp(b)[2] for b in (zero, one, third)] == [0, 0, 2]
 
 
-def test_one_batch_alone_until_the_node_knows_the_producer() -> None:
+def test_only_one_batch_is_in_flight_until_the_node_knows_the_producer() -> None:
     rig = ready()
     rig.proven = False
     first, second, third = rig.full_batches(3)
@@ -163,7 +163,7 @@ def test_batches_go_to_the_leader_of_their_partition() -> None:
     }
 
 
-def test_no_leader_asks_for_metadata() -> None:
+def test_a_partition_without_a_leader_requests_metadata() -> None:
     rig = ready()
     [batch] = rig.full_batches(1)
     assert rig.drain(lambda _topic, _partition: -1) == []
@@ -268,7 +268,7 @@ def test_a_batch_that_may_be_written_never_gets_a_second_sequence() -> None:
         ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
     ],
 )
-def test_an_answer_that_leaves_it_open_is_not_taken_for_a_refusal(error: ErrorCode) -> None:
+def test_an_ambiguous_error_marks_the_batch_as_maybe_written(error: ErrorCode) -> None:
     rig = ready()
     [batch] = rig.full_batches(1)
     rig.drain()
@@ -280,7 +280,7 @@ def test_an_answer_that_leaves_it_open_is_not_taken_for_a_refusal(error: ErrorCo
     assert batch.error.maybe_written
 
 
-def test_a_lost_sequence_of_the_oldest_batch_starts_over() -> None:
+def test_unknown_producer_id_resends_the_oldest_batch_with_a_new_epoch() -> None:
     rig = ready()
     [batch] = rig.full_batches(1)
     rig.drain()
@@ -303,7 +303,7 @@ def test_an_id_whose_epochs_are_used_up_is_replaced() -> None:
     assert stamp(batch) == (101, 0, 0)
 
 
-def test_a_leader_named_in_the_answer_is_tried_at_once() -> None:
+def test_a_leader_named_in_the_response_is_tried_at_once() -> None:
     rig = ready()
     [batch] = rig.full_batches(1)
     rig.drain()
@@ -329,7 +329,7 @@ def test_retries_are_counted_and_reported() -> None:
     assert isinstance(batch.error.__cause__, KafkaError)
 
 
-def test_time_runs_out_for_a_batch_that_waits() -> None:
+def test_an_unsent_batch_expires_at_the_delivery_timeout() -> None:
     rig = Rig(ProducerConfig(delivery_timeout_ms=1000, linger_ms=0))
     batch = rig.add()
     rig.now = 999
@@ -342,7 +342,7 @@ def test_time_runs_out_for_a_batch_that_waits() -> None:
     assert rig.core.records.buffered_bytes == 0
 
 
-def test_time_runs_out_for_a_batch_that_may_be_written() -> None:
+def test_an_in_flight_batch_expires_as_maybe_written() -> None:
     rig = Rig(ProducerConfig(delivery_timeout_ms=1000, linger_ms=0))
     rig.identify()
     [batch] = rig.full_batches(1)
@@ -354,7 +354,7 @@ def test_time_runs_out_for_a_batch_that_may_be_written() -> None:
     assert batch.error.maybe_written
 
 
-def test_the_core_says_when_to_look_again() -> None:
+def test_wait_ms_is_the_time_to_the_next_linger_or_delivery_deadline() -> None:
     rig = Rig(ProducerConfig(linger_ms=20, delivery_timeout_ms=100))
     assert rig.core.wait_ms(0) is None
     rig.add()
@@ -362,7 +362,7 @@ def test_the_core_says_when_to_look_again() -> None:
     assert rig.core.wait_ms(30) == 70
 
 
-def test_without_idempotence_no_identity_and_plain_repetition() -> None:
+def test_without_idempotence_batches_have_no_producer_id_and_are_still_retried() -> None:
     rig = Rig(ProducerConfig(acks=1, enable_idempotence=False, linger_ms=0))
     [batch] = rig.full_batches(1)
     assert rig.drain() == [batch]
@@ -391,7 +391,7 @@ def test_a_batch_waits_while_another_thread_compresses_it(works: bool) -> None:
     assert rig.values(second) == [b"v" * 150]
 
 
-def test_giving_up_fails_everything() -> None:
+def test_abandon_fails_all_unfinished_batches() -> None:
     rig = ready()
     batches = [*rig.full_batches(3), rig.add()]
     rig.drain()
@@ -409,7 +409,7 @@ def test_giving_up_fails_everything() -> None:
         ({"max_in_flight": 6}, "in flight"),
     ],
 )
-def test_settings_that_contradict_each_other(settings: dict[str, int], complaint: str) -> None:
+def test_contradictory_settings_are_refused(settings: dict[str, int], complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
         ProducerConfig(**settings)  # type: ignore[arg-type]
 

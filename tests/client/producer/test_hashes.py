@@ -30,7 +30,9 @@ def test_fnv1a_is_librdkafkas(key: bytes, hashed: int) -> None:
         ("random", True, True),
     ],
 )
-def test_which_keys_are_free(name: str, null: bool, empty: bool) -> None:
+def test_each_partitioner_decides_whether_null_and_empty_keys_are_hashed(
+    name: str, null: bool, empty: bool
+) -> None:
     partitioner = Partitioner(5, lambda n: n - 1, name=name)
     assert (partitioner.is_free(None), partitioner.is_free(b"")) == (null, empty)
     assert partitioner.is_free(b"k") == (name == "random")

@@ -9,7 +9,7 @@ from barnabas.wire.errors import ErrorCode
 from tests.client.producer.rig import ready, stamp
 
 
-def test_a_wrong_address_costs_nothing_behind_a_refused_batch() -> None:
+def test_not_leader_errors_do_not_fail_the_batches_after_an_invalid_one() -> None:
     """No node has appended what the leader finds invalid, nor what came behind it."""
     rig = ready()
     bad, good, last = rig.full_batches(3)
@@ -27,7 +27,7 @@ def test_a_wrong_address_costs_nothing_behind_a_refused_batch() -> None:
 
 
 @pytest.mark.parametrize("taken", [True, False])
-def test_behind_one_that_a_leader_change_left_open_sequences_stay(taken: bool) -> None:
+def test_batches_after_one_in_doubt_from_a_leader_change_keep_their_sequences(taken: bool) -> None:
     """The old leader had appended both, or neither: the new one's answer to the second tells."""
     rig = ready()
     late, unsure, behind = rig.full_batches(3)

@@ -30,7 +30,7 @@ def read(broker: Broker, topic: str, count: int) -> list[barnabas.Event[bytes, b
         return list(islice(consumer, count))
 
 
-def test_what_a_handler_is_given_has_a_public_name() -> None:
+def test_the_event_type_is_public() -> None:
     def handler(event: barnabas.Event[bytes, bytes]) -> bytes | None:
         return event.value
 
@@ -83,7 +83,7 @@ def test_columns_may_be_generators(broker: Broker) -> None:
     assert found == [(b"a", b"0", (("h", b"0"),)), (b"b", b"1", ())]
 
 
-def test_a_wait_for_many_ends_when_its_time_is_up(broker: Broker) -> None:
+def test_waiting_for_a_send_many_result_times_out(broker: Broker) -> None:
     with sync.Producer(bootstrap_servers=broker.bootstrap_servers, linger_ms=600_000) as producer:
         sent = producer.send_many("waited", [b"0", b"1"], partition=0)
         with pytest.raises(TimeoutError, match=r"after 0\.01 s"):

@@ -33,7 +33,7 @@ def test_a_key_goes_to_its_hash_modulo_the_count() -> None:
         assert partitioner.partition(key) == (murmur2(key) & 0x7FFFFFFF) % 7
 
 
-def test_remembered_keys_are_bounded_and_stay_right() -> None:
+def test_the_key_cache_is_bounded_and_stays_correct() -> None:
     partitioner = Partitioner(5, Random(1).randrange)
     keys = [b"%d" % number for number in range(MAX_REMEMBERED_KEYS + 10)]
     for key in keys:
@@ -52,7 +52,7 @@ def test_records_without_key_stick_until_a_batch_is_full() -> None:
     assert partitioner.partition(None) != first
 
 
-def test_all_partitions_get_their_turn() -> None:
+def test_every_partition_is_eventually_chosen() -> None:
     partitioner = Partitioner(4, Random(3).randrange)
     turns: Counter[int] = Counter()
     for _ in range(400):
@@ -79,7 +79,7 @@ def test_more_partitions_move_keys() -> None:
 # -- records without a key (KIP-794) --
 
 
-def test_a_partition_is_left_after_a_batch_in_small_pieces() -> None:
+def test_the_sticky_partition_changes_at_the_next_batch_after_batch_size_bytes() -> None:
     partitioner = Partitioner(4, Random(6).randrange, batch_size=100)
     first = partitioner.partition(None)
     partitioner.took(60)
@@ -89,7 +89,7 @@ def test_a_partition_is_left_after_a_batch_in_small_pieces() -> None:
     assert partitioner.batch_begins() != first
 
 
-def test_a_partition_is_left_after_two_batches_in_any_case() -> None:
+def test_the_sticky_partition_always_changes_after_twice_the_batch_size() -> None:
     partitioner = Partitioner(4, Random(6).randrange, batch_size=100)
     first = partitioner.partition(None)
     partitioner.took(199)
@@ -98,7 +98,7 @@ def test_a_partition_is_left_after_two_batches_in_any_case() -> None:
     assert partitioner.partition(None) != first
 
 
-def test_the_more_waits_for_a_partition_the_rarer_it_is_chosen() -> None:
+def test_a_partition_with_a_longer_queue_is_chosen_less_often() -> None:
     chance = Random(7)
     partitioner = Partitioner(3, chance.randrange, load=lambda: ([0, 1, 2], [0, 3, 1]))
     turns: Counter[int] = Counter()

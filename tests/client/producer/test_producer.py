@@ -68,7 +68,7 @@ def stored(broker: Served, topic: str) -> dict[int, list[Record]]:
 
 
 @pytest.mark.depends_on_broker
-def test_a_record_is_where_its_future_says(broker: Served) -> None:
+def test_a_records_future_gives_its_partition_and_offset(broker: Served) -> None:
     broker.create_topic("one", 3)
 
     async def main() -> barnabas.RecordMetadata:
@@ -91,7 +91,7 @@ def test_a_record_is_where_its_future_says(broker: Served) -> None:
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 @pytest.mark.slow
 @pytest.mark.depends_on_broker
-def test_every_codec_carries_many(broker: Served, codec: str) -> None:
+def test_send_many_works_with_every_codec(broker: Served, codec: str) -> None:
     topic = f"codec-{codec}"
     broker.create_topic(topic, 2)
     values = [b"%d" % n * 20 for n in range(MANY)]
@@ -144,7 +144,7 @@ def test_columns_of_buffers(broker: Served) -> None:
 
 
 @pytest.mark.slow
-def test_errors_belong_to_the_record(strict: Broker) -> None:
+def test_an_error_fails_only_its_own_record(strict: Broker) -> None:
     strict.create_topic("errors")
 
     async def main() -> None:
@@ -166,7 +166,7 @@ def test_errors_belong_to_the_record(strict: Broker) -> None:
     asyncio.run(main())
 
 
-def test_full_memory_is_reported_and_waited_for(broker: Served) -> None:
+def test_a_full_buffer_raises_buffer_full_and_can_be_waited_for(broker: Served) -> None:
     broker.create_topic("full")
 
     async def main() -> int:
@@ -185,7 +185,7 @@ def test_full_memory_is_reported_and_waited_for(broker: Served) -> None:
     assert len(stored(broker, "full")[0]) == sent
 
 
-def test_a_producer_that_is_not_started_says_so(broker: Served) -> None:
+def test_an_unstarted_producer_raises_an_error(broker: Served) -> None:
     producer = Producer(bootstrap_servers=broker.bootstrap_servers)
     with pytest.raises(RuntimeError, match="not started"):
         producer.send("t", b"")
@@ -289,7 +289,7 @@ def test_blocking_send_waits_for_memory(broker: Served) -> None:
 
 
 @pytest.mark.slow
-def test_blocking_errors_belong_to_the_record(strict: Broker) -> None:
+def test_an_error_in_a_blocking_producer_fails_only_its_own_record(strict: Broker) -> None:
     strict.create_topic("blocking-errors")
     with sync.Producer(
         bootstrap_servers=strict.bootstrap_servers, max_block_ms=3_000, linger_ms=60_000
@@ -345,7 +345,9 @@ def test_an_unreferenced_producer_still_delivers(broker: Served) -> None:
     assert [record.value for record in stored(broker, "dropped")[0]] == [b"x"]
 
 
-def test_what_reaches_a_closed_blocking_producer_fails_at_once(broker: Served) -> None:
+def test_a_send_or_flush_that_reaches_a_closed_blocking_producer_fails_at_once(
+    broker: Served,
+) -> None:
     producer = sync.Producer(bootstrap_servers=broker.bootstrap_servers)
     engine = producer._running()
     producer.close()
@@ -368,7 +370,7 @@ def test_a_callback_that_raises_does_not_stop_a_blocking_producer(broker: Served
 
 
 @pytest.mark.processes
-def test_ctrl_c_in_the_middle_loses_nothing_and_mixes_nothing(broker: Served) -> None:
+def test_ctrl_c_during_send_loses_and_corrupts_no_record(broker: Served) -> None:
     broker.create_topic("interrupt")
     out = run_program(
         broker,

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("settings", SETTINGS)
-def test_batches_are_cut_when_the_limit_falls(settings: str) -> None:
+def test_batches_are_split_when_the_size_limit_is_lowered(settings: str) -> None:
     with Broker() as broker:
         broker.create_topic("falls", 1)
         asyncio.run(

@@ -40,7 +40,7 @@ def partition_of(key: bytes) -> int:
 
 @pytest.mark.parametrize("number", range(3))
 @pytest.mark.simulated
-def test_every_way_to_send_keeps_its_place(number: int, seed: int) -> None:
+def test_every_send_method_preserves_order(number: int, seed: int) -> None:
     chance = Random(seed + number)
     sent: list[list[bytes]] = [[] for _ in range(PARTITIONS)]
     told: list[tuple[Delivery, int, int]] = []
@@ -187,7 +187,7 @@ def test_queued_records_count_against_the_memory(node: FakeNode) -> None:
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 @pytest.mark.processes
-def test_a_forked_process_does_not_see_the_marker() -> None:
+def test_a_forked_process_does_not_see_the_fork_marker() -> None:
     marker = fork_marker()
     if not (child := os.fork()):
         os._exit(marker[0])

@@ -77,7 +77,7 @@ def test_a_topic_that_can_not_be_looked_up_fails_its_records() -> None:
     play(work)
 
 
-def test_what_waits_for_its_topic_is_refused_alone() -> None:
+def test_a_bad_record_that_waits_for_metadata_fails_alone() -> None:
     async def work(cluster: Cluster, _node: FakeNode) -> None:
         async with Sender(cluster, ProducerConfig(max_request_size=1000)) as sender:
             large = took(sender, b"x" * 2000)
@@ -94,7 +94,7 @@ def test_what_waits_for_its_topic_is_refused_alone() -> None:
 
 
 @pytest.mark.parametrize("number", range(8))
-def test_many_are_neither_lost_nor_doubled_whatever_the_connection_does(
+def test_send_many_neither_loses_nor_duplicates_records_under_connection_faults(
     number: int, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every other time they are compressed beside the loop."""
@@ -135,7 +135,7 @@ def test_many_are_neither_lost_nor_doubled_whatever_the_connection_does(
     play(work, seed=chance.randrange(1 << 30), partitions=3, prepare=prepare)
 
 
-def test_many_wait_for_memory() -> None:
+def test_send_many_waits_for_buffer_memory() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         small = ProducerConfig(batch_size=1000, buffer_memory=5000, linger_ms=1)
         most = 0
@@ -169,7 +169,7 @@ def test_flush_raises_a_failure_whose_result_was_not_checked() -> None:
     play(work, prepare=prepare)
 
 
-def test_close_without_flush_fails_what_is_left() -> None:
+def test_close_without_flush_fails_pending_records() -> None:
     def prepare(node: FakeNode) -> None:
         node.faults.append(silence)
 
@@ -200,7 +200,7 @@ def moved_to_2(connection: FakeConnection, request: Message) -> bool:
     return True
 
 
-def test_a_leader_named_in_an_answer_is_used_at_once() -> None:
+def test_a_leader_named_in_a_response_is_used_at_once() -> None:
     def prepare(node: FakeNode) -> None:
         node.faults.append(moved_to_2)
 
@@ -217,7 +217,7 @@ def test_a_leader_named_in_an_answer_is_used_at_once() -> None:
     play(work, prepare=prepare)
 
 
-def test_a_node_that_asks_for_it_is_left_for_the_bootstrap_addresses() -> None:
+def test_rebootstrap_required_reconnects_to_the_bootstrap_addresses() -> None:
     """KIP-1102."""
 
     async def work(cluster: Cluster, node: FakeNode) -> None:
@@ -240,7 +240,7 @@ def test_a_node_that_asks_for_it_is_left_for_the_bootstrap_addresses() -> None:
     play(work)
 
 
-def test_old_metadata_is_refreshed_on_the_way() -> None:
+def test_expired_metadata_is_refreshed_while_sending() -> None:
     async def work(cluster: Cluster, node: FakeNode) -> None:
         async with Sender(cluster, ProducerConfig(linger_ms=0)) as sender:
             await sender.prepare("t")

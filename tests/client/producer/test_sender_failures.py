@@ -26,7 +26,7 @@ def took(sender: Sender, value: bytes, topic: str = "t") -> Delivery:
     return delivery
 
 
-def test_many_batches_without_answers_leave_at_once() -> None:
+def test_many_batches_with_acks_0_are_sent_without_delay() -> None:
     config = ProducerConfig(batch_size=150, linger_ms=1, acks=0, enable_idempotence=False)
 
     async def work(cluster: Cluster, node: FakeNode) -> None:
@@ -43,7 +43,7 @@ def test_many_batches_without_answers_leave_at_once() -> None:
     play(work)
 
 
-def test_what_is_in_flight_when_the_sender_is_closed_fails() -> None:
+def test_in_flight_records_fail_when_the_sender_is_closed() -> None:
     async def work(cluster: Cluster, _node: FakeNode) -> None:
         sender = Sender(cluster, SMALL)
         await sender.prepare("t")
@@ -131,7 +131,7 @@ def test_a_flush_while_the_sender_is_closed_returns() -> None:
     play(work)
 
 
-def test_send_many_that_waits_for_memory_ends_with_the_producer() -> None:
+def test_send_many_that_waits_for_memory_fails_when_the_producer_closes() -> None:
     config = ProducerConfig(batch_size=150, buffer_memory=400)
 
     async def work(cluster: Cluster, _node: FakeNode) -> None:

@@ -53,14 +53,16 @@ def test_the_defaults_are_those_of_the_config() -> None:
         ({"security.protocol": "TLS"}, {}, "none of PLAINTEXT"),
     ],
 )
-def test_what_is_refused(config: dict[str, object], options: dict[str, object], told: str) -> None:
+def test_invalid_settings_are_refused(
+    config: dict[str, object], options: dict[str, object], told: str
+) -> None:
     with pytest.raises(ValueError, match=r".*") as caught:
         producer_settings(config, options)
     assert told in str(caught.value)
 
 
 @pytest.mark.parametrize("settings", [producer_settings, consumer_settings, admin_settings])
-def test_no_client_takes_an_empty_address_for_none(settings: Callable[..., Any]) -> None:
+def test_every_client_refuses_empty_bootstrap_servers(settings: Callable[..., Any]) -> None:
     """A variable that is not set would lead to whatever node runs here."""
     assert list(settings(None, {}).addresses) == [("localhost", 9092)]
     for empty in ("", None):
@@ -77,22 +79,22 @@ def test_a_bare_address_gets_an_error_that_names_the_setting() -> None:
     "config",
     [{"acks": 1}, {"acks": "0"}, {"retries": 0}, {"max.in.flight.requests.per.connection": 6}],
 )
-def test_what_forbids_idempotence_turns_it_off(config: dict[str, object]) -> None:
+def test_settings_incompatible_with_idempotence_turn_it_off(config: dict[str, object]) -> None:
     assert not producer_settings(config, {}).producer.enable_idempotence
 
 
-def test_the_level_is_that_of_the_codec() -> None:
+def test_the_compression_level_comes_from_the_chosen_codecs_setting() -> None:
     levels = {"compression.lz4.level": 3, "compression.zstd.level": 4}
     producer = producer_settings({"compression.type": "zstd", **levels}, {}).producer
     assert (producer.compression, producer.compression_level) == (Codec.ZSTD, 4)
     assert producer_settings({**levels}, {}).producer.compression_level is None
 
 
-def test_a_delivery_lasts_as_long_as_a_request_may() -> None:
+def test_the_default_delivery_timeout_covers_the_request_timeout_and_linger() -> None:
     settings = producer_settings({"request.timeout.ms": 200_000, "linger.ms": 10}, {})
     assert settings.producer.delivery_timeout_ms == 200_010
 
 
-def test_pauses_hold_for_connections_and_for_batches() -> None:
+def test_retry_backoff_applies_to_connections_and_batches() -> None:
     settings = producer_settings({"retry.backoff.ms": 7}, {})
     assert settings.client.retry_backoff_ms == settings.producer.retry_backoff_ms == 7

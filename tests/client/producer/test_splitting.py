@@ -86,7 +86,7 @@ def test_a_part_that_is_still_too_large_is_halved_again() -> None:
 
 
 @given(st.lists(st.integers(0, 300), min_size=2, max_size=30), st.sampled_from(list(Codec)))
-def test_a_cut_keeps_records_and_memory_and_leaves_at_least_two_parts(
+def test_a_split_keeps_records_and_size_and_gives_at_least_two_parts(
     sizes: list[int], codec: Codec
 ) -> None:
     at = rig(batch_size=1 << 16, compression=codec)
@@ -118,7 +118,7 @@ def test_a_cut_keeps_records_and_memory_and_leaves_at_least_two_parts(
     )
 
 
-def test_records_far_from_the_first_one_in_time_are_cut_too() -> None:
+def test_batches_with_large_timestamp_deltas_are_split_too() -> None:
     """Their times take more bytes than what they count for in memory."""
     at = rig(batch_size=1 << 16)
     month_ms = 30 * 24 * 3_600_000
@@ -133,7 +133,7 @@ def test_records_far_from_the_first_one_in_time_are_cut_too() -> None:
     assert whole.error is None
 
 
-def test_parts_keep_codec_and_time_to_live() -> None:
+def test_parts_keep_the_codec_and_the_delivery_deadline() -> None:
     at = rig(compression=Codec.ZSTD)
     whole = gather(at, 10)
     at.drain()
@@ -144,7 +144,7 @@ def test_parts_keep_codec_and_time_to_live() -> None:
         assert (part.created_ms, part.deadline_ms) == (whole.created_ms, whole.deadline_ms)
 
 
-def test_one_record_that_is_too_large_fails_and_says_what_to_do() -> None:
+def test_a_single_oversized_record_fails_with_advice() -> None:
     at = rig()
     whole = gather(at, 1)
     at.drain()
@@ -155,7 +155,7 @@ def test_one_record_that_is_too_large_fails_and_says_what_to_do() -> None:
     assert not whole.parts
 
 
-def test_a_cut_costs_no_attempt() -> None:
+def test_a_split_does_not_count_as_a_retry() -> None:
     at = rig(retries=0)
     whole = gather(at, 16)
     at.drain()
@@ -167,7 +167,7 @@ def test_a_cut_costs_no_attempt() -> None:
     assert all(part.error is None for part in sent_one_by_one(at))
 
 
-def test_parts_that_are_out_of_time_are_given_up() -> None:
+def test_parts_expire_at_the_delivery_timeout() -> None:
     at = rig(delivery_timeout_ms=1000)
     whole = gather(at, 4)
     at.drain()
@@ -208,7 +208,7 @@ def test_sequences_of_parts_wrap_around() -> None:
     assert [stamp(part)[2] for part in whole.parts] == [0x7FFFFFFF - 4, 0]
 
 
-def test_what_is_behind_waits_and_keeps_its_place() -> None:
+def test_later_batches_wait_for_the_parts_and_keep_their_sequence() -> None:
     at = rig()
     whole, behind = gather(at, 10), gather(at, 3)
     assert at.drain_all() == [whole, behind]
@@ -222,7 +222,7 @@ def stamp_of(batch: ProducerBatch) -> tuple[int, int]:
     return 101, batch.base_sequence
 
 
-def test_a_part_in_the_middle_is_cut_where_it_is() -> None:
+def test_a_split_batch_keeps_its_position_in_the_queue() -> None:
     at = rig()
     first, whole, last = gather(at, 1), gather(at, 4), gather(at, 1)
     assert at.drain_all() == [first, whole, last]
@@ -252,7 +252,7 @@ def test_after_a_gap_the_parts_restart_with_the_next_epoch() -> None:
     assert behind.error is None
 
 
-def test_what_may_be_written_as_a_whole_is_never_written_again_in_parts() -> None:
+def test_a_batch_that_may_be_written_is_not_duplicated_by_its_parts() -> None:
     at = rig()
     whole = gather(at, 4)
     at.drain()
@@ -267,7 +267,7 @@ def test_what_may_be_written_as_a_whole_is_never_written_again_in_parts() -> Non
     assert whole.lost == 4
 
 
-def test_without_idempotence_parts_come_before_what_is_behind() -> None:
+def test_without_idempotence_parts_are_sent_before_later_batches() -> None:
     at = rig(enable_idempotence=False)
     whole, behind = gather(at, 10), gather(at, 3)
     at.drain_all()
@@ -303,7 +303,7 @@ def test_parts_belong_to_the_transaction() -> None:
     transaction.commit()
 
 
-def test_a_transaction_fails_with_a_part() -> None:
+def test_a_failed_part_fails_the_transaction() -> None:
     at, transaction = in_transaction()
     whole = gather(at, 2)
     at.drain()
@@ -314,7 +314,7 @@ def test_a_transaction_fails_with_a_part() -> None:
         transaction.commit()
 
 
-def test_nothing_is_cut_for_a_transaction_that_is_aborted() -> None:
+def test_a_batch_of_an_aborted_transaction_is_not_split() -> None:
     at, transaction = in_transaction()
     whole = gather(at, 4)
     at.drain()
@@ -345,7 +345,7 @@ def test_each_record_gets_its_own_offset() -> None:
     assert deliveries.result() == [RecordRange("t", 0, 8, 1), RecordRange("t", 0, 20, 2)]
 
 
-def test_a_record_that_fails_takes_none_with_it() -> None:
+def test_an_oversized_record_does_not_fail_the_rest_of_its_batch() -> None:
     at = rig()
     whole = gather(at, 2)
     deliveries = Deliveries()
@@ -361,7 +361,7 @@ def test_a_record_that_fails_takes_none_with_it() -> None:
     assert deliveries.failed() == whole.lost == 1
 
 
-def test_memory_comes_back_to_the_byte() -> None:
+def test_all_buffer_memory_is_released_after_a_split() -> None:
     at = rig()
     whole = gather(at, 9)
     at.drain()
@@ -390,7 +390,7 @@ def test_flush_waits_for_the_parts_and_deliveries_report_them() -> None:
     play(work, prepare=prepare)
 
 
-def test_closing_gives_up_the_parts() -> None:
+def test_closing_fails_the_parts() -> None:
     at = rig()
     whole = gather(at, 4)
     at.drain()
@@ -446,7 +446,7 @@ STEPS = st.lists(
 
 
 @given(STEPS, st.sampled_from((Codec.NONE, Codec.LZ4)))
-def test_whatever_the_limit_does_each_record_is_stored_once_in_order(
+def test_each_record_is_stored_once_in_order_while_the_size_limit_changes(
     steps: list[Step], codec: Codec
 ) -> None:
     at, log = rig(batch_size=1024, compression=codec), Log()

@@ -34,7 +34,7 @@ def opened(*, implicit: bool = False) -> TransactionCore:
         (("ready", "begin", "commit"), "is ending a transaction"),
     ],
 )
-def test_records_belong_into_a_transaction(steps: tuple[str, ...], told: str) -> None:
+def test_sending_needs_an_open_transaction(steps: tuple[str, ...], told: str) -> None:
     core = TransactionCore()
     for step in steps:
         if step == "begin":
@@ -45,7 +45,7 @@ def test_records_belong_into_a_transaction(steps: tuple[str, ...], told: str) ->
         core.require(TransactionPhase.OPEN)
 
 
-def test_a_partition_must_be_known_before_a_batch_leaves() -> None:
+def test_a_partition_is_added_to_the_transaction_before_its_batch_is_sent() -> None:
     core = opened()
     assert not core.may_send(P0)
     assert not core.may_send(P1)
@@ -55,7 +55,7 @@ def test_a_partition_must_be_known_before_a_batch_leaves() -> None:
     assert core.asked == {P1}
 
 
-def test_the_next_transaction_knows_no_partition() -> None:
+def test_the_next_transaction_starts_without_partitions() -> None:
     core = opened()
     core.knows([P0])
     core.commit()
@@ -73,7 +73,7 @@ def test_with_version_2_the_cluster_adds_partitions() -> None:
     assert core.asked == frozenset()
 
 
-def test_after_an_error_only_an_abort_is_left() -> None:
+def test_after_an_error_only_abort_is_allowed() -> None:
     core = opened()
     error = KafkaError(ErrorCode.INVALID_RECORD)
     core.failed(error)
@@ -90,7 +90,7 @@ def test_after_an_error_only_an_abort_is_left() -> None:
 
 
 @pytest.mark.parametrize("code", sorted(FATAL_OF_COORDINATOR))
-def test_after_a_fatal_error_nothing_is_left(code: ErrorCode) -> None:
+def test_after_a_fatal_error_begin_commit_and_abort_all_fail(code: ErrorCode) -> None:
     core = opened()
     core.failed(KafkaError(code), FATAL_OF_COORDINATOR)
     for step in (core.abort, core.commit):
@@ -100,7 +100,7 @@ def test_after_a_fatal_error_nothing_is_left(code: ErrorCode) -> None:
         core.begin(implicit=False)
 
 
-def test_a_batch_with_an_old_epoch_does_not_end_the_producer() -> None:
+def test_invalid_producer_epoch_on_a_batch_is_not_fatal() -> None:
     """The coordinator decides whether it is fenced (KIP-588)."""
     core = opened()
     core.failed(KafkaError(ErrorCode.INVALID_PRODUCER_EPOCH))
@@ -132,7 +132,7 @@ class Rig:
         return [batch for batches in calls.values() for batch in batches]
 
 
-def test_batches_say_that_they_are_of_a_transaction() -> None:
+def test_batches_have_the_transactional_flag() -> None:
     rig = Rig()
     [batch] = rig.send(1)
     assert rig.drain() == [batch]
@@ -142,7 +142,7 @@ def test_batches_say_that_they_are_of_a_transaction() -> None:
 
 
 @pytest.mark.parametrize("code", [ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.INVALID_RECORD])
-def test_a_failed_batch_fails_the_transaction_and_no_epoch_is_invented(code: ErrorCode) -> None:
+def test_a_failed_batch_fails_the_transaction_without_a_local_epoch_bump(code: ErrorCode) -> None:
     rig = Rig()
     first, second = rig.send(2)
     rig.drain()
@@ -159,7 +159,7 @@ def test_a_failed_batch_fails_the_transaction_and_no_epoch_is_invented(code: Err
     assert rig.core.records.buffered_bytes == 0
 
 
-def test_an_abort_lets_what_is_in_flight_end_and_repeats_nothing() -> None:
+def test_an_abort_lets_in_flight_batches_finish_without_retries() -> None:
     rig = Rig()
     first, second = rig.send(2)
     rig.drain()
@@ -186,7 +186,7 @@ def test_a_new_epoch_restarts_all_sequences() -> None:
 
 
 @pytest.mark.parametrize("step", ["commit", "abort"])
-def test_an_end_that_was_interrupted_can_only_be_aborted(step: str) -> None:
+def test_after_an_interrupted_commit_or_abort_only_abort_is_allowed(step: str) -> None:
     core = opened()
     getattr(core, step)()
     core.interrupted(ClientError("was cancelled"))

@@ -78,7 +78,7 @@ def test_virtual_time_moves_the_delay_of_a_released_record(broker):
 
 
 @pytest.mark.parametrize("fault", ["connection", "session", "partition"])
-def test_a_failed_acknowledgement_is_reported_and_the_record_comes_again(broker, fault):
+def test_a_failed_acknowledgement_is_reported_and_the_record_is_redelivered(broker, fault):
     queue = Queue(broker, 1)
     with queue.consumer() as consumer:
         [event] = take(consumer, 1)
@@ -98,7 +98,7 @@ def test_a_failed_acknowledgement_is_reported_and_the_record_comes_again(broker,
             assert queue.lag() == 0
 
 
-def test_process_reports_a_failed_acknowledgement_and_goes_on(broker):
+def test_process_reports_a_failed_acknowledgement_and_continues(broker):
     queue, errors = Queue(broker, 1), []
     with queue.consumer() as consumer:
 
@@ -112,7 +112,7 @@ def test_process_reports_a_failed_acknowledgement_and_goes_on(broker):
     assert (done, errors) == ((1, 0, 0, 1), [AcknowledgementFailed])
 
 
-def test_a_consumer_goes_on_after_a_restart_of_the_node():
+def test_a_consumer_continues_after_a_restart_of_the_node():
     with Broker(FAST) as broker:
         queue = Queue(broker, 1)
         with queue.consumer() as consumer:

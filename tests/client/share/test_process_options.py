@@ -88,7 +88,7 @@ def test_an_initializer_that_fails_blames_no_job(broker):
 
 
 @pytest.mark.depends_on_broker
-def test_until_empty_runs_jobs_that_jobs_add_and_leaves_those_that_wait(served):
+def test_until_empty_runs_jobs_that_jobs_add_and_leaves_postponed_ones(served):
     queue, calls = Queue(served, 4, partitions=2), []
 
     def work(job):
@@ -141,7 +141,7 @@ def test_on_error_of_an_asyncio_program_may_use_its_producer(broker):
     assert asyncio.run(main()) == (1, "alerts")
 
 
-def test_a_worker_at_the_limit_of_delays_says_so_and_does_not_call_the_queue_empty(
+def test_a_worker_at_the_delay_limit_logs_it_and_does_not_treat_the_queue_as_empty(
     broker, monkeypatch, caplog
 ):
     real = settings.DeliverySettings
@@ -159,7 +159,7 @@ def test_a_worker_at_the_limit_of_delays_says_so_and_does_not_call_the_queue_emp
     assert caplog.text.count("ranges of postponed or delayed jobs") == 1
 
 
-def test_a_worker_at_the_limit_of_locks_says_so_and_the_advice_works(broker, caplog):
+def test_a_worker_at_the_lock_limit_logs_it_and_the_advice_works(broker, caplog):
     queue = Queue(broker, 101, {"share.partition.max.record.locks": 100})
     with queue.consumer() as consumer:
         take(consumer, 100)

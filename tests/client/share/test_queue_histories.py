@@ -346,5 +346,5 @@ def test_every_job_ends_as_its_script_says(monkeypatch, seed, faults):
 @pytest.mark.soak
 @pytest.mark.parametrize("faults", ["deploy", "node", "kill node", "poison node", "fleet kill"])
 @pytest.mark.parametrize("number", range(20))
-def test_many_histories(monkeypatch, seed, number, faults):
+def test_many_generated_queue_histories_pass(monkeypatch, seed, number, faults):
     check_history(monkeypatch, seed * 100 + number, faults)

@@ -67,6 +67,6 @@ def test_a_setting_that_would_have_no_effect_is_refused(settings, message):
 
 
 @pytest.mark.parametrize("what", [(), (re.compile("j.*"),)])
-def test_topics_are_named(what):
+def test_a_share_consumer_needs_topic_names(what):
     with pytest.raises(ValueError, match="names of its topics"):
         ShareConsumer(*what, group_id="g")

@@ -14,7 +14,9 @@ pytestmark = pytest.mark.processes
 
 
 @pytest.mark.parametrize("cause", ["size", "name"])
-def test_letters_sent_with_a_refused_one_are_remembered(served: Served, cause: str) -> None:
+def test_dead_letters_redriven_together_with_a_refused_one_are_marked_as_sent(
+    served: Served, cause: str
+) -> None:
     good, small, dlq = (f"partly-redriven-{cause}.{each}" for each in ("good", "small", "dlq"))
     tight = NewTopic(small, 1, 1, configs={"max.message.bytes": "20"})
     create_topics(served.bootstrap_servers, [NewTopic(good, 1, 1), NewTopic(dlq, 1, 1), tight])

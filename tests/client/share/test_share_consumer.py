@@ -52,7 +52,7 @@ def test_an_exception_in_the_loop_accepts_nothing_more(served, error):
         assert sorted(event.offset for event in take(consumer, 2)) == [1, 2]
 
 
-def test_transaction_markers_are_passed(served):
+def test_transaction_markers_are_skipped(served):
     queue = Queue(served)
     with Producer(bootstrap_servers=queue.address, transactional_id=queue.name) as producer:
         producer.init_transactions()

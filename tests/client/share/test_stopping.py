@@ -118,7 +118,7 @@ def test_a_job_whose_child_process_got_the_signal_too_has_not_failed(broker, wor
     assert style or queue.lag() == 1
 
 
-def test_a_failure_that_overtakes_its_signal_does_not_count(broker, workers):
+def test_a_failure_just_before_the_stop_signal_does_not_count(broker, workers):
     queue = Queue(broker)
     queue.send(b"early")
     assert workers.start(queue, "consumer once").wait(PATIENCE_S) == 0
@@ -140,7 +140,7 @@ def test_a_killed_worker_leaves_no_process_behind(broker, workers):
     worker.communicate(timeout=PATIENCE_S)  # the pipe ends when all its descendants have
 
 
-def test_a_job_that_kills_its_workers_takes_no_other_along(served, workers):
+def test_a_job_that_kills_its_workers_does_not_fail_other_jobs(served, workers):
     queue = Queue(served, configs={"share.delivery.count.limit": 3})
     queue.send(b"1", b"2", b"poison", b"3")
 

@@ -34,7 +34,7 @@ def broker():
         yield running
 
 
-def test_the_commands_of_the_page(broker):
+def test_the_documented_commands_run(broker):
     shell = Shell(broker.bootstrap_servers)
     lines = [shlex.split(line) for line in re.findall(r"(?m)^\$ barnabas (.*)$", PAGE)]
     shell(*lines[0])
@@ -67,7 +67,7 @@ def test_the_commands_of_the_page(broker):
     assert "reset-offsets" in error
 
 
-def test_the_page_names_every_setting():
+def test_the_docs_list_every_setting():
     names = [field.name.replace("_", ".") for field in fields(ShareConfig)]
     assert [name for name in names if f"`{name}`" not in PAGE] == []
     assert len([line for line in PROGRAMS[0].splitlines() if line]) <= 10
@@ -81,7 +81,7 @@ def test_the_page_names_every_setting():
         (2, [b"nobody", b"ada@example.com"], ["sent to ada@example.com"]),
     ],
 )
-def test_the_workers_of_the_page_run_until_ctrl_c(broker, number, values, printed):
+def test_the_documented_workers_run_until_ctrl_c(broker, number, values, printed):
     queue = Queue(broker)
     queue.send(*values)
     arguments = f"{queue.name!r}, {queue.settings}, group_id={queue.name!r}"
@@ -100,7 +100,7 @@ def test_the_workers_of_the_page_run_until_ctrl_c(broker, number, values, printe
     assert errors.strip().endswith("KeyboardInterrupt")
 
 
-def test_the_test_of_the_page(capsys):
+def test_the_documented_test_passes(capsys):
     exec(PROGRAMS[3], {})
     assert capsys.readouterr().out == "b'resize' 2\n"
 
@@ -134,7 +134,7 @@ def test_a_dead_letter_without_its_record_is_not_sent_back(broker):
 
 
 @pytest.mark.slow
-def test_consume_stops_at_an_idle_queue_and_accepts_only_what_it_wrote(broker):
+def test_consume_stops_at_an_idle_queue_and_accepts_only_printed_records(broker):
     queue = Queue(broker, 3)
     arguments = ["consume", queue.name, "--share-group", queue.name]
     with Shell(queue.address).popen([*arguments, "--follow"]) as unread:
@@ -166,7 +166,7 @@ def test_the_advice_for_a_group_without_dead_letters(broker, caplog):
     ]
 
 
-def test_a_redrive_names_the_other_groups_and_asks(served):
+def test_a_redrive_names_the_other_groups_and_asks_for_confirmation(served):
     shell, address = Shell(served.bootstrap_servers), served.bootstrap_servers
     shell("queues", "create", "asked", "-p", "1")
     shell("produce", "asked", stdin=b"job")

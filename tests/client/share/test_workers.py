@@ -44,7 +44,7 @@ def given_up(queue):
 
 
 @pytest.mark.depends_on_broker
-def test_postponing_uses_up_no_attempt_and_the_lack_of_dead_letters_is_said_once(served, caplog):
+def test_postponing_uses_up_no_attempt_and_the_lack_of_dead_letters_is_logged_once(served, caplog):
     queue, counts = Queue(served, 1, TWO_ATTEMPTS), []
 
     def work(job):
@@ -85,7 +85,7 @@ class NoDelay(RetryAfter):
 
 
 @pytest.mark.parametrize("on_loop", [False, True])
-def test_nothing_that_a_handler_raises_ends_the_worker(broker, on_loop, caplog):
+def test_no_exception_from_a_handler_ends_the_worker(broker, on_loop, caplog):
     caplog.set_level("ERROR", "barnabas")  # a parallel run cannot report a log with a surrogate
     errors = [SystemExit(1), KeyboardInterrupt(), asyncio.CancelledError(), GeneratorExit()]
     errors += [StopIteration(), Unprintable(), NoDelay(), RetryAfter(10**15), OSError("\0\ud800")]
@@ -182,7 +182,7 @@ def test_jobs_behind_a_long_one_in_a_process_go_to_another_worker(broker, tmp_pa
         eventually(lambda: queue.lag() == 4)  # the job before it is acknowledged
 
 
-def test_a_loop_that_becomes_slow_hands_its_portion_back(broker):
+def test_a_loop_that_becomes_slow_releases_its_prefetched_jobs(broker):
     queue = Queue(broker, 25)
     with queue.consumer() as slow, queue.consumer() as other:
         for job in slow:
@@ -227,7 +227,7 @@ def raise_own_classes(job):
 
 
 @pytest.mark.parametrize("processes", [0, 1])
-def test_an_exception_keeps_its_meaning_across_processes_and_in_groups(broker, processes):
+def test_an_exception_keeps_its_meaning_across_processes_and_in_exception_groups(broker, processes):
     queue, errors = Queue(broker, 8, AT_ONCE), {}
 
     def on_error(job, error):

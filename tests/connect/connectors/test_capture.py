@@ -108,7 +108,7 @@ def test_each_change_is_sent_once_wherever_offsets_and_restarts_fall(seed):
 
 
 @pytest.mark.parametrize("other", [[(10, 1), (40, 1)], [(10, 1), (15, 1), (40, 1)]])
-def test_another_log_before_the_offset_is_noticed(other):
+def test_a_wal_that_diverged_before_the_offset_is_detected(other):
     first = WalProgress({}, 5, "p")
     list(stream(first, [(10, 1), (20, 1)], 5))
     with pytest.raises(Diverged):
@@ -117,7 +117,7 @@ def test_another_log_before_the_offset_is_noticed(other):
     assert (40, 0) in stream(WalProgress(moved_by_a_user, 5, "p"), other, 5)
 
 
-def test_a_key_never_lacks_a_column_and_is_within_what_a_delete_has():
+def test_a_key_has_only_published_columns_of_the_replica_identity():
     generated = INFO._replace(
         attributes=(ID, NOTE._replace(published=False)), primary_key=("id", "note")
     )
@@ -241,7 +241,7 @@ def test_rows_are_sent_again_only_if_a_schema_change_alters_them(columns, resent
     assert bool(silent_change(now, before[9], selection, all_tables=True)) == resent
 
 
-def test_a_chunk_waits_until_the_database_shows_all_that_was_streamed():
+def test_a_chunk_waits_until_all_streamed_transactions_are_visible():
     jobs, streamed, wrapped = Jobs(None), Streamed(), 1 << 32
     jobs.add(SnapshotJob(9, True, last=["a"]))
     assert Jobs(jobs.dump()).queue == jobs.queue

@@ -168,7 +168,7 @@ def test_every_setting_of_java_is_known_and_takes_its_default(debezium, postgres
 
 
 @pytest.mark.usefixtures("java")
-def test_our_worker_goes_on_where_javas_stopped(postgres, address, tmp_path):
+def test_our_worker_resumes_where_javas_stopped(postgres, address, tmp_path):
     fill = "INSERT INTO t SELECT generate_series({}, {})".format
     with Database(postgres) as db, closing(psycopg2.connect(db.dsn)) as slow:
         group, topic = unique("both"), f"{db.name}.public.t"

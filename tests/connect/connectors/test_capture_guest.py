@@ -91,7 +91,7 @@ def test_each_remedy_for_a_table_without_a_key_works(db, remedy):
 
 
 @pytest.mark.parametrize("listed", ["public.first", r"public\.First"])
-def test_a_list_of_names_leaves_all_other_tables_alone(db, listed):
+def test_a_table_include_list_leaves_all_other_tables_alone(db, listed):
     db.run("CREATE TABLE first (id int PRIMARY KEY)", "CREATE TABLE keyless (id int)")
     with db.capture(table_include_list=listed) as source:
         db.read(source)
@@ -145,7 +145,9 @@ def test_a_new_table_is_published_only_once_it_has_a_key(db, caplog):
     ("published", "identity"),
     [("t", "NOTHING"), ("t (id, n)", "FULL"), ("t WHERE (id > 0)", "INDEX by_n")],
 )
-def test_no_replica_identity_is_set_that_anothers_publication_cant_take(db, published, identity):
+def test_a_replica_identity_that_would_break_another_publication_is_refused(
+    db, published, identity
+):
     if db.version < 15 and published != "t":
         pytest.skip("PostgreSQL 14 has neither column lists nor row filters")
     db.run(
@@ -204,7 +206,7 @@ def test_a_null_under_an_unvalidated_not_null_stays_null(db):
     ("versions", "is_kept"),
     [*itertools.product([(17, 18), (18, 18)], [True, False]), ((14, 18), False)],
 )
-def test_capture_goes_on_after_pg_upgrade_only_from_a_slot_that_it_kept(versions, is_kept):
+def test_capture_resumes_after_pg_upgrade_only_from_a_slot_that_it_kept(versions, is_kept):
     with PostgresOfVersion(versions[0]) as server:
         db = Database(server)
         db.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1), (2)")

@@ -174,7 +174,7 @@ def test_a_table_that_becomes_system_versioned_stops_a_running_task(db):
             db.read(source)
 
 
-def test_rows_that_a_captured_table_gives_to_a_partition_are_warned_of(db, caplog):
+def test_exchanging_a_captured_table_with_a_partition_logs_a_warning(db, caplog):
     config = {"table_include_list": f"{db.name}.t"}
     offsets = started(db, TABLE, TABLE.replace(" t ", " u ") + " PARTITION BY HASH (id)", **config)
     db.run("ALTER TABLE u EXCHANGE PARTITION p0 WITH TABLE t")
@@ -298,7 +298,7 @@ def test_a_change_that_a_session_logs_without_its_rows_stops_the_task(db, settin
     assert words in refusal(db, db.capture(offsets, **config))
 
 
-def test_the_statements_in_a_refusal_mend_the_server_and_the_user(db):
+def test_the_statements_in_a_refusal_fix_the_server_settings_and_the_grants(db):
     db.run(TABLE, "INSERT INTO t VALUES (1, '')", f"CREATE USER {db.name} IDENTIFIED BY 'pä€'")
     db.run("SET GLOBAL binlog_row_metadata = MINIMAL, GLOBAL binlog_row_image = MINIMAL")
     config = {"database_user": db.name, "database_password": "pä€"}
@@ -316,7 +316,7 @@ def test_changes_from_before_full_metadata_are_read_only_while_their_table_is_un
     assert "has been altered since" in refusal(db, db.capture(offsets))
 
 
-def test_labels_that_the_catalog_may_have_lost_are_warned_of(db, caplog):
+def test_enum_labels_that_the_catalog_may_have_lost_log_a_warning(db, caplog):
     offsets = started(db, "CREATE TABLE t (id int PRIMARY KEY, a enum('😀'))")
     db.run("INSERT INTO t VALUES (1, '😀')")
     assert [each.value["after"]["a"] for each in since(db, offsets)] == ["😀"]

@@ -147,7 +147,7 @@ def test_every_setting_of_java_is_known_and_takes_its_default(debezium, server):
 
 
 @pytest.mark.usefixtures("java")
-def test_our_worker_goes_on_where_javas_stopped(server, address, tmp_path):
+def test_our_worker_resumes_where_javas_stopped(server, address, tmp_path):
     """Debezium needs no names in the log, so the server gets them only at the change of workers."""
     db, group = Database(server), unique("both")
     topic = f"{db.name}.{db.name}.t"

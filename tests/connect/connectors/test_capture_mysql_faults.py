@@ -109,7 +109,7 @@ def test_a_copy_in_postgresql_ends_equal_under_kills_and_restarts(kind, address,
         assert len(copied()) > 20
 
 
-def test_capture_goes_on_inside_a_transaction_on_a_promoted_replica(kind):
+def test_capture_resumes_inside_a_transaction_on_a_promoted_replica(kind):
     with (
         kind() as primary,
         kind("--server-id=2", "--log-slave-updates", "--log-bin=other") as replica,

@@ -55,7 +55,7 @@ def stored_offsets(db, **config):
     return source.offsets
 
 
-def test_a_slot_that_was_made_again_stops_the_task_or_starts_a_snapshot_that_is_not_forgotten(db):
+def test_a_recreated_slot_stops_the_task_or_starts_a_snapshot_that_survives_a_restart(db):
     db.run(TABLE, "INSERT INTO t VALUES (1)")
     offsets = stored_offsets(db)
     db.run("INSERT INTO t VALUES (2)")
@@ -76,7 +76,7 @@ def test_an_offset_of_another_database_is_refused(db, postgres):
         assert other.run("SELECT pubname FROM pg_publication") == []
 
 
-def test_an_offset_of_the_first_release_goes_on_inside_its_transaction(db):
+def test_an_offset_of_the_first_release_resumes_inside_its_transaction(db):
     db.run(TABLE)
     with db.capture(max_batch_size="4") as source:
         source.read()
@@ -90,7 +90,7 @@ def test_an_offset_of_the_first_release_goes_on_inside_its_transaction(db):
 
 
 @pytest.mark.parametrize("promoted", [False, True])
-def test_a_server_that_was_put_back_is_noticed_although_its_log_has_grown(promoted):
+def test_a_restored_server_is_detected_although_its_log_has_grown(promoted):
     def stop():
         server.process.send_signal(signal.SIGINT)
         server.process.wait()
@@ -172,7 +172,7 @@ def test_a_second_connector_leaves_the_slot_and_the_publication_of_the_first_alo
         ),
     ],
 )
-def test_a_lasting_cause_fails_the_start_and_leaves_no_slot(db, statement, config, words):
+def test_a_permanent_error_fails_the_start_and_leaves_no_slot(db, statement, config, words):
     db.run(TABLE, "GRANT SELECT ON t TO PUBLIC", f"CREATE ROLE {db.name} LOGIN REPLICATION")
     db.run("CREATE PUBLICATION dbz_publication FOR ALL TABLES", statement)
     assert words in refusal(db.capture(**{"database_user": db.name, **config}))
@@ -235,7 +235,7 @@ def test_a_value_without_an_exact_form_is_reported_without_the_hidden_columns(db
     assert "under its former name" in refusal(db.capture(source.offsets, **hidden))
 
 
-def test_a_table_that_joins_the_lists_is_sent_with_its_old_rows(db):
+def test_a_table_added_to_the_include_list_is_sent_with_its_existing_rows(db):
     db.run(TABLE, "CREATE TABLE u (id integer PRIMARY KEY)", "INSERT INTO u VALUES (7)")
     offsets = stored_offsets(db, table_include_list="public.t", **FILTERED)
     with db.capture(offsets, table_include_list="public.[tu]", **FILTERED) as source:

@@ -70,7 +70,7 @@ def mariadb():
 
 @pytest.mark.parametrize("check", CHECKS)
 @pytest.mark.parametrize("kind", ["postgres", "mariadb"])
-def test_sql(request, kind, check):
+def test_the_sql_connector_checks_pass_on_each_database(request, kind, check):
     server = request.getfixturevalue(kind)
     check(server.url(server.database()))
 

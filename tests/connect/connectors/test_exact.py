@@ -81,7 +81,7 @@ FITS = [
 ]
 
 
-def test_a_users_column_takes_only_what_it_holds_and_is_never_changed(tmp_path):
+def test_an_existing_column_accepts_only_values_that_fit_its_type(tmp_path):
     target = DuckDbTarget(tmp_path)
     run(target, *(f"CREATE TABLE t{n} (v {case[0]})" for n, case in enumerate(FITS)))
     with target.sink("${topic}", {}) as sink:
@@ -138,7 +138,7 @@ def test_a_mirror_keeps_unchanged_large_values_and_follows_truncate(target):
     assert target.rows("t") == [{"id": "1", "n": "2", "doc": "large"}]
 
 
-def test_a_truncate_whose_place_is_unknown_stops_the_mirror(target):
+def test_a_truncate_on_several_partitions_or_topics_stops_the_mirror(target):
     with target.sink("t", UPSERT) as sink:
         sink.put([keyed(1, {"n": 1})], partition=1)
         with pytest.raises(ConnectError, match="has 2 partitions"):

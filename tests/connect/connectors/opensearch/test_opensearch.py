@@ -200,7 +200,7 @@ def test_a_data_stream_that_rolls_over_doubles_nothing(server, topic, kind):
     assert times == [NOON if kind == CONFLUENT else "2020-01-01"] * 4 + [NOON]
 
 
-def test_a_data_stream_tells_a_repeated_record_from_a_repeated_key(server, topic):
+def test_a_data_stream_distinguishes_a_repeated_record_from_a_repeated_key(server, topic):
     config = AS_STREAM[CONFLUENT] | {"data.stream.timestamp.field": "missing,at"}
     first, second = {"at": NOON, "x": 0.1}, {"at": NOON, "x": 0.2}
     bad = write(server.url, topic, keyed(topic, ("k", first), ("k", first), ("k", second)), config)
@@ -216,7 +216,7 @@ def test_topics_that_a_router_merges_keep_all_their_records(server, topic):
 
 
 @pytest.mark.parametrize("method", ["insert", "upsert"])
-def test_one_bad_record_takes_no_other_with_it(server, topic, method):
+def test_one_bad_record_does_not_fail_the_others(server, topic, method):
     values = {
         "first": {"n": 1},
         "type": {"n": "one"},
@@ -393,7 +393,7 @@ def test_each_document_is_there_once_after_kills_of_worker_and_server(
 
 
 @pytest.mark.soak
-def test_the_log_aggregation_example_ends_in_it(server):
+def test_the_log_aggregation_example_writes_to_opensearch(server):
     command = [sys.executable, "-m", "examples.log_aggregation", "--limit", "500"]
     done = subprocess.run(
         [*command, "--opensearch", server.url], cwd=REPOSITORY, capture_output=True, text=True

@@ -100,7 +100,9 @@ def test_the_login_is_utf_8_and_a_wrong_one_fails_for_good():
 @pytest.mark.parametrize(
     ("kind", "prefix"), [(CONFLUENT, "elastic.https.ssl."), (AIVEN, "connection.ssl.")]
 )
-def test_tls_checks_the_ca_and_the_name_and_shows_a_certificate(kind, prefix, tmp_path):
+def test_tls_checks_the_ca_and_the_hostname_and_presents_a_client_certificate(
+    kind, prefix, tmp_path
+):
     ca = make_authority("ca")
     own, theirs = issue(ca, "sink"), issue(ca, "server", ["search.invalid"])
     (tmp_path / "ca").write_text(ca.certificate)
@@ -173,7 +175,7 @@ def item(status, kind, reason="why"):
         (answering(lambda: item(403, "security_exception")), "403 security_exception"),
     ],
 )
-def test_what_is_not_a_documents_fault_is_never_skipped(respond, message):
+def test_errors_not_caused_by_a_document_are_never_skipped(respond, message):
     with front(respond) as url, pytest.raises(ConnectError, match=message):
         write(url, "t", ONE, {"behavior.on.malformed.documents": "ignore"})
 
