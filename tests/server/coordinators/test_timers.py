@@ -64,11 +64,17 @@ def test_cancelled_and_dropped_timers_do_not_fire() -> None:
 
 def test_a_firing_timer_may_cancel_the_next() -> None:
     w = Watch()
-    w.timers = Timers(w.clock, lambda partition, _: w.timers.cancel((partition, "b")))
+    fired = []
+
+    def fire(partition, key):
+        fired.append(key)
+        w.timers.cancel((partition, "b"))
+
+    w.timers = Timers(w.clock, fire)
     w.timers.set((0, "a"), 100)
     w.timers.set((0, "b"), 100)
     w.advance(1000)
-    assert len(w.timers) == 0
+    assert (fired, len(w.timers)) == (["a"], 0)
 
 
 def test_many_due_timers_fire_over_several_loop_iterations() -> None:

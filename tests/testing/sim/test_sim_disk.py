@@ -214,6 +214,17 @@ def test_every_changing_operation_is_a_crash_point() -> None:
     assert counted(lambda: disk.remove_tree("/a")) == 2
 
 
+def test_a_sync_of_a_deleted_file_can_fail() -> None:
+    disk = small_disk(3)
+    file = disk.open("/d/f")
+    file.pwritev([b"abc"], 0)
+    disk.unlink("/d/f")
+    disk.sync_dir("/d")
+    disk.faults.rules.append(DiskFault("sync"))
+    with pytest.raises(OSError, match="Input/output error"):
+        file.sync()
+
+
 def test_failed_sync_drops_the_pages_and_is_not_retried() -> None:
     disk = small_disk(3)
     file = disk.open("/d/f")

@@ -482,7 +482,9 @@ class SimDisk:
     # -- inside -----------------------------------------------------------------------------
 
     def _lose_dirty_pages(self, number: int) -> None:
-        node = self.model.files[number]
+        node = self.model.files.get(number)
+        if node is None:
+            return  # the file is open but deleted, so no crash can bring it back
         durable = random_content(node, self.random)
         node.drop_pending(durable)
         self.record(FileDropped(number, durable))
