@@ -248,7 +248,7 @@ def test_dynamic_configs_that_override_the_file_are_reported() -> None:
         return texts(running.judge_cluster(seen(configs={1: [entry]})))
 
     assert "outdo" not in told("1")
-    assert "outdo its file: min.insync.replicas" in told("2")
+    assert "override its file: min.insync.replicas" in told("2")
 
 
 def test_an_unhealthy_clusters_problems_are_reported() -> None:

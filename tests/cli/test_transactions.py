@@ -139,7 +139,7 @@ def test_unknown_ids_and_invalid_options_are_refused(sh: Shell) -> None:
     assert sh.fail("transactions", "find-hanging", "--partition", "0")[0] == Exit.USAGE
     code, told = sh.fail("transactions", "list", "--pattern", "(")
     assert code == Exit.USAGE
-    assert "'(' is no regular expression" in told
+    assert "'(' is not a valid regular expression" in told
     code, told = sh.fail("transactions", "list", "--state", "Bogus")
     assert code == Exit.USAGE
     assert "completecommit" in told, "all that there are"

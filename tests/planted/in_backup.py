@@ -32,7 +32,9 @@ BUGS = (
         "backup/restored_log.py",
         "late = set(partition.late_commits)",
         "late = set()",
-        ("tests/backup/test_backup.py::test_a_commit_next_to_the_moment_is_whole_or_absent",),
+        (
+            "tests/backup/test_backup.py::test_a_transaction_committed_during_a_backup_is_whole_or_absent",
+        ),
         "a transaction is split",
     ),
     Bug(

@@ -41,7 +41,7 @@ BUGS = (
         "connect/runtime/source_task.py",
         "        self._write_now(list(positions.values()))\n",
         "",
-        ("tests/connect/test_source_task.py::test_an_intent_outlives_a_start_that_fails",),
+        ("tests/connect/test_source_task.py::test_a_stored_intent_offset_survives_a_failed_start",),
     ),
     Bug(
         "the snapshot ignores the publication's row filter",

@@ -8,7 +8,7 @@ CLEAN = "tests/server/log/test_cleaner.py::"
 BESIDE = "tests/server/log/test_cleaner_concurrency.py::"
 CHOICE = "tests/server/log/test_cleaning_choice.py::"
 PARTS = "tests/server/log/test_cleaning_parts.py::"
-CRASH = "tests/server/crashes/test_crash_log.py::test_a_share_of_the_images[compaction-alone]"
+CRASH = "tests/server/crashes/test_crash_log.py::test_recovery_from_a_sample_of_crash_images[compaction-alone]"
 
 BUGS = (
     Bug(
@@ -33,7 +33,7 @@ BUGS = (
         "server/log/cleaning/rewrite.py",
         "if header.has_delete_horizon and header.base_timestamp <= self._now_ms:",
         "if True:",
-        (CLEAN + "test_a_tombstone_stays_for_its_time",),
+        (CLEAN + "test_a_tombstone_is_kept_for_delete_retention_ms",),
     ),
     Bug(
         "no delete horizon",
@@ -41,7 +41,7 @@ BUGS = (
         "server/log/cleaning/rewrite.py",
         "if deleted and not header.has_delete_horizon:",
         "if False:",
-        (CLEAN + "test_a_tombstone_stays_for_its_time",),
+        (CLEAN + "test_a_tombstone_is_kept_for_delete_retention_ms",),
     ),
     Bug(
         "a marker before its records",
@@ -49,7 +49,7 @@ BUGS = (
         "server/log/cleaning/transactions.py",
         "if producer not in self._committed:\n                return True\n",
         "return True\n",
-        (CLEAN + "test_aborted_records_go_and_markers_after_them",),
+        (CLEAN + "test_aborted_records_are_removed_first_and_their_markers_later",),
     ),
     Bug(
         "aborted for ever",
@@ -91,7 +91,7 @@ BUGS = (
         "bound = facts.segments[-1].base",
         (
             CHOICE + "test_a_segment_is_cleaned_only_when_all_of_it_is_stable",
-            CLEAN + "test_an_open_transaction_and_all_behind_it_wait",
+            CLEAN + "test_compaction_stops_at_an_open_transaction",
         ),
     ),
     Bug(
@@ -100,7 +100,7 @@ BUGS = (
         "server/log/cleaning/selection.py",
         "return checkpoint if facts.start <= checkpoint <= facts.end else facts.start",
         "return checkpoint",
-        (CHOICE + "test_where_it_is_dirty",),
+        (CHOICE + "test_the_first_dirty_offset_follows_checkpoint_and_log_start",),
     ),
     Bug(
         "swap that a power cut loses",
@@ -132,7 +132,7 @@ BUGS = (
         "server/log/cleaning/cleaner.py",
         "and log.replaced == run.replaced",
         "and True",
-        (BESIDE + "test_a_cut_before_a_result_arrives_spoils_it",),
+        (BESIDE + "test_a_truncation_before_the_result_arrives_discards_the_cleaning",),
     ),
     Bug(
         "a namesake is clean",

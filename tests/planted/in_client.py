@@ -28,7 +28,7 @@ BUGS = (
         "client/producer/core.py",
         "            self.identified(producer_id, epoch + 1)",
         "            self.identified(producer_id, epoch)",
-        (CORE + "test_a_lost_sequence_of_the_oldest_batch_starts_over",),
+        (CORE + "test_unknown_producer_id_resends_the_oldest_batch_with_a_new_epoch",),
     ),
     Bug(
         "one sequence for all parts",
@@ -44,7 +44,7 @@ BUGS = (
         "client/producer/splitting.py",
         "    part.maybe_written = batch.maybe_written\n",
         "",
-        (SPLIT + "test_what_may_be_written_as_a_whole_is_never_written_again_in_parts",),
+        (SPLIT + "test_a_batch_that_may_be_written_is_not_duplicated_by_its_parts",),
     ),
     Bug(
         "commit after a failure",
@@ -52,7 +52,7 @@ BUGS = (
         "client/producer/transaction_core.py",
         "            self.state, self.error = TransactionPhase.FAILED, error\n",
         "            self.error = error\n",
-        (TRANSACTION + "test_after_an_error_only_an_abort_is_left",),
+        (TRANSACTION + "test_after_an_error_only_abort_is_allowed",),
     ),
     Bug(
         "times of others",
@@ -85,7 +85,7 @@ BUGS = (
         "wire/spares.py",
         "                memory.pop()\n",
         "                memory[-1] = 0\n",
-        (FRAMES + "test_no_frame_changes_while_any_part_of_it_is_looked_at",),
+        (FRAMES + "test_a_buffer_is_not_reused_while_a_view_of_it_exists",),
     ),
     Bug(
         "the same memory twice",
@@ -101,7 +101,7 @@ BUGS = (
         "client/admin/progress.py",
         "            return times <= UNKNOWN_RETRIES\n",
         "            return True\n",
-        (ADMIN + "test_a_topic_that_no_node_knows_is_asked_for_again_a_few_times_only",),
+        (ADMIN + "test_an_unknown_topic_is_retried_only_a_few_times",),
     ),
     Bug(
         "the last error is forgotten when time is up",

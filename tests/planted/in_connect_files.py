@@ -16,7 +16,7 @@ BUGS = (
         CONNECTORS + "tail_rotation.py",
         "skipped = not selected and self._finder.is_excluded(file.path)",
         "skipped = not selected",
-        (ROTATION + "test_files_that_begin_alike",),
+        (ROTATION + "test_rotated_files_with_the_same_first_line_are_each_read_once",),
     ),
     Bug(
         "a log's position fits any content",
@@ -24,7 +24,7 @@ BUGS = (
         CONNECTORS + "tail_cursor.py",
         "if sample is None or self.digest not in (None, sample.digest):",
         "if sample is None:",
-        (ROTATION + "test_an_old_file_that_cannot_be_found_is_named",),
+        (ROTATION + "test_a_rotated_file_that_cannot_be_found_is_reported",),
     ),
     Bug(
         "the file source's offset names no file",
@@ -33,7 +33,7 @@ BUGS = (
         "return expected in (None, found.digest) and same_rest",
         "return same_rest",
         (
-            "tests/connect/connectors/test_file.py::test_a_file_that_takes_the_place_of_another_is_read_whole",
+            "tests/connect/connectors/test_file.py::test_a_file_that_replaces_another_is_read_from_the_start",
         ),
     ),
     Bug(

@@ -17,7 +17,7 @@ BUGS = (
         "client/consumer/subscription_state.py",
         "if offset > self.committed:",
         "if offset != self.committed:",
-        (LEASES + "test_what_is_committed_is_not_committed_again_and_never_goes_back",),
+        (LEASES + "test_a_committed_offset_is_not_committed_again_and_never_decreases",),
     ),
     Bug(
         "a commit passes another thread's events",
@@ -25,7 +25,7 @@ BUGS = (
         "client/consumer/subscription_state.py",
         "offset, progress = min(offset, *held), None",
         "progress = None",
-        (LEASES + "test_no_commit_passes_what_a_thread_holds",),
+        (LEASES + "test_no_commit_passes_a_record_that_a_thread_holds",),
     ),
     Bug(
         "late commits pass",
@@ -33,7 +33,7 @@ BUGS = (
         "client/consumer/subscription_state.py",
         "        if missing:\n            raise CommitRefused(missing)\n",
         "",
-        (LEASES + "test_commits_for_what_is_gone_are_refused",),
+        (LEASES + "test_commits_for_unassigned_partitions_are_refused",),
     ),
     Bug(
         "an event of a partition that just went",
@@ -41,7 +41,7 @@ BUGS = (
         "client/consumer/subscription_state.py",
         "            if self.token is not token:\n                return False\n",
         "",
-        (HAND + "test_what_goes_while_it_is_reached_for_stays_unhanded",),
+        (HAND + "test_an_event_invalidated_while_it_is_being_taken_is_not_returned",),
     ),
     Bug(
         "a loop goes on behind a seek",
@@ -49,7 +49,7 @@ BUGS = (
         "client/consumer/subscription_state.py",
         "            self._cursor.shut()\n",
         "",
-        (HAND + "test_a_seek_forgets_what_was_there",),
+        (HAND + "test_a_seek_discards_buffered_events",),
     ),
     Bug(
         "partitions given away while they are worked on",
@@ -57,7 +57,7 @@ BUGS = (
         "client/membership/consumer.py",
         "            self._out.append(Revoke(revoking))\n",
         "            self._out.append(Revoke(revoking))\n            self.owned -= revoking\n",
-        (KIP_848 + "test_partitions_are_given_up_before_others_are_taken",),
+        (KIP_848 + "test_partitions_are_revoked_before_others_are_assigned",),
     ),
     Bug(
         "a cooperative member joins before it has given up",
@@ -65,7 +65,7 @@ BUGS = (
         "client/membership/classic.py",
         "return super()._may_rejoin and not self._revoking",
         "return super()._may_rejoin",
-        (CLASSIC + "test_it_gives_up_what_moves_and_joins_again",),
+        (CLASSIC + "test_a_cooperative_member_revokes_moved_partitions_and_rejoins",),
     ),
     Bug(
         "a cooperative leader gives what is still held",

@@ -61,7 +61,7 @@ BUGS = (
         "server/coordinators/groups/consumer/commits.py",
         "return since is not None and since <= epoch",
         "return since is not None",
-        (COMMIT + "test_a_late_commit_counts_for_a_partition_that_was_held_since",),
+        (COMMIT + "test_an_old_epoch_may_commit_for_a_partition_owned_since_that_epoch",),
     ),
     Bug(
         "an instance taken away",
@@ -69,7 +69,7 @@ BUGS = (
         "server/coordinators/groups/consumer/heartbeat.py",
         "if found.classic is None and found.epoch != LEFT_TEMPORARILY:",
         "if False:",
-        (BEAT + "test_an_instance_in_use_is_not_released",),
+        (BEAT + "test_joining_with_an_instance_id_in_use_fails_as_unreleased",),
     ),
     Bug(
         "an assignment at every join",
@@ -109,7 +109,7 @@ BUGS = (
         "server/coordinators/groups/consumer/downgrade.py",
         "    if rebalance:\n",
         "    if False:\n",
-        (MOVE + "test_the_last_member_of_the_new_protocol_leaves_a_classic_group",),
+        (MOVE + "test_the_group_downgrades_when_its_last_kip_848_member_leaves",),
     ),
     Bug(
         "a static member that downgrades too quietly",
@@ -118,7 +118,7 @@ BUGS = (
         "group.assignment_epoch == epoch and all(",
         "group.assignment_epoch == epoch or all(",
         (
-            MOVE + "test_a_static_member_that_downgrades_the_group_reads_nothing_that_another_has",
+            MOVE + "test_a_static_member_that_downgrades_the_group_gets_no_unreleased_partition",
             MOVE + "test_a_member_waiting_for_a_static_member_that_downgrades_is_not_forgotten",
         ),
     ),
@@ -170,7 +170,7 @@ BUGS = (
         "allowed = set().union(*found.values())",
         (
             "tests/server/config/test_consumer_group_configs.py::"
-            "test_what_a_client_may_not_know_of_it_cannot_read",
+            "test_an_unauthorized_topic_cannot_be_subscribed_to_by_name_or_regex",
         ),
     ),
     Bug(

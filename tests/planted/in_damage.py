@@ -14,7 +14,7 @@ BUGS = (
         "server/replicas/fetcher.py",
         "followed.refuses = 0 if unclean else max(0, committed - offset)",
         "followed.refuses = 0",
-        (HANDOVER + "test_a_follower_keeps_committed_records_and_comes_to_lead",),
+        (HANDOVER + "test_a_follower_keeps_committed_records_that_its_leader_lacks",),
     ),
     Bug(
         "segments need not join up",

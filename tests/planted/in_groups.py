@@ -7,7 +7,7 @@ from tests.planted.bug import Bug
 GROUPS = "tests/server/coordinators/groups/test_classic_groups.py::"
 OFFSETS = "tests/server/coordinators/groups/test_offsets.py::"
 MODEL = "tests/server/coordinators/groups/test_classic_model.py::test_random_histories"
-CRASHES = "tests/server/crashes/test_crash_groups.py::test_a_share_of_the_images"
+CRASHES = "tests/server/crashes/test_crash_groups.py::test_recovery_from_a_sample_of_crash_images"
 SEEDS = "tests/server/coordinators/groups/test_node_groups.py::test_fixed_seeds"
 CONSUMERS = "tests/server/coordinators/groups/test_consumer_invariants.py::test_random_histories"
 OFFSETS_MODEL = "tests/server/coordinators/groups/test_offsets_model.py::test_random_histories"
@@ -30,7 +30,7 @@ BUGS = (
         "server/coordinators/fast_path.py",
         "or topics.get(topic.name) is not topic",
         "or topic.name not in topics",
-        (REPEATS + "test_a_topic_that_is_gone_or_another_one_is_noticed",),
+        (REPEATS + "test_a_deleted_or_recreated_topic_is_noticed",),
     ),
     Bug(
         "tags are taken for an offset",
@@ -38,7 +38,7 @@ BUGS = (
         "server/coordinators/fast_path.py",
         "or part.unknown_tags",
         "or False",
-        (REPEATS + "test_what_is_not_quite_the_same_takes_the_normal_path[9]",),
+        (REPEATS + "test_commits_that_differ_from_the_cached_one_take_the_normal_path[9]",),
     ),
     Bug(
         "a heartbeat that counts for nothing",
@@ -46,7 +46,7 @@ BUGS = (
         "server/coordinators/fast_path.py",
         "        runtime.timers.set(known.timer, request.began_ns // _MS + session_ms)\n",
         "",
-        (REPEATS + "test_a_sign_of_life_begins_a_new_session[heartbeat]",),
+        (REPEATS + "test_a_heartbeat_or_commit_restarts_the_session[heartbeat]",),
     ),
     Bug(
         "stale generations commit",
@@ -62,7 +62,7 @@ BUGS = (
         "server/coordinators/groups/classic/join.py",
         "    group.undo_replacement(new, old)\n",
         "",
-        (GROUPS + "test_a_static_member_is_the_old_one_when_the_log_refuses_its_new_id",),
+        (GROUPS + "test_a_static_member_keeps_its_old_id_when_writing_the_new_one_fails",),
     ),
     Bug(
         "expiry ends with a refused write",
@@ -70,7 +70,7 @@ BUGS = (
         "server/coordinators/groups/shard.py",
         "effects.refused = lambda _: self._expire_later(now)",
         "pass",
-        (OFFSETS + "test_expiry_goes_on_after_the_log_refused_its_tombstones",),
+        (OFFSETS + "test_expiry_continues_after_the_log_refused_its_tombstones",),
     ),
     Bug(
         "an earlier offset wins at the marker",
@@ -118,7 +118,7 @@ BUGS = (
         "if response is _KNOWN or len(replies) == 1:",
         "if replies:",
         (
-            "tests/server/coordinators/groups/test_large_groups.py::test_a_rebalance_goes_on_in_many_turns",
+            "tests/server/coordinators/groups/test_large_groups.py::test_a_rebalance_is_spread_over_many_loop_iterations",
         ),
     ),
     Bug(
@@ -127,7 +127,7 @@ BUGS = (
         "server/coordinators/loading.py",
         "read(source, offset, READ_BYTES, source.written_offset,",
         "read(source, offset, READ_BYTES, source.written_offset - 1,",
-        (RUNTIME + "test_what_was_answered_is_there_after_a_power_cut",),
+        (RUNTIME + "test_acknowledged_writes_survive_a_power_cut",),
     ),
     Bug(
         "an offset is loaded into a group that is gone",
@@ -147,7 +147,7 @@ BUGS = (
         "return False",
         (
             "tests/server/coordinators/test_loading.py"
-            "::test_a_turn_takes_few_records_even_when_time_stands_still",
+            "::test_a_load_slice_is_bounded_in_records_even_when_the_clock_stands_still",
         ),
     ),
     Bug(
@@ -192,7 +192,7 @@ BUGS = (
         "state.weights.admit(group, 0, more)",
         "state.weights.admit(group, 0, 0)",
         (
-            "tests/server/config/test_kept_state.py::test_large_members_leave_room_for_ordinary_ones",
+            "tests/server/config/test_kept_state.py::test_large_members_leave_capacity_for_ordinary_ones",
         ),
     ),
 )

@@ -14,7 +14,9 @@ BUGS = (
         "server/datapath/replicas/appending.py",
         "if producer_id >= 0 and not log.producers.continues(",
         "if producer_id >= 0 or not log.producers.continues(",
-        ("tests/server/datapath/test_no_work_per_batch.py::test_a_produce_request_and_its_round",),
+        (
+            "tests/server/datapath/test_no_work_per_batch.py::test_producing_to_100_partitions_costs_as_many_calls_as_to_one",
+        ),
         "append.py",
     ),
     Bug(
@@ -23,7 +25,7 @@ BUGS = (
         "records/kernels/decoding.py",
         "if shift + 7 > bits and byte >> (bits - shift):",
         "if shift + 7 > bits and byte > 127:",
-        (KERNELS + "test_every_last_byte_of_the_longest_numbers",),
+        (KERNELS + "test_readers_agree_on_every_last_byte_of_the_longest_varints",),
     ),
     Bug(
         "a small compressed batch is not checked",
@@ -39,6 +41,6 @@ BUGS = (
         "records/kernels/checking.py",
         "stop - start <= rules.max_record_bytes",
         "stop >= start",
-        (KERNELS + "test_the_fast_path_passes_only_what_the_walk_leaves_alone",),
+        (KERNELS + "test_the_fast_path_passes_only_batches_that_full_validation_leaves_unchanged",),
     ),
 )

@@ -116,7 +116,7 @@ BUGS = (
         "server/log/read.py",
         "_check(log, self._offset)\n            search",
         "search",
-        (APPEND + "test_a_cold_read_of_a_segment_that_retention_takes_meanwhile",),
+        (APPEND + "test_a_cold_read_of_a_segment_that_retention_deletes_meanwhile",),
     ),
     Bug(
         "a checkpoint forgets a name",
@@ -132,7 +132,7 @@ BUGS = (
         "server/log/retention.py",
         "if disk.exists(path + names.TXN_INDEX) and disk.exists(path + names.LOG):",
         "if not disk.exists(path + names.LOG):",
-        (ABORTED + "test_a_segment_that_is_being_deleted_comes_back_whole_or_not_at_all",),
+        (ABORTED + "test_a_segment_that_is_being_deleted_is_recovered_whole_or_not_at_all",),
     ),
     Bug(
         "an index outlives its times",
@@ -140,7 +140,7 @@ BUGS = (
         "server/log/rebuild.py",
         "disk.unlink(offsets)\n",
         "disk.exists(offsets)\n",
-        (RECOVERY + "test_no_index_is_believed_whose_times_an_interrupted_recovery_has_lost",),
+        (RECOVERY + "test_a_damaged_time_index_is_rebuilt_even_after_an_interrupted_recovery",),
     ),
     Bug(
         "a reader goes on one batch too early",
@@ -148,7 +148,7 @@ BUGS = (
         "server/log/read.py",
         "return end - start, base",
         "return end - start, view.offset + 1",
-        (APPEND + "test_what_leaves_from_a_file_ends_with_a_whole_batch_and_the_next_is_known",),
+        (APPEND + "test_a_file_span_ends_with_a_whole_batch_and_caches_the_next_position",),
     ),
     Bug(
         "an index of a former log",
@@ -166,7 +166,7 @@ BUGS = (
         "home = self.homes.pop(key, None)\n        log = self.logs.get(key)",
         (
             MANAGER
-            + "test_a_partition_deleted_while_its_directory_is_offline_may_come_again_elsewhere",
+            + "test_a_partition_deleted_while_its_directory_is_offline_can_be_recreated_elsewhere",
         ),
     ),
     Bug(
@@ -271,7 +271,7 @@ BUGS = (
         "server/log/manager.py",
         "self.writer.clear_journal(home.path, cleared)",
         "cleared(None)",
-        (JOURNAL + "test_what_was_cut_off_does_not_come_back",),
+        (JOURNAL + "test_truncated_records_are_not_restored_from_the_journal",),
     ),
     Bug(
         "journal taken for the file",
@@ -287,7 +287,7 @@ BUGS = (
         "server/log/journal_restore.py",
         "_topic_id(disk, each) in wanted",
         "wanted",
-        (JOURNAL + "test_a_later_topic_of_the_same_name_gets_nothing",),
+        (JOURNAL + "test_a_recreated_topic_gets_no_journaled_records_of_the_old_one",),
     ),
     Bug(
         "failed sync ignored",
@@ -311,7 +311,9 @@ BUGS = (
         "server/log/rounds.py",
         "    disk.sync_dir(log.path)",
         "",
-        ("tests/server/crashes/test_crash_log.py::test_a_share_of_the_images[roll-alone]",),
+        (
+            "tests/server/crashes/test_crash_log.py::test_recovery_from_a_sample_of_crash_images[roll-alone]",
+        ),
     ),
     Bug(
         "snapshot of a roll forgotten",
@@ -367,7 +369,7 @@ BUGS = (
         "server/log/maintenance.py",
         "manager.clock.call_later(0, lambda: self._retain(left))",
         "self._retain(left)",
-        (KEEP + "test_retention_run_over_many_that_are_opened_at_once",),
+        (KEEP + "test_retention_over_many_unopened_logs_does_not_overflow_the_stack",),
     ),
     Bug(
         "retention by size one too many",
@@ -418,7 +420,7 @@ BUGS = (
         "server/log/renames.py",
         "rename_folder(self._disk, path, target)\n            self._disk.sync_dir(home)",
         "rename_folder(self._disk, path, target)",
-        (MANAGER + "test_what_was_deleted_does_not_come_back_after_a_power_cut",),
+        (MANAGER + "test_a_deleted_partition_stays_deleted_after_a_power_cut",),
     ),
     Bug(
         "log start not checkpointed",
@@ -434,7 +436,7 @@ BUGS = (
         "server/log/truncation.py",
         "if relative >= limit:\n            break",
         "if relative > limit:\n            break",
-        (MANAGER + "test_truncation_cuts_everything_that_knows_of_offsets",),
+        (MANAGER + "test_truncation_cuts_segments_epochs_and_the_high_watermark",),
     ),
     Bug(
         "truncation keeps epochs",
@@ -442,7 +444,7 @@ BUGS = (
         "server/log/truncation.py",
         "log.epochs.truncate_from_end(end)\n    _store_epochs(log)",
         "_store_epochs(log)",
-        (MANAGER + "test_truncation_cuts_everything_that_knows_of_offsets",),
+        (MANAGER + "test_truncation_cuts_segments_epochs_and_the_high_watermark",),
     ),
     Bug(
         "stale marks",
@@ -450,7 +452,7 @@ BUGS = (
         "server/log/truncation.py",
         "log.marks.clear()",
         "log.latest_epoch = -1",
-        (MANAGER + "test_no_remembered_position_outlives_a_cut",),
+        (MANAGER + "test_no_cached_position_survives_a_truncation",),
     ),
     Bug(
         "truncation not synced",
@@ -458,7 +460,9 @@ BUGS = (
         "server/log/truncation.py",
         "log.truncate(position)\n        log.sync()",
         "log.truncate(position)",
-        ("tests/server/crashes/test_crash_log.py::test_a_share_of_the_images[truncation-alone]",),
+        (
+            "tests/server/crashes/test_crash_log.py::test_recovery_from_a_sample_of_crash_images[truncation-alone]",
+        ),
     ),
     Bug(
         "recovery point not lowered",
@@ -466,7 +470,9 @@ BUGS = (
         "server/log/manager.py",
         "files = [names.RECOVERY_POINTS]",
         "files = []",
-        ("tests/server/crashes/test_crash_log.py::test_a_share_of_the_images[truncation-alone]",),
+        (
+            "tests/server/crashes/test_crash_log.py::test_recovery_from_a_sample_of_crash_images[truncation-alone]",
+        ),
     ),
     Bug(
         "checkpoint renamed before its contents",

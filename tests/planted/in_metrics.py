@@ -22,7 +22,7 @@ BUGS = (
         "begins = name in self._asked or not self._asked",
         "begins = not self._asked",
         (
-            "tests/metrics/test_exports.py::test_series_come_and_go_and_a_part_is_read_once_a_collection",
+            "tests/metrics/test_exports.py::test_series_follow_the_samples_and_each_part_is_read_once_per_collection",
         ),
     ),
 )

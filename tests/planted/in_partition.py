@@ -96,7 +96,7 @@ BUGS = (
         "server/datapath/state/producers.py",
         "if epoch < entry.epoch:\n                return _INVALID_EPOCH",
         "if epoch < entry.epoch - 1:\n                return _INVALID_EPOCH",
-        (PRODUCERS + "test_a_new_epoch_starts_at_zero_and_forgets",),
+        (PRODUCERS + "test_a_new_epoch_starts_at_sequence_zero_and_fences_the_old_one",),
     ),
     Bug(
         "stable before the watermark",
@@ -139,7 +139,7 @@ BUGS = (
         "server/datapath/state/epochs.py",
         "higher = bisect_right(epochs, epoch)",
         "higher = bisect_right(epochs, epoch - 1)",
-        (EPOCHS + "test_where_epochs_end",),
+        (EPOCHS + "test_end_offset_for_an_epoch",),
     ),
     Bug(
         "epoch survives the cut",
@@ -147,7 +147,7 @@ BUGS = (
         "server/datapath/state/epochs.py",
         "keep = bisect_right(self._starts, offset - 1)",
         "keep = bisect_right(self._starts, offset)",
-        (EPOCHS + "test_the_log_end_moves_back",),
+        (EPOCHS + "test_truncate_from_end",),
     ),
     Bug(
         "older epochs commit",

@@ -14,7 +14,7 @@ BUGS = (
         "client/processing/key_scheduler.py",
         "            work.running = True\n",
         "            work.running = True\n            part.open.pop(work.event.offset)\n",
-        (LANES + "test_the_position_is_the_first_that_is_not_done",),
+        (LANES + "test_the_commit_position_is_the_first_unfinished_offset",),
     ),
     Bug(
         "two records of a key at work",
@@ -30,7 +30,7 @@ BUGS = (
         "client/processing/key_scheduler.py",
         "limits.concurrency and self.running + self.done < limits.in_flight",
         "limits.concurrency",
-        (LANES + "test_no_more_is_begun_and_not_committed_than_may_be_in_flight",),
+        (LANES + "test_started_but_uncommitted_records_are_limited_by_the_in_flight_limit",),
     ),
     Bug(
         "a commit settles what ended after it began",
@@ -38,7 +38,7 @@ BUGS = (
         "client/processing/key_scheduler.py",
         "                part.done -= done\n                self.done -= done\n",
         "                self.done -= part.done\n                part.done = 0\n",
-        (LANES + "test_a_commit_settles_only_what_it_covers",),
+        (LANES + "test_a_commit_settles_only_the_records_that_it_covers",),
     ),
     Bug(
         "what an earlier owner has done is forgotten",
@@ -54,7 +54,7 @@ BUGS = (
         "client/processing/key_scheduler.py",
         "        return self.pairs + self.running < RUNS_FIT\n",
         "        return True\n",
-        (LANES + "test_what_is_done_always_fits_into_a_commit",),
+        (LANES + "test_completed_ranges_always_fit_into_a_commit",),
     ),
     Bug(
         "a partition that comes back does not wait",
@@ -62,7 +62,7 @@ BUGS = (
         "client/processing/key_scheduler.py",
         "        part.gone = True\n",
         "        part.gone = True\n        self._lanes.clear()\n",
-        (LANES + "test_a_partition_that_comes_back_waits_for_what_is_still_at_work_of_a_key",),
+        (LANES + "test_a_reassigned_partition_waits_for_a_keys_record_that_is_still_running",),
     ),
     Bug(
         "a record that will never work is tried again",
@@ -78,6 +78,8 @@ BUGS = (
         "host/subprocesses/processes.py",
         "self._waiting.extendleft(reversed(unreported))",
         "[self._ended(job.token, WorkerLost(text)) for job in unreported]",
-        ("tests/host/test_processes.py::test_a_process_that_dies_takes_no_other_call_along",),
+        (
+            "tests/host/test_processes.py::test_a_process_that_dies_fails_only_the_call_that_it_was_running",
+        ),
     ),
 )

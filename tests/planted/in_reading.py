@@ -29,6 +29,8 @@ BUGS = (
         "client/admin/data_loss.py",
         "(before < 0 or after < before)",
         "after < before",
-        ("tests/console/test_data_loss.py::test_a_terminal_is_asked_and_no_changes_nothing",),
+        (
+            "tests/console/test_data_loss.py::test_declining_the_terminal_prompt_leaves_the_configs_unchanged",
+        ),
     ),
 )

@@ -25,7 +25,7 @@ BUGS = (
         "server/log/scan.py",
         "if magic > MAGIC or length < (MIN_LENGTH_V2 if magic == MAGIC else MIN_LENGTH):",
         "if magic > MAGIC or length < 0:",
-        (RECOVERY + "test_zeros_in_a_segment_without_batches_are_none",),
+        (RECOVERY + "test_a_segment_of_only_zeros_is_recovered_as_empty",),
     ),
     Bug(
         "CRC not checked",
@@ -33,7 +33,7 @@ BUGS = (
         "server/log/scan.py",
         "if delta < 0 or not crc_valid(view, at, size):",
         "if delta < 0:",
-        (RECOVERY + "test_first_bad_batch_ends_the_log_and_later_segments_go",),
+        (RECOVERY + "test_first_bad_batch_ends_the_log_and_later_segments_are_deleted",),
     ),
     Bug(
         "segments behind damage stay",
@@ -41,7 +41,7 @@ BUGS = (
         "server/log/recovery.py",
         "remove_segments(self.disk, self.path, self.segments[at + 1 :])",
         "assert damaged",
-        (RECOVERY + "test_first_bad_batch_ends_the_log_and_later_segments_go",),
+        (RECOVERY + "test_first_bad_batch_ends_the_log_and_later_segments_are_deleted",),
     ),
     Bug(
         "damage cut before the rest is gone",
@@ -54,7 +54,7 @@ BUGS = (
         "            remove_segments(self.disk, self.path, self.segments[at + 1 :])\n"
         "            del self.segments[at + 1 :]\n"
         "        done.write(self.disk)",
-        (RECOVERY + "test_later_segments_go_before_the_damage_is_cut_off",),
+        (RECOVERY + "test_later_segments_are_deleted_before_the_damage_is_truncated",),
     ),
     Bug(
         "recovered data not synced",
@@ -62,7 +62,7 @@ BUGS = (
         "server/log/recovery.py",
         "sync_path(self.disk, path)",
         "self.disk.exists(path)",
-        (RECOVERY + "test_what_recovery_found_survives_a_power_cut",),
+        (RECOVERY + "test_recovered_records_survive_a_power_cut",),
     ),
     Bug(
         "index believed above the recovery point",
@@ -70,7 +70,7 @@ BUGS = (
         "server/log/rebuild.py",
         "limit = trusted - 1 - segment.base_offset",
         "limit = 2**31 - 1 if trusted else -1",
-        (RECOVERY + "test_index_entries_above_the_recovery_point_are_not_believed",),
+        (RECOVERY + "test_index_entries_above_the_recovery_point_are_not_trusted",),
     ),
     Bug(
         "high watermark beyond the end",
@@ -86,7 +86,7 @@ BUGS = (
         "server/log/directory.py",
         "            self.disk.unlink(path)\n",
         "",
-        (FILES + "test_clean_marker_is_noted_and_gone",),
+        (FILES + "test_the_clean_shutdown_marker_is_read_and_durably_removed",),
     ),
     Bug(
         "clean marker comes back",
@@ -94,7 +94,7 @@ BUGS = (
         "server/log/directory.py",
         "        self.disk.sync_dir(self.path)\n",
         "",
-        (FILES + "test_clean_marker_is_noted_and_gone",),
+        (FILES + "test_the_clean_shutdown_marker_is_read_and_durably_removed",),
     ),
     Bug(
         "producers forgotten by a restart",
@@ -120,7 +120,9 @@ BUGS = (
         "server/datapath/state/producer_entry.py",
         "if crc32c(body) != crc:",
         "if crc32c(body) == crc and len(body) < 4:",
-        ("tests/server/datapath/state/test_producer_snapshot.py::test_every_change_is_noticed",),
+        (
+            "tests/server/datapath/state/test_producer_snapshot.py::test_any_flipped_truncated_or_extra_byte_is_detected",
+        ),
     ),
     Bug(
         "epochs of lost data stay",
@@ -128,6 +130,6 @@ BUGS = (
         "server/log/recovery.py",
         "self.epochs.truncate_from_end(end + 1 if self.clean else end)",
         "self.epochs.truncate_from_end(end + 2**40)",
-        (RECOVERY + "test_epochs_of_what_was_lost_are_forgotten",),
+        (RECOVERY + "test_epochs_of_lost_records_are_dropped",),
     ),
 )

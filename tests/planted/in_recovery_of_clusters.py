@@ -14,7 +14,7 @@ BUGS = (
         "server/metadata/controller/broker_changes.py",
         "len(partition.replicas) == 1 if reports_log_ends(image, partition) else clean",
         "len(partition.replicas) == 1 or clean",
-        (f"{OLD_DISKS}test_the_marker_of_a_clean_stop_proves_nothing",),
+        (f"{OLD_DISKS}test_an_old_copy_with_a_clean_shutdown_marker_does_not_lead",),
         "an old copy leads",
     ),
     Bug(
@@ -32,7 +32,7 @@ BUGS = (
         "server/controller/restored_metadata.py",
         "if current <= generation(seen.next_producer_id):",
         "if False:",
-        (f"{RESTORED}test_a_cluster_goes_on_from_a_backup_only_after_the_command[single]",),
+        (f"{RESTORED}test_a_cluster_starts_from_a_backup_only_after_recover_metadata[single]",),
         "runs on restored metadata",
     ),
     Bug(
@@ -41,7 +41,7 @@ BUGS = (
         "server/metadata/controller/restored.py",
         "max(before.leader_epoch, floors.leader_epoch) + EPOCH_MARGIN",
         "before.leader_epoch",
-        (f"{RESTORED}test_a_cluster_goes_on_from_a_backup_only_after_the_command[single]",),
+        (f"{RESTORED}test_a_cluster_starts_from_a_backup_only_after_recover_metadata[single]",),
         "epoch was given out twice",
     ),
     Bug(
@@ -69,7 +69,7 @@ BUGS = (
         "guard.floors = await broker.tiers.marks.floors(guard.floors, guard.former)",
         "pass",
         (
-            "tests/server/tiers/test_histories.py::test_any_tree_of_rollbacks_serves_what_was_acknowledged_on_its_branch[0]",
+            "tests/server/tiers/test_histories.py::test_any_tree_of_rollbacks_serves_the_records_acknowledged_on_its_branch[0]",
         ),
         "stay on the disk|another history",
     ),

@@ -14,10 +14,7 @@ BUGS = (
         FILE,
         "if r.broker == own and r.has_leader]",
         "if r.has_leader]",
-        (
-            TESTS
-            + "test_a_replica_that_is_behind_holds_back_its_own_readiness_and_the_others_stops",
-        ),
+        (TESTS + "test_a_lagging_replica_fails_in_sync_on_its_node_and_can_stop_on_the_others",),
         "out of sync",
     ),
     Bug(
@@ -26,7 +23,7 @@ BUGS = (
         FILE,
         "each.fenced or each.in_controlled_shutdown",
         "each.fenced",
-        (TESTS + "test_no_node_stops_while_another_is_away",),
+        (TESTS + "test_no_node_can_stop_while_another_is_down",),
         "down or stopping",
     ),
 )

@@ -13,7 +13,9 @@ BUGS = (
         "serialization/registry/from_json.py",
         "            if stored == value:\n",
         "            if True:\n",
-        ("tests/cli/schemas/test_from_json.py::test_protobuf",),
+        (
+            "tests/cli/schemas/test_from_json.py::test_json_round_trips_through_protobuf_or_is_refused",
+        ),
     ),
     Bug(
         "an import forgets the ids of deleted schemas",

@@ -51,7 +51,7 @@ BUGS = (
         "server/datapath/handlers/delayed_produce.py",
         "end > hosted.local_offset",
         "end > hosted.log.end_offset",
-        (PRODUCE + "test_an_answer_comes_when_the_records_are_where_it_says",),
+        (PRODUCE + "test_the_response_waits_for_the_write_or_sync_that_acks_requires",),
     ),
     Bug(
         "acknowledged one early",
@@ -86,7 +86,7 @@ BUGS = (
         "server/datapath/replicas/fetch_sessions.py",
         "(unread and not has_data) or ",
         "",
-        (FETCH + "test_sessions_take_turns_between_partitions",),
+        (FETCH + "test_sessions_rotate_between_partitions",),
     ),
     Bug(
         "session is not told",
@@ -94,7 +94,7 @@ BUGS = (
         "server/datapath/replicas/fetch_sessions.py",
         "hosted.add_reader(self, self.session.replica_id >= 0)",
         "pass",
-        (FETCH + "test_a_parked_poll_is_woken_by_what_it_waits_for",),
+        (FETCH + "test_a_parked_fetch_is_woken_by_new_records",),
     ),
     Bug(
         "nothing beside those who do not read",
@@ -126,7 +126,7 @@ BUGS = (
         "server/datapath/handlers/delayed_fetch.py",
         "if self.session.waiter == self._wake:",
         "if self.session.waiter is not None:",
-        (FETCH + "test_a_lost_connection_does_not_take_the_next_poll_of_its_session_with_it",),
+        (FETCH + "test_a_lost_connection_does_not_cancel_the_next_fetch_of_its_session",),
     ),
     Bug(
         "former failure remembered",
@@ -136,7 +136,7 @@ BUGS = (
         "if key is not self._dropped:",
         (
             "tests/server/replicas/test_partitions.py::"
-            "test_a_failure_to_open_what_was_dropped_meanwhile_is_not_remembered",
+            "test_an_open_failure_of_a_deleted_partition_is_not_cached",
         ),
     ),
     Bug(
@@ -153,7 +153,7 @@ BUGS = (
         "server/datapath/network/connection.py",
         "left -= 1\n            self._receive(",
         "self._receive(",
-        (FRAMING + "test_one_read_begins_few_requests_in_each_turn_of_the_loop",),
+        (FRAMING + "test_one_read_starts_a_bounded_number_of_requests_per_loop_iteration",),
     ),
     Bug(
         "a backlog is begun in one go",
@@ -161,7 +161,7 @@ BUGS = (
         "server/datapath/network/connection.py",
         "left -= 1\n            backlog.popleft()",
         "backlog.popleft()",
-        (FRAMING + "test_what_waited_for_an_answer_begins_in_few_requests_at_a_time",),
+        (FRAMING + "test_requests_unblocked_by_a_response_start_in_bounded_groups",),
     ),
     Bug(
         "answers out of order",
@@ -169,7 +169,7 @@ BUGS = (
         "server/datapath/network/connection.py",
         "elif self.pending:\n            request.payload = payload",
         "elif self._pending_other:\n            request.payload = payload",
-        (CONNECTION + "test_an_immediate_answer_waits_for_earlier_ones",),
+        (CONNECTION + "test_an_immediate_response_waits_for_earlier_ones",),
     ),
     Bug(
         "anything overtakes a commit",
@@ -193,10 +193,7 @@ BUGS = (
         "server/datapath/network/memory_budget.py",
         "if self.parked > self.parked_limit:",
         "if self.parked > PARKED_BYTES * PARKED_BYTES:",
-        (
-            MEMORY
-            + "test_whole_frames_that_wait_for_their_answer_are_bounded_for_all_clients_together",
-        ),
+        (MEMORY + "test_frames_of_parked_requests_are_bounded_across_all_clients",),
     ),
     Bug(
         "a poll keeps its request",
@@ -214,7 +211,7 @@ BUGS = (
         "if self._ended:",
         (
             "tests/server/network/test_connection_end.py"
-            "::test_what_was_asked_before_the_end_of_the_stream_is_answered",
+            "::test_requests_sent_before_eof_get_responses",
         ),
     ),
     Bug(
@@ -225,7 +222,7 @@ BUGS = (
         "elif self.responses.transport is None:",
         (
             "tests/server/network/test_connection_end.py"
-            "::test_a_member_that_is_gone_does_not_wait_for_the_others",
+            "::test_a_pending_join_keeps_its_connection_only_for_a_limited_time_after_eof",
         ),
     ),
     Bug(
@@ -236,7 +233,7 @@ BUGS = (
         "total = more if",
         (
             "tests/server/controller/test_chunked_changes.py"
-            "::test_what_needs_too_many_records_is_refused_before_a_part_is_written",
+            "::test_a_request_over_the_record_limit_is_refused_before_any_chunk_is_written",
         ),
     ),
     Bug(
@@ -245,7 +242,9 @@ BUGS = (
         "server/handlers/describe_configs.py",
         "slices.each(distinct.values(), at_once=1)",
         "slices.each(message.resources, at_once=1)",
-        ("tests/server/requests/test_amplification.py::test_a_repeated_name_is_answered_once",),
+        (
+            "tests/server/requests/test_amplification.py::test_a_repeated_name_appears_once_in_the_response",
+        ),
     ),
     Bug(
         "appended behind the stop",
@@ -255,7 +254,7 @@ BUGS = (
         "",
         (
             "tests/server/test_node_stop.py"
-            "::test_nothing_is_appended_behind_what_a_clean_stop_has_settled",
+            "::test_no_record_is_appended_after_the_final_flush_of_a_clean_stop",
         ),
     ),
     Bug(
@@ -272,7 +271,7 @@ BUGS = (
         "server/datapath/handlers/delayed_produce.py",
         "late[hosted], self.late, self.failed = error, late, True",
         "pass",
-        (PRODUCE + "test_a_partition_that_goes_while_others_are_checked_is_answered",),
+        (PRODUCE + "test_a_partition_deleted_while_others_are_validated_gets_an_error",),
     ),
     Bug(
         "failed request never answered",
@@ -320,7 +319,7 @@ BUGS = (
         "server/datapath/replicas/appending.py",
         "            covered = _stamp(batch, now_ms)\n        data, start = batch.data, batch.start\n",
         "            data, start = batch.data, batch.start\n            covered = _stamp(batch, now_ms)\n        else:\n            data, start = batch.data, batch.start\n",
-        (FETCH + "test_times_of_append_are_what_is_looked_for",),
+        (FETCH + "test_list_offsets_searches_by_log_append_time",),
     ),
     Bug(
         "unknown topic's files deleted",
@@ -362,7 +361,7 @@ BUGS = (
         "server/metadata_store/kraft/quorum_driver.py",
         "self._persisted = election\n        self._storing = True",
         "self._persisted = election\n        self._storing = False",
-        (DRIVER + "test_what_follows_a_persist_waits_until_it_is_durable_and_so_do_events",),
+        (DRIVER + "test_effects_and_events_after_a_persist_wait_until_it_is_durable",),
     ),
     Bug(
         "producer ids given twice",
@@ -394,7 +393,7 @@ BUGS = (
         "host/net/network.py",
         "if self._descriptor >= 0 and not self.get_write_buffer_size():",
         "if self._descriptor >= 0:",
-        ("tests/host/test_host_ports.py::test_bytes_of_a_file_do_not_overtake_what_waits",),
+        ("tests/host/test_host_ports.py::test_a_file_region_does_not_overtake_buffered_writes",),
     ),
     Bug(
         "what comes during a slow look",

@@ -49,7 +49,10 @@ BUGS = (
         "client/share/session.py",
         "if code:",
         "if False:",
-        (FAILURES + "a_failed_acknowledgement_is_reported_and_the_record_comes_again[partition]",),
+        (
+            FAILURES
+            + "a_failed_acknowledgement_is_reported_and_the_record_is_redelivered[partition]",
+        ),
         "was not reported",
     ),
     Bug(

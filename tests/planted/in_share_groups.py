@@ -52,7 +52,7 @@ BUGS = (
         "run.write <= self.saved and not",
         "not",
         (
-            "tests/server/share/test_share_partition.py::test_nothing_follows_from_a_change_before_it_is_stored",
+            "tests/server/share/test_share_partition.py::test_a_release_or_reject_takes_effect_only_after_it_is_stored",
         ),
     ),
     Bug(
@@ -71,7 +71,9 @@ BUGS = (
         "server/coordinators/share/shard.py",
         "if part.start_offset == NO_OFFSET and part.state_epoch == old.state_epoch:",
         "if False:",
-        ("tests/server/share/test_share_coordinator.py::test_late_requests_undo_nothing",),
+        (
+            "tests/server/share/test_share_coordinator.py::test_late_writes_and_initializations_do_not_roll_back_state",
+        ),
     ),
     Bug(
         "pruning passes a live snapshot",

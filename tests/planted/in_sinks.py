@@ -15,7 +15,7 @@ BUGS: Final = (
         "connect/connectors/exact/values.py",
         "if not number.is_finite() or number != number.to_integral_value():",
         "if not number.is_finite():",
-        (EXACT + "test_a_users_column_takes_only_what_it_holds_and_is_never_changed",),
+        (EXACT + "test_an_existing_column_accepts_only_values_that_fit_its_type",),
     ),
     Bug(
         "a sink forgets a delete that an upsert follows",

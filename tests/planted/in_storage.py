@@ -18,7 +18,7 @@ BUGS = (
         "return log.log_start_offset if log.log_start_offset > log.bases[0] else None",
         (
             KEEP + "test_a_log_start_is_kept_in_the_checkpoint_until_the_segments_below_are_gone",
-            CRASH + "test_a_share_of_the_images[deletion-alone]",
+            CRASH + "test_recovery_from_a_sample_of_crash_images[deletion-alone]",
         ),
     ),
     Bug(
@@ -51,7 +51,7 @@ BUGS = (
         "server/handlers/delete_records.py",
         "in_time = await broker.keep_log_starts(timeout_ms)",
         "in_time = True",
-        (RECORDS + "test_what_was_deleted_stays_deleted_whatever_happens",),
+        (RECORDS + "test_deleted_records_stay_deleted_after_any_restart",),
     ),
     Bug(
         "deletion beyond the high watermark",
@@ -67,7 +67,7 @@ BUGS = (
         "server/replicas/replica_manager.py",
         "if key not in self._retiring and manager.any_offline:",
         "if key not in self._retiring and not manager.live:",
-        (DIRECTORIES + "test_a_missing_directory_is_offline_and_nothing_begins_anew_in_its_place",),
+        (DIRECTORIES + "test_a_missing_directory_is_offline_and_its_partitions_are_not_recreated",),
     ),
     Bug(
         "unmounted directory formatted",
@@ -75,7 +75,7 @@ BUGS = (
         "server/replicas/directory_assignments.py",
         "missing = next(self._missing(), None) if empty else None",
         "missing = None",
-        (DIRECTORIES + "test_a_missing_directory_is_offline_and_nothing_begins_anew_in_its_place",),
+        (DIRECTORIES + "test_a_missing_directory_is_offline_and_its_partitions_are_not_recreated",),
     ),
     Bug(
         "placements untold",
@@ -85,7 +85,7 @@ BUGS = (
         "if placements.placed([]) and self._broker is not None:",
         (
             DIRECTORIES
-            + "test_new_partitions_go_where_the_fewest_are_and_the_metadata_learns_where",
+            + "test_new_partitions_go_to_the_directory_with_the_fewest_and_metadata_records_it",
         ),
     ),
     Bug(

@@ -27,7 +27,7 @@ BUGS = (
         "streams/topology/engine/executor.py",
         "if c.name in sub.eager_stores]",
         "if False]",
-        (DETERMINISM + "test_batches_of_any_size_give_what_single_records_give",),
+        (DETERMINISM + "test_results_do_not_depend_on_the_batch_size",),
         "depend on where commits fall",
     ),
     Bug(
@@ -72,7 +72,7 @@ BUGS = (
         "streams/topology/operators/foreign_key.py",
         "if left is None or hash(keys.encode(key)) in subscriber.recent:",
         "if True:",
-        (DETERMINISM + "test_a_foreign_key_join_goes_on_after_a_new_field",),
+        (DETERMINISM + "test_a_foreign_key_join_continues_after_a_new_field",),
         "the join has stopped",
     ),
     Bug(
@@ -166,7 +166,7 @@ BUGS = (
         "streams/task.py",
         "KeysAsRead.of(config) if as_read else config",
         "config",
-        (UPGRADE + "test_counts_go_on_behind_a_repartition_of_keys_without_defaults",),
+        (UPGRADE + "test_counts_continue_after_a_repartition_of_keys_without_defaults",),
         "left their state behind",
     ),
 )

@@ -24,7 +24,7 @@ BUGS = (
         "server/tiers/copier.py",
         "if not await self.verify(remote, range(start, end)):",
         "if False:",
-        (T + "a_copy_that_went_bad_is_replaced_before_the_local_one_is_deleted[.log]",),
+        (T + "a_corrupt_remote_copy_is_replaced_before_the_local_one_is_deleted[.log]",),
         "is lost",
     ),
     Bug(
@@ -87,7 +87,7 @@ BUGS = (
         "server/tiers/cleanup.py",
         "not remote.is_sound(each) and await self._copier.verify(remote, valid)",
         "not remote.is_sound(each)",
-        (T + "a_listing_that_leaves_out_descriptions_deletes_nothing",),
+        (T + "a_listing_that_omits_json_objects_causes_no_deletion",),
         DELETED,
     ),
     Bug(
@@ -96,7 +96,7 @@ BUGS = (
         "server/tiers/cleanup.py",
         "if topic_id in node.image.topics.removed:",
         "if True:",
-        (T + "a_deleted_topic_leaves_nothing_and_nobody_else_s_objects_go",),
+        (T + "deleting_a_topic_deletes_its_objects_and_no_others",),
         DELETED,
     ),
     Bug(
@@ -105,7 +105,7 @@ BUGS = (
         "server/tiers/layout.py",
         "own = ranges.get(segment.epoch, range(0))",
         "own = range(NO_END)",
-        (T + "an_unclean_leader_serves_its_own_branch_and_skips_what_was_deleted",),
+        (T + "an_unclean_leader_serves_its_own_branch_and_skips_deleted_records",),
         "another branch|segments stay on the disk",
     ),
     Bug(

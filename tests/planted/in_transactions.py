@@ -48,7 +48,9 @@ BUGS: Final = (
         "server/coordinators/runtime.py",
         "if pending.end_offset <= hosted.replica.high_watermark and not slot.pending:",
         "if orders or pending.end_offset <= hosted.replica.high_watermark and not slot.pending:",
-        ("tests/server/coordinators/test_runtime.py::test_orders_wait_for_what_was_appended",),
+        (
+            "tests/server/coordinators/test_runtime.py::test_side_effects_wait_until_earlier_records_are_committed",
+        ),
     ),
     Bug(
         "a time-out forgets the markers",
@@ -56,7 +58,9 @@ BUGS: Final = (
         "server/coordinators/runtime.py",
         "                if not each.orders:\n",
         "                if True:\n",
-        ("tests/server/coordinators/test_runtime.py::test_orders_survive_a_time_out",),
+        (
+            "tests/server/coordinators/test_runtime.py::test_side_effects_run_even_after_the_request_timed_out",
+        ),
     ),
     Bug(
         "a load forgets what is prepared",
@@ -65,7 +69,7 @@ BUGS: Final = (
         "if each.state in PREPARED",
         "if each.state is TxnState.EMPTY",
         (
-            END + "test_a_load_goes_on_with_the_markers_of_what_is_prepared",
+            END + "test_a_load_resends_the_markers_of_prepared_transactions",
             NODE + "test_after_a_crash_between_prepare_and_complete_the_markers_follow",
         ),
     ),
@@ -83,7 +87,7 @@ BUGS: Final = (
         "server/coordinators/transaction_coordinator.py",
         "if not ids.at_hand:",
         "if False:",
-        (HANGING + "test_a_late_transaction_whose_epoch_is_used_up_ends_after_a_restart",),
+        (HANGING + "test_a_timed_out_transaction_with_an_exhausted_epoch_ends_after_a_restart",),
     ),
     Bug(
         "complete without all markers",
@@ -155,6 +159,6 @@ BUGS: Final = (
         "server/handlers/write_txn_markers.py",
         "if from_broker else Sender.CLIENT",
         "if from_broker else Sender.OWN_COORDINATOR",
-        ("tests/server/config/test_kept_state.py::test_made_up_producer_ids",),
+        ("tests/server/config/test_kept_state.py::test_made_up_producer_ids_are_bounded",),
     ),
 )

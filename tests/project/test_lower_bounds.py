@@ -51,7 +51,7 @@ TESTS_OF_THE_REST = [
     f"{CONNECTORS}test_sql.py",
     f"{CONNECTORS}test_sql_servers.py",
     f"{CONNECTORS}test_databases.py",
-    f"{CONNECTORS}test_exact_values.py::test_a_url_that_asks_for_tls_never_connects_without",
+    f"{CONNECTORS}test_exact_values.py::test_a_url_that_requires_tls_never_connects_in_plaintext",
 ]
 pytestmark = [
     pytest.mark.soak,

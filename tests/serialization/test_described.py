@@ -96,7 +96,7 @@ def test_avro_takes_and_gives_dataclasses(client: RegistryClient) -> None:
     assert avro.deserialize(data, HERE) == value
     copy = pickle.loads(pickle.dumps(avro))
     assert copy.deserialize(data, HERE) == value
-    with pytest.raises(ValueError, match="more behind the record"):
+    with pytest.raises(ValueError, match="extra bytes follow the record"):
         avro.deserialize(data + b"\0", HERE)
     with pytest.raises(ValueError, match="cut off"):
         avro.deserialize(data[:-1], HERE)

@@ -35,13 +35,13 @@ NOT_ON_WINDOWS = {
         *("test_open_errors[host]", "test_rename_errors[host]", "test_directories[host]"),
     ),
     "It is about sendfile, socket options or descriptors that Windows lacks.": (
-        *("test_bytes_of_files_keep_their", "test_bytes_of_a_file_do_not_overtake"),
-        *("test_bytes_come_together_when", "test_nothing_is_written_to_the_descriptor"),
-        *("test_python_adds_no_frame", "test_small_answers_leave_at_once"),
+        *("test_file_regions_and_other_writes", "test_a_file_region_does_not_overtake"),
+        *("test_expect_delays_delivery", "test_nothing_is_written_to_the_descriptor"),
+        *("test_python_adds_no_frame", "test_tcp_nodelay_is_set_on_both_ends"),
         *("test_notify.py", "test_dump.py"),
     ),
     "It counts tasks, and Windows' event loop has one of its own for each listener.": (
-        "test_an_admin_that_is_cancelled_in_a_call_leaves_nothing",
+        "test_an_admin_cancelled_during_a_call_is_closed_without_leaks",
     ),
     "It limits or measures its node through a shell and /proc.": (
         *("tests/server/hostile/test_server", "test_kernel_forms.py"),

@@ -80,6 +80,6 @@ def test_colliding_topic_names_are_logged_only_a_few_times(
     many = "can't create topic a_0 and 49 more: Topic 'a_0' collides with existing topic: a.0"
     assert lines == [
         *[many] * LINES,
-        "topics that can't be created and have no line: 100",
+        "failed topic creations that were not logged: 100",
         "can't create topic a_0: Topic 'a_0' collides with existing topic: a.0",
     ]

@@ -221,7 +221,7 @@ def test_a_node_is_configured_from_kafka_environment_variables(tmp_path: Path) -
         assert process.wait(PATIENCE_S) == Exit.OK
         process.stdout.close()
     log = (tmp_path / "log").read_text()
-    assert "nothing here reads KAFKA_HEAP_OPTS" in log
+    assert "these variables are ignored: KAFKA_HEAP_OPTS" in log
     assert "the data belongs to cluster 4L6g3nShT-eMCtK--X86sw, not to 5L6g3nShT" in log
 
 

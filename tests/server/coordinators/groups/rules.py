@@ -49,11 +49,11 @@ PLACEMENT: Final = {
         "test_framing.test_a_null_value_is_a_tombstone",
         "test_framing.test_types_and_versions_of_later_releases_are_skipped",
         "test_framing.test_a_damaged_record_raises",
-        "test_framing.test_a_cut_value_is_damage",
+        "test_framing.test_a_truncated_value_raises",
     ),
     "1 what the topics are made with": (
-        "test_runtime.test_the_topic_of_groups_is_made_as_configured",
-        "test_node_txn_offsets.test_the_topic_of_transactions_is_made_as_configured",
+        "test_runtime.test_the_offsets_topic_is_created_as_configured",
+        "test_node_txn_offsets.test_the_transaction_state_topic_is_created_as_configured",
     ),
     "1 COORDINATOR_LOAD_IN_PROGRESS while a partition is read": (
         "test_runtime.test_a_request_times_out_waiting_for_a_load",
@@ -70,7 +70,7 @@ PLACEMENT: Final = {
     ),
     "1 an answer that depends on records waits for the high watermark": (
         "test_runtime.test_the_reply_waits_for_the_high_watermark",
-        "test_runtime.test_what_was_answered_is_there_after_a_power_cut",
+        "test_runtime.test_acknowledged_writes_survive_a_power_cut",
     ),
     "1 a refused write changes nothing": (
         "test_runtime.test_a_record_that_is_too_large_is_refused_and_changes_nothing",
@@ -86,9 +86,9 @@ JOINING: Final = {
         f"{CLASSIC}.test_a_full_group_refuses_new_members",
         f"{RULES_}.test_during_a_rebalance_rejoined_members_count_against_the_maximum",
     ),
-    "2 protocols have to fit": (f"{CLASSIC}.test_protocols_have_to_fit",),
+    "2 protocols have to fit": (f"{CLASSIC}.test_inconsistent_group_protocols_are_refused",),
     "2 v4+: MEMBER_ID_REQUIRED, a pending id with a session": (
-        f"{CLASSIC}.test_a_dynamic_member_comes_back_with_the_id_that_it_is_given",
+        f"{CLASSIC}.test_a_dynamic_member_rejoins_with_its_assigned_id",
         f"{CLASSIC}.test_an_id_that_is_not_used_expires_with_its_session",
         f"{CLASSIC}.test_a_pending_member_may_leave",
         f"{GROWTH}.test_an_id_that_was_given_out_long_ago_is_forgotten_unless_it_is_used",
@@ -96,17 +96,17 @@ JOINING: Final = {
     ),
     "2 v0-3: added at once": (f"{CLASSIC}.test_before_version_4_a_member_joins_without_an_id",),
     "2 a known instance id without a member id replaces the member": (
-        f"{CLASSIC}.test_a_static_member_that_comes_back_takes_its_place_without_a_rebalance",
-        f"{CLASSIC}.test_a_static_member_is_the_old_one_when_the_log_refuses_its_new_id",
-        f"{CLASSIC}.test_a_static_leader_that_comes_back_need_not_assign",
+        f"{CLASSIC}.test_a_rejoining_static_member_keeps_its_assignment_without_a_rebalance",
+        f"{CLASSIC}.test_a_static_member_keeps_its_old_id_when_writing_the_new_one_fails",
+        f"{CLASSIC}.test_a_rejoining_static_leader_need_not_assign",
         f"{CLASSIC}.test_a_static_member_with_another_protocol_causes_a_rebalance",
         f"{CLASSIC}.test_a_waiting_request_of_the_old_member_id_is_fenced",
     ),
     "2 a known id in CompletingRebalance or Stable": (
         f"{CLASSIC}.test_a_repeated_join_returns_the_current_generation",
-        f"{CLASSIC}.test_a_leader_that_joins_again_asks_for_a_rebalance",
+        f"{CLASSIC}.test_a_rejoining_leader_triggers_a_rebalance",
     ),
-    "2 a known id in Empty": (f"{RULES_}.test_an_empty_group_knows_no_member",),
+    "2 a known id in Empty": (f"{RULES_}.test_an_empty_group_rejects_its_former_member",),
     "2 ids: client or instance, and something new": (
         f"{RULES_}.test_a_member_id_is_a_name_and_a_unique_suffix",
     ),
@@ -131,10 +131,10 @@ REBALANCING: Final = {
         f"{CLASSIC}.test_the_protocol_with_most_votes_among_those_common_to_all_is_taken",
     ),
     "2 the leader is kept if it rejoined, else the first who did": (
-        f"{CLASSIC}.test_a_leader_that_does_not_come_back_is_replaced",
+        f"{CLASSIC}.test_a_leader_that_does_not_rejoin_is_replaced",
     ),
     "2 an empty group: generation bump and record": (
-        f"{CLASSIC}.test_when_the_last_member_is_gone_the_group_is_empty_and_the_log_says_so",
+        f"{CLASSIC}.test_a_group_is_empty_after_its_last_member_leaves_and_after_a_reload",
     ),
     "2 who waits in SyncGroup during a new rebalance": (
         f"{CLASSIC}.test_a_second_rebalance_fails_waiting_sync_requests",
@@ -170,7 +170,7 @@ STAYING: Final = {
     ),
     "2 DeleteGroups": (
         f"{OFFSETS}.test_a_group_is_deleted_with_all_its_offsets",
-        f"{OFFSETS}.test_a_group_of_very_many_offsets_is_deleted_a_little_at_a_time",
+        f"{OFFSETS}.test_a_group_of_very_many_offsets_is_deleted_incrementally",
         f"{OFFSETS}.test_a_commit_during_deletion_keeps_the_group",
         f"{OFFSETS}.test_deleting_a_large_group_can_be_retried_after_a_failed_write",
         f"{OFFSETS}.test_unload_returns_a_waiting_group_deletion",
@@ -187,7 +187,7 @@ STAYING: Final = {
 COMMITTED: Final = {
     "5 OffsetCommit without a group": (
         f"{OFFSETS}.test_a_group_without_members_can_store_offsets",
-        f"{OFFSETS}.test_an_unknown_group_with_a_generation",
+        f"{OFFSETS}.test_a_commit_with_a_generation_to_an_unknown_group_is_refused",
     ),
     "5 OffsetCommit of members": (
         f"{OFFSETS}.test_members_commit_in_their_generation_only",
@@ -196,8 +196,8 @@ COMMITTED: Final = {
     ),
     "5 metadata has a bound": (f"{OFFSETS}.test_metadata_has_a_bound",),
     "5 OffsetFetch: topics null, other topic ids, unstable offsets": (
-        f"{OFFSETS}.test_all_topics_of_a_group",
-        f"{OFFSETS}.test_another_topic_of_that_name_has_no_offset",
+        f"{OFFSETS}.test_a_fetch_without_topics_returns_all_offsets_of_the_group",
+        f"{OFFSETS}.test_an_offset_is_not_returned_for_another_topic_id",
         f"{OFFSETS}.test_offsets_of_a_transaction_count_when_it_is_committed",
     ),
     "5 OffsetDelete": (f"{OFFSETS}.test_offsets_can_be_deleted_unless_the_topic_is_subscribed",),
@@ -216,10 +216,10 @@ COMMITTED: Final = {
         f"{OFFSETS}.test_the_progress_of_a_redrive_does_not_expire",
     ),
     "5 expiry: a simple group": (
-        f"{OFFSETS}.test_very_many_offsets_expire_a_little_at_a_time",
-        f"{OFFSETS}.test_a_group_of_very_many_offsets_expires_a_little_at_a_time",
+        f"{OFFSETS}.test_very_many_offsets_expire_incrementally",
+        f"{OFFSETS}.test_a_group_of_very_many_offsets_expires_incrementally",
         f"{OFFSETS}.test_a_scan_of_very_many_offsets_pauses",
-        f"{OFFSETS}.test_expiry_goes_on_after_the_log_refused_its_tombstones",
+        f"{OFFSETS}.test_expiry_continues_after_the_log_refused_its_tombstones",
     ),
     "5 expiry: a group without offsets and members": (
         f"{GROWTH}.test_many_empty_groups_trigger_an_early_expiry",
@@ -234,8 +234,8 @@ COMMITTED: Final = {
     ),
     "5 pending offsets block expiry": (f"{OFFSETS}.test_pending_offsets_do_not_expire",),
     "5 a deleted topic takes its offsets along": (
-        f"{OFFSETS}.test_a_topic_that_is_deleted_takes_its_offsets_along",
-        f"{OFFSETS}.test_a_topic_that_is_deleted_takes_very_many_offsets_along_a_little_at_a_time",
+        f"{OFFSETS}.test_deleting_a_topic_deletes_its_offsets",
+        f"{OFFSETS}.test_deleting_a_topic_deletes_very_many_offsets_incrementally",
     ),
     "8 numbers and fields of the records": (
         "test_framing.test_every_type_survives_in_every_version",

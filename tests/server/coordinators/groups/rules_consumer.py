@@ -18,19 +18,19 @@ HEARTBEAT: Final = {
         f"{BEAT}.test_version_0_gives_an_id_to_a_member_without_one",
     ),
     "3 a new group starts at epoch 1, its first member gets 2": (
-        f"{BEAT}.test_the_first_member_gets_everything_in_epoch_2",
+        f"{BEAT}.test_the_first_member_gets_all_partitions_in_epoch_2",
     ),
     "3 an epoch is the member's, or the one before while it owns no more than it may": (
         f"{BEAT}.test_an_epoch_that_is_not_the_member_s_is_fenced",
-        f"{BEAT}.test_the_previous_epoch_is_taken_while_nothing_more_is_owned",
-        f"{BEAT}.test_a_restarted_member_joins_again_with_what_it_had",
+        f"{BEAT}.test_the_previous_epoch_is_accepted_if_no_extra_partitions_are_owned",
+        f"{BEAT}.test_a_restarted_member_rejoins_with_its_former_assignment",
     ),
     "3 epoch -1: it leaves, which bumps": (
         f"{BEAT}.test_leaving_bumps_the_group_and_frees_the_partitions",
     ),
     "3 epoch -2: a static member leaves for a while": (
-        f"{BEAT}.test_a_static_member_that_left_for_a_while_keeps_its_place",
-        f"{BEAT}.test_a_static_member_that_does_not_come_back_is_fenced",
+        f"{BEAT}.test_a_static_member_that_left_temporarily_keeps_its_assignment",
+        f"{BEAT}.test_a_static_member_that_does_not_rejoin_is_fenced",
         f"{BEAT}.test_a_temporary_leave_cancels_the_revocation_deadline",
     ),
     "3 GROUP_ID_NOT_FOUND, UNKNOWN_MEMBER_ID": (
@@ -40,7 +40,7 @@ HEARTBEAT: Final = {
     ),
     "3 GROUP_MAX_SIZE_REACHED": (f"{BEAT}.test_a_full_group_accepts_only_its_members",),
     "3 UNRELEASED_INSTANCE_ID, FENCED_INSTANCE_ID": (
-        f"{BEAT}.test_an_instance_in_use_is_not_released",
+        f"{BEAT}.test_joining_with_an_instance_id_in_use_fails_as_unreleased",
     ),
     "3 step 1 to 4: what is new is written, and nothing else": (
         f"{BEAT}.test_an_unchanged_heartbeat_writes_nothing_and_gets_no_assignment",
@@ -56,13 +56,13 @@ HEARTBEAT: Final = {
     "3 step 3: the assignor most members prefer, once per interval": (
         f"{BEAT}.test_the_assignor_that_most_members_prefer",
         f"{BEAT}.test_an_assignment_is_kept_for_its_interval",
-        f"{BEAT}.test_the_assignment_interval_of_a_group_wins",
+        f"{BEAT}.test_the_group_config_overrides_the_assignment_interval",
     ),
     "3 step 5: the session": (
         f"{BEAT}.test_a_silent_member_is_fenced_when_its_session_ends",
         f"{BEAT}.test_fencing_is_retried_after_a_failed_write",
         f"{BEAT}.test_a_heartbeat_whose_write_fails_restarts_the_session",
-        f"{BEAT}.test_session_and_heartbeat_of_a_group_win",
+        f"{BEAT}.test_the_group_config_overrides_session_timeout_and_heartbeat_interval",
         f"{BEAT}.test_deadlines_restart_after_a_load",
     ),
     "3 reconciliation: revoked first, then given, kept ones keep their epochs": (
@@ -74,7 +74,7 @@ HEARTBEAT: Final = {
         f"{BEAT}.test_a_member_that_does_not_revoke_in_time_is_fenced",
     ),
     "3 reconciliation: a state that nobody knows": (
-        f"{BEAT}.test_a_state_of_a_later_release_makes_the_member_start_over",
+        f"{BEAT}.test_an_unknown_member_state_fences_the_member_until_it_rejoins",
     ),
 }
 
@@ -84,15 +84,15 @@ EXPRESSIONS: Final = {
         f"{REGEX}.test_expressions_follow_re2_semantics",
         f"{REGEX}.test_a_whole_name_has_to_match",
         f"{REGEX}.test_a_bad_expression_takes_linear_time",
-        f"{REGEX}.test_an_expression_that_another_release_has_accepted_still_counts",
+        f"{REGEX}.test_a_stored_regex_over_the_size_limit_still_resolves",
     ),
     "3 they are resolved aside, against what the member may describe": (
         f"{REGEX}.test_expressions_resolve_asynchronously_and_then_bump_the_epoch",
-        f"{REGEX}.test_only_topics_that_the_member_may_describe_count",
+        f"{REGEX}.test_a_regex_matches_only_topics_that_the_member_may_describe",
         f"{REGEX}.test_one_resolution_at_a_time",
         f"{REGEX}.test_a_resolution_for_a_deleted_group_changes_nothing",
         f"{REGEX}.test_many_topics_are_matched_in_slices",
-        f"{REGEX}.test_few_names_at_a_time_for_an_expression_that_may_take_long",
+        f"{REGEX}.test_an_expensive_regex_is_matched_one_topic_name_per_step",
     ),
     "3 they are resolved again after 10 s for new topics, 10 min in any case": (
         f"{REGEX}.test_resolutions_are_at_least_10_s_apart",
@@ -120,12 +120,12 @@ EXPRESSIONS: Final = {
     "3 ConsumerGroupDescribe": (
         f"{HELD}.test_describe_reports_epochs_targets_and_pending_revocations",
         f"{HELD}.test_describe_reports_the_protocol_of_each_member",
-        f"{HELD}.test_describe_knows_no_groups_of_other_types",
+        f"{HELD}.test_describe_does_not_find_groups_of_other_types",
         f"{HELD}.test_list_groups_reports_type_and_state",
     ),
     "14 configs of a group: within the limits, stored ones taken to the nearest": (
         f"{CONFIGS}.test_configs_of_a_group_have_limits",
-        f"{CONFIGS}.test_configs_of_a_group_beyond_new_limits_are_taken_to_the_nearest",
+        f"{CONFIGS}.test_group_configs_beyond_new_limits_are_clamped",
     ),
     "3 deletion": (f"{HELD}.test_only_an_empty_group_can_be_deleted",),
 }
@@ -136,19 +136,21 @@ MIGRATION: Final = {
         f"{MOVE}.test_an_empty_consumer_group_becomes_a_classic_one",
         f"{MOVE}.test_a_refused_new_classic_group_leaves_the_consumer_group_there",
     ),
-    "4 the migration policy": (f"{CONFIGS}.test_which_protocols_meet",),
+    "4 the migration policy": (
+        f"{CONFIGS}.test_the_migration_policy_decides_whether_group_protocols_mix",
+    ),
     "4 online upgrade": (
         f"{MOVE}.test_the_first_member_of_the_new_protocol_converts_the_group",
-        f"{MOVE}.test_a_join_of_version_0_has_its_session_to_ask_for_its_assignment",
+        f"{MOVE}.test_a_version_0_join_uses_its_session_timeout_as_the_sync_deadline",
         f"{MOVE}.test_an_upgrade_makes_waiting_members_rejoin",
         f"{MOVE}.test_an_upgrade_during_a_rebalance_leaves_no_partition_without_a_reader",
         f"{MOVE}.test_a_refused_upgrade_leaves_requests_waiting",
-        f"{MOVE}.test_a_group_that_cannot_be_upgraded_is_no_consumer_group",
+        f"{MOVE}.test_a_group_that_cannot_be_upgraded_returns_group_id_not_found",
         f"{MOVE}.test_no_classic_member_where_migration_is_disabled",
     ),
     "4 classic members inside a consumer group": (
         f"{MOVE}.test_classic_members_are_reconciled_through_joins",
-        f"{MOVE}.test_a_classic_member_waits_for_what_others_still_have",
+        f"{MOVE}.test_a_classic_member_waits_for_partitions_that_others_still_own",
         f"{MOVE}.test_errors_of_classic_members",
         f"{MOVE}.test_a_new_classic_member_is_given_an_id_first",
         f"{MOVE}.test_a_classic_member_that_does_not_join_again_in_time_is_fenced",
@@ -157,18 +159,18 @@ MIGRATION: Final = {
         f"{MOVE}.test_members_of_both_protocols_leave_by_leave_group",
     ),
     "4 the last member of the new protocol leaves a classic group": (
-        f"{MOVE}.test_the_last_member_of_the_new_protocol_leaves_a_classic_group",
+        f"{MOVE}.test_the_group_downgrades_when_its_last_kip_848_member_leaves",
         f"{MOVE}.test_a_downgrade_assigns_no_partition_twice",
         f"{MOVE}.test_an_upgrade_soon_after_a_downgrade_assigns_no_partition_twice",
         f"{MOVE}.test_a_downgraded_group_knows_all_protocols_of_its_members",
         f"{MOVE}.test_a_downgrade_cut_short_by_a_crash_still_rebalances",
         f"{MOVE}.test_a_refused_downgrade_leaves_the_consumer_group_there",
-        f"{MOVE}.test_a_fenced_last_member_leaves_a_classic_group",
+        f"{MOVE}.test_the_group_downgrades_when_its_last_kip_848_member_is_fenced",
         f"{MOVE}.test_no_downgrade_where_it_is_disabled",
         f"{MOVE}.test_no_downgrade_to_a_group_that_would_be_too_large",
         f"{MOVE}.test_a_static_member_replaced_by_a_classic_one_downgrades_the_group",
         f"{MOVE}.test_a_downgrade_with_a_stale_assignment_rebalances",
-        f"{MOVE}.test_a_static_member_that_downgrades_the_group_reads_nothing_that_another_has",
+        f"{MOVE}.test_a_static_member_that_downgrades_the_group_gets_no_unreleased_partition",
         f"{MOVE}.test_a_member_waiting_for_a_static_member_that_downgrades_is_not_forgotten",
     ),
 }
@@ -181,9 +183,9 @@ OFFSETS_OF_CONSUMERS: Final = {
         f"{HELD}.test_an_administrator_sets_offsets_of_an_empty_group_only",
     ),
     "5 a late commit counts for what was held since (KIP-1251)": (
-        f"{HELD}.test_a_late_commit_counts_for_a_partition_that_was_held_since",
-        f"{HELD}.test_a_partition_that_is_being_revoked_still_counts",
-        f"{HELD}.test_one_partition_that_is_not_held_fails_the_whole",
+        f"{HELD}.test_an_old_epoch_may_commit_for_a_partition_owned_since_that_epoch",
+        f"{HELD}.test_a_member_may_commit_for_a_partition_that_is_being_revoked",
+        f"{HELD}.test_one_unowned_partition_fails_the_whole_stale_commit",
     ),
     "5 OffsetFetch in a consumer group": (f"{HELD}.test_fetches_from_invalid_members_are_refused",),
     "5 TxnOffsetCommit in a consumer group": (f"{HELD}.test_commits_in_transactions",),

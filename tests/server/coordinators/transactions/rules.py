@@ -14,9 +14,9 @@ MODEL, INVARIANTS = "test_transaction_model", "test_transaction_invariants"
 BEGINNING: Final = {
     "9 InitProducerId: an empty id, time-outs, two-phase commit": (
         f"{INIT}.test_an_empty_transactional_id_is_refused",
-        f"{INIT}.test_a_time_out_that_is_none_or_beyond_the_maximum_is_refused",
+        f"{INIT}.test_a_non_positive_or_too_large_timeout_is_refused",
         f"{INIT}.test_the_largest_time_out_is_allowed",
-        f"{INIT}.test_two_phase_commit_has_to_be_enabled_and_then_knows_no_time_out",
+        f"{INIT}.test_two_phase_commit_must_be_enabled_and_has_no_timeout",
         f"{INIT}.test_keeping_a_prepared_transaction_is_not_supported",
     ),
     "9 InitProducerId: an unknown id gets a new producer id": (
@@ -26,7 +26,7 @@ BEGINNING: Final = {
     ),
     "9 InitProducerId: another producer is fenced": (
         f"{INIT}.test_another_producer_is_fenced",
-        f"{INIT}.test_a_fenced_caller_learns_it_once_the_markers_are_written",
+        f"{INIT}.test_a_wrong_producer_is_fenced_only_after_the_markers_are_written",
     ),
     "9 InitProducerId: prepared": (
         f"{INIT}.test_while_a_transaction_is_prepared_the_client_waits",
@@ -45,20 +45,20 @@ BEGINNING: Final = {
     "9 InitProducerId: the epochs are used up": (
         f"{INIT}.test_an_exhausted_epoch_gives_a_new_producer_id",
         f"{INIT}.test_the_bump_to_the_last_epoch_cannot_be_repeated",
-        f"{INIT}.test_the_producer_before_a_new_producer_id_may_repeat_itself",
+        f"{INIT}.test_a_retry_with_the_exhausted_producer_id_gets_the_same_new_id",
         f"{INIT}.test_a_new_producer_id_of_another_instance_fences_the_former_producer",
     ),
     "9 AddPartitionsToTxn: who may": (
-        f"{PARTS}.test_an_unknown_id_or_another_producer_id",
-        f"{PARTS}.test_an_empty_transactional_id",
+        f"{PARTS}.test_an_unknown_transactional_id_or_wrong_producer_id_is_refused",
+        f"{PARTS}.test_an_empty_transactional_id_is_refused",
         f"{PARTS}.test_another_epoch_is_fenced",
         f"{PARTS}.test_while_the_former_transaction_is_prepared_the_producer_waits",
     ),
     "9 AddPartitionsToTxn: what is written": (
         f"{PARTS}.test_the_first_partition_begins_the_transaction",
-        f"{PARTS}.test_what_is_in_the_transaction_already_is_not_written_again",
+        f"{PARTS}.test_partitions_already_in_the_transaction_are_not_written_again",
         f"{PARTS}.test_the_next_transaction_begins_without_the_partitions_of_the_last",
-        f"{PARTS}.test_the_record_says_which_version_the_client_uses",
+        f"{PARTS}.test_the_record_stores_the_clients_transaction_version",
     ),
     "9 AddPartitionsToTxn: verify only": (
         f"{PARTS}.test_verification_reports_each_partition_and_adds_none",
@@ -67,20 +67,22 @@ BEGINNING: Final = {
 }
 
 ENDING: Final = {
-    "9 EndTxn: who may": (f"{END}.test_an_unknown_id_or_another_producer_id",),
+    "9 EndTxn: who may": (
+        f"{END}.test_an_unknown_transactional_id_or_wrong_producer_id_is_refused",
+    ),
     "9 EndTxn below v5": (
-        f"{END}.test_below_v5_what_is_not_ongoing_is_answered_by_its_outcome",
+        f"{END}.test_below_v5_the_result_without_an_ongoing_transaction_depends_on_its_state",
         f"{END}.test_below_v5_a_transaction_keeps_its_epoch",
     ),
     "9 EndTxn v5: a bump with each transaction; repeated requests": (
         f"{END}.test_from_v5_on_markers_and_producer_have_the_next_epoch",
-        f"{END}.test_from_v5_on_what_is_not_ongoing_is_answered_by_outcome_and_epoch",
+        f"{END}.test_from_v5_the_result_without_an_ongoing_transaction_depends_on_state_and_epoch",
     ),
     "9 EndTxn v5: the epochs are used up": (
         f"{END}.test_an_exhausted_epoch_gives_a_new_producer_id_once_complete",
-        f"{END}.test_a_repeated_end_of_an_exhausted_epoch_is_answered_by_the_new_producer",
+        f"{END}.test_a_repeated_end_at_an_exhausted_epoch_returns_the_new_producer_id",
         f"{END}.test_the_coordinator_itself_aborts_at_an_exhausted_epoch_with_a_new_producer_id",
-        f"{END}.test_at_the_highest_epoch_of_all_fencing_and_abort_keep_it",
+        f"{END}.test_fencing_at_epoch_32767_aborts_without_bumping_it",
     ),
     "9 a refused write changes nothing": (
         f"{END}.test_a_refused_end_changes_nothing",
@@ -92,21 +94,21 @@ ENDING: Final = {
         f"{NODE}.test_a_marker_is_written_however_small_a_topics_batches_must_be",
     ),
     "9 a load goes on with what is prepared": (
-        f"{END}.test_a_load_goes_on_with_the_markers_of_what_is_prepared",
+        f"{END}.test_a_load_resends_the_markers_of_prepared_transactions",
         f"{NODE}.test_after_a_crash_between_prepare_and_complete_the_markers_follow",
     ),
     "9 time-outs": (
         f"{END}.test_a_transaction_begun_under_a_clock_that_was_ahead_times_out_all_the_same",
         f"{END}.test_a_transaction_that_takes_too_long_is_aborted_and_its_producer_fenced",
         f"{END}.test_the_timeout_scan_repeats_and_aborts_many",
-        f"{END}.test_a_late_transaction_that_the_log_refuses_to_end_holds_up_no_other",
-        f"{END}.test_a_late_transaction_that_ends_before_its_turn_is_left_alone",
+        f"{END}.test_a_failed_abort_of_one_timed_out_transaction_does_not_block_others",
+        f"{END}.test_a_timed_out_transaction_that_ends_before_the_abort_runs_is_not_aborted",
         f"{END}.test_without_a_free_producer_id_an_abort_waits_for_the_next_scan",
     ),
     "9 transactional ids expire": (
         f"{END}.test_an_unused_transactional_id_expires",
-        f"{END}.test_very_many_transactional_ids_are_forgotten_in_pieces",
-        f"{END}.test_use_keeps_a_transactional_id",
+        f"{END}.test_very_many_transactional_ids_expire_incrementally",
+        f"{END}.test_a_transactional_id_in_use_does_not_expire",
     ),
     "9 DescribeTransactions, ListTransactions": (
         f"{LOG}.test_describe",
@@ -115,18 +117,18 @@ ENDING: Final = {
     "10 key, versions and fields of the record": (
         f"{LOG}.test_the_key_is_type_0_and_the_transactional_id",
         f"{LOG}.test_the_version_of_the_value_follows_the_transaction_version",
-        f"{LOG}.test_an_empty_transaction_has_null_partitions_and_a_complete_one_none",
+        f"{LOG}.test_partitions_are_null_in_an_empty_transaction_and_empty_in_a_complete_one",
         f"{LOG}.test_previous_and_next_producer_ids_are_in_the_log",
         f"{LOG}.test_fields_that_version_0_lacks_are_kept_in_memory",
         f"{LOG}.test_an_unknown_state_is_damage_and_leaves_the_others",
-        f"{LOG}.test_the_times_of_a_transaction",
+        f"{LOG}.test_the_record_stores_start_time_update_time_and_timeout",
     ),
 }
 
 LEADERS: Final = {
     "11 a leader asks the coordinator before the first records": (
         f"{NODE}.test_producers_before_epochs_per_transaction_add_their_partitions_first",
-        f"{NODE}.test_without_verification_an_old_producer_is_believed",
+        f"{NODE}.test_without_verification_an_old_producer_may_write_without_adding_partitions",
         f"{NODE}.test_a_transaction_that_cannot_be_verified_now_is_tried_again",
         f"{PRODUCERS}.test_verification_refuses_old_epochs",
         f"{PRODUCERS}.test_verification_may_be_off",
@@ -137,13 +139,13 @@ LEADERS: Final = {
     "11 the guard": (
         f"{PRODUCERS}.test_a_transaction_from_its_verification_to_its_marker",
         f"{PRODUCERS}.test_an_old_guard_does_not_open_a_new_transaction",
-        f"{PRODUCERS}.test_a_marker_leaves_the_verification_of_the_next_transaction",
+        f"{PRODUCERS}.test_a_marker_keeps_the_verification_guard_of_the_next_transaction",
         f"{PRODUCERS}.test_verification_is_shared_by_waiting_batches",
     ),
     "11 transactions v2: an epoch for each, sequence 0 where nothing is known": (
         f"{NODE}.test_the_next_transaction_has_the_next_epoch_and_begins_at_sequence_0",
         f"{NODE}.test_a_producer_without_state_begins_at_sequence_0",
-        f"{PRODUCERS}.test_version_2_producers_start_at_zero_where_nothing_is_known",
+        f"{PRODUCERS}.test_unknown_transaction_v2_producers_must_start_at_sequence_zero",
     ),
     "11 epochs of markers": (
         f"{PRODUCERS}.test_markers",
@@ -154,19 +156,19 @@ LEADERS: Final = {
     "12 sequences and epochs": (
         f"{PRODUCERS}.test_a_producer_never_seen_may_start_anywhere",
         f"{PRODUCERS}.test_sequences_must_continue",
-        f"{PRODUCERS}.test_each_producer_counts_for_itself",
+        f"{PRODUCERS}.test_sequences_are_tracked_per_producer",
         f"{PRODUCERS}.test_sequences_wrap_to_zero",
-        f"{PRODUCERS}.test_a_new_epoch_starts_at_zero_and_forgets",
+        f"{PRODUCERS}.test_a_new_epoch_starts_at_sequence_zero_and_fences_the_old_one",
         f"{PRODUCERS}.test_a_coordinators_write_has_no_sequence",
     ),
     "12 followers and recovery believe the log": (
-        f"{PRODUCERS}.test_replicas_believe_the_log",
+        f"{PRODUCERS}.test_replicas_apply_batches_without_validation",
         f"{PRODUCERS}.test_truncation_and_reload",
     ),
     "12 the last stable offset": (
         f"{PRODUCERS}.test_the_last_stable_offset_waits_for_decision_and_watermark",
         f"{PRODUCERS}.test_an_inner_transaction_may_be_decided_first",
-        f"{PRODUCERS}.test_the_log_start_passes_decided_transactions",
+        f"{PRODUCERS}.test_advancing_the_log_start_drops_decided_transactions",
     ),
     "12 expiry": (f"{PRODUCERS}.test_idle_producers_are_forgotten",),
     "12 what administrators see": (f"{PRODUCERS}.test_the_view_of_producers_is_read_only",),
@@ -201,7 +203,7 @@ OLD_BUGS: Final = {
         f"{NODE}.test_old_bug_a_delayed_produce_of_a_plain_transaction_opens_no_hanging_one",
     ),
     "proof 1 Redpanda 3039: out of order without a look at duplicates": (
-        f"{NODE}.test_old_bug_a_batch_sent_again_after_later_ones_is_known_and_not_out_of_order",
+        f"{NODE}.test_old_bug_a_batch_resent_after_later_ones_is_a_duplicate_not_out_of_order",
     ),
     "proof 1 Redpanda 10670: a torn transaction": (
         f"{NODE}.test_old_bug_a_marker_torn_by_a_crash_does_not_tear_the_transaction",
