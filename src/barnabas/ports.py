@@ -5,13 +5,13 @@ of them: `barnabas.host` on a real machine, and `barnabas.testing.sim` in the si
 node can therefore run deterministically, with faulty disks and networks. For that to hold, callers
 must rely only on the contracts stated here.
 
-| Clock, Random                       time, timers and random numbers
-| Executor, Bench                     blocking jobs, run off the event loop
-| Disk, File, Span                    the file system
-| Network, Listener                   opening TCP connections
-| Transport, StreamProtocol           the two directions of one connection
-| Machine                             the process's resource usage and memory
-| ObjectStore                         a bucket, or a folder that acts as one
+  Clock, Random                       time, timers and random numbers
+  Executor, Bench                     blocking jobs, run off the event loop
+  Disk, File, Span                    the file system
+  Network, Listener                   opening TCP connections
+  Transport, StreamProtocol           the two directions of one connection
+  Machine                             the process's resource usage and memory
+  ObjectStore                         a bucket, or a folder that acts as one
 
 `Ports` bundles those that every node needs. An `ObjectStore` is opened separately, by its URL.
 

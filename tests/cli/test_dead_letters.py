@@ -8,7 +8,7 @@ from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.records.dead_letters import parse_filter
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.processing.completed_ranges import NOTHING, decode
-from barnabas.client.processing.dead_letter_topic import NAMES, DeadLetter, Sent
+from barnabas.client.processing.dead_letter_topic import NAMES, DeadLetter, RedrivenOffsets
 from barnabas.client.processing.dead_letters import PREFIX, read_reason
 from barnabas.records.record import Headers, Record
 
@@ -62,12 +62,12 @@ def test_a_dead_letter_topic_name_may_begin_with_dlq() -> None:
 
 
 def test_redriven_offsets_are_committed_with_their_gaps() -> None:
-    sent = Sent({}, {0: 10})
+    sent = RedrivenOffsets({}, {0: 10})
     for offset in (10, 11, 14):
         sent.add(0, offset)
     ((name, at),) = sent.to_commit("t").items()
     assert (name, at.offset) == (("t", 0), 12)
-    again = Sent({0: (at.offset, decode(at.offset, at.metadata))}, {0: 10})
+    again = RedrivenOffsets({0: (at.offset, decode(at.offset, at.metadata))}, {0: 10})
     assert [offset for offset in range(9, 17) if again.has(0, offset)] == [9, 10, 11, 14]
     again.add(0, 12)
     again.add(0, 13)
@@ -75,6 +75,6 @@ def test_redriven_offsets_are_committed_with_their_gaps() -> None:
 
 
 def test_offsets_deleted_by_retention_are_not_gaps() -> None:
-    sent = Sent({0: (5, NOTHING)}, {0: 10})
+    sent = RedrivenOffsets({0: (5, NOTHING)}, {0: 10})
     sent.add(0, 10)
     assert sent.to_commit("t") == {("t", 0): OffsetAndMetadata(11)}

@@ -14,7 +14,7 @@ import pytest
 from barnabas.cli.doctor import configuration, machine, running
 from barnabas.cli.doctor.findings import Finding, Level
 from barnabas.cli.doctor.security import judge_security
-from barnabas.cli.doctor.survey import Seen
+from barnabas.cli.doctor.survey import ClusterFacts
 from barnabas.client.admin.cluster import BrokerDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigSource, ConfigSynonym
 from barnabas.client.admin.storage import LogDirDescription
@@ -211,11 +211,11 @@ def partition(number: int, leader: int, isr: tuple[int, ...]) -> PartitionDescri
     return PartitionDescription(number, leader, 0, (1,), isr, ())
 
 
-def seen(**changes: object) -> Seen:
+def seen(**changes: object) -> ClusterFacts:
     topic = TopicDescription("t", bytes(16), False, (partition(0, 1, (1,)),))
     directory = LogDirDescription(1, "/d", ErrorCode.NONE, 100, 50, False, ())
     entry = ConfigEntry("num.partitions", "1", ConfigSource.DEFAULT_CONFIG, False, False, None)
-    made = Seen(
+    made = ClusterFacts(
         "id",
         1,
         [BrokerDescription(1, "b", 9092, None)],

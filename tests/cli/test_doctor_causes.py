@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.cli.doctor.findings import Finding, Level
 from barnabas.cli.doctor.running import judge_cluster
-from barnabas.cli.doctor.survey import SILENT, ClockOffset, Seen
+from barnabas.cli.doctor.survey import SILENT, ClockOffset, ClusterFacts
 from barnabas.client import link_failures
 from barnabas.client.admin.cluster import BrokerDescription
 from barnabas.client.admin.replicas import PartitionReassignment
@@ -29,7 +29,7 @@ def topic(isr, name="orders", replicas=(1, 2, 3), partitions=1):
 def judged(conditions=None, **changes) -> list[Finding]:
     """What is printed, in its order."""
     statuses = {n: NodeStatus(n, 1, tuple((conditions or {}).get(n, ()))) for n in (1, 2, 3)}
-    seen = Seen("id", 1, BROKERS, {}, [topic((1, 2, 3))], [], {}, (), "h1:9092")
+    seen = ClusterFacts("id", 1, BROKERS, {}, [topic((1, 2, 3))], [], {}, (), "h1:9092")
     seen = seen._replace(statuses=statuses, min_isr={"orders": 2})._replace(**changes)
     return sorted((f for f in judge_cluster(seen) if f.level), key=lambda each: -each.level)
 

@@ -13,7 +13,7 @@ from barnabas.cli.common.exits import Exit
 from barnabas.cli.log.dump.batches import LogOptions, dump_log
 from barnabas.cli.log.dump.files import UnknownFile, dump_file
 from barnabas.cli.log.dump.indexes import LogMap, dump_offset_index, dump_time_index, dump_txn_index
-from barnabas.cli.log.dump.items import Damage, Item, moment, text
+from barnabas.cli.log.dump.items import Damage, Item, text, timestamp_text
 from barnabas.cli.log.dump.state import dump_producer_snapshot
 from barnabas.records.batch import read_header, write_crc
 from barnabas.records.builder import build_batch
@@ -166,8 +166,8 @@ def test_an_unknown_file_name_is_refused() -> None:
 
 
 def test_times_and_texts() -> None:
-    assert moment(-1) == -1
-    assert moment(2**62) == 2**62
+    assert timestamp_text(-1) == -1
+    assert timestamp_text(2**62) == 2**62
     assert text(None) is None
     assert text(b"ok") == "ok"
 

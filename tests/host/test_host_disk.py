@@ -17,7 +17,12 @@ import pytest
 from barnabas.host.files import file as file_module
 from barnabas.host.files import page_cache
 from barnabas.host.files.disk import HostDisk
-from barnabas.host.files.file import ASKED_BYTES, SCRATCH_BYTES, SEEN_NS, HostFile
+from barnabas.host.files.file import (
+    CACHE_CHECK_BYTES,
+    CACHE_CHECK_VALID_NS,
+    SCRATCH_BYTES,
+    HostFile,
+)
 from barnabas.host.files.file_region import SPANS_MAX, HostFileRegion
 from barnabas.host.files.page_cache import AHEAD_BYTES
 from barnabas.ports import Buffer
@@ -164,36 +169,38 @@ def test_a_large_pread_nowait_checks_the_page_cache_before_reading(
         return position not in cold
 
     monkeypatch.setattr(page_cache, "_is_cached", is_cached)
-    assert file.pread_nowait(ASKED_BYTES - 1, 0) == bytes(ASKED_BYTES - 1)
+    assert file.pread_nowait(CACHE_CHECK_BYTES - 1, 0) == bytes(CACHE_CHECK_BYTES - 1)
     assert asked == []
-    assert file.pread_nowait(ASKED_BYTES, 5) == bytes(ASKED_BYTES)
-    ends = {5, 5 + ASKED_BYTES - 1, 5 + ASKED_BYTES + AHEAD_BYTES - 1}
+    assert file.pread_nowait(CACHE_CHECK_BYTES, 5) == bytes(CACHE_CHECK_BYTES)
+    ends = {5, 5 + CACHE_CHECK_BYTES - 1, 5 + CACHE_CHECK_BYTES + AHEAD_BYTES - 1}
     assert set(asked) == ends
     monkeypatch.setattr(os, "preadv", lambda *_: pytest.fail("it read"))
     for page in ends:
         cold = {page}
-        assert file.pread_nowait(ASKED_BYTES, 5) is None
+        assert file.pread_nowait(CACHE_CHECK_BYTES, 5) is None
     cold = {size - 1}  # nothing is read ahead beyond the end
-    assert file.pread_nowait(2 * ASKED_BYTES, size - ASKED_BYTES) is None
+    assert file.pread_nowait(2 * CACHE_CHECK_BYTES, size - CACHE_CHECK_BYTES) is None
 
 
 def test_is_warm_follows_the_kernels_page_cache(disk: HostDisk, tmp_path: Path) -> None:
     (file,) = make_files(disk, tmp_path, 1)
-    file.pwritev([b"x" * (4 * ASKED_BYTES)], 0)
-    assert page_cache.is_warm(file.fileno(), ASKED_BYTES, 0, file.size())
+    file.pwritev([b"x" * (4 * CACHE_CHECK_BYTES)], 0)
+    assert page_cache.is_warm(file.fileno(), CACHE_CHECK_BYTES, 0, file.size())
     file.sync()
     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-    held = page_cache.is_warm(file.fileno(), ASKED_BYTES, 0, file.size())  # tmpfs, or an old Linux
-    assert (file.pread_nowait(ASKED_BYTES, 0) is None) or held
-    assert page_cache.is_warm(file.fileno(), ASKED_BYTES, 0, file.size()) == held
-    assert file.pread(ASKED_BYTES, 0) == b"x" * ASKED_BYTES
-    assert page_cache.is_warm(file.fileno(), ASKED_BYTES, 0, file.size())
+    held = page_cache.is_warm(
+        file.fileno(), CACHE_CHECK_BYTES, 0, file.size()
+    )  # tmpfs, or an old Linux
+    assert (file.pread_nowait(CACHE_CHECK_BYTES, 0) is None) or held
+    assert page_cache.is_warm(file.fileno(), CACHE_CHECK_BYTES, 0, file.size()) == held
+    assert file.pread(CACHE_CHECK_BYTES, 0) == b"x" * CACHE_CHECK_BYTES
+    assert page_cache.is_warm(file.fileno(), CACHE_CHECK_BYTES, 0, file.size())
 
 
 def test_a_span_is_returned_only_when_all_its_pages_are_cached(
     disk: HostDisk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("barnabas.host.files.file.SEEN_NS", 0)
+    monkeypatch.setattr("barnabas.host.files.file.CACHE_CHECK_VALID_NS", 0)
     (file,) = make_files(disk, tmp_path, 1)
     file.pwritev([bytes(5 * page_cache.PAGE)], 0)
     assert file.span_nowait(5 * page_cache.PAGE, 1) is None, "beyond the end"
@@ -222,7 +229,7 @@ def test_sequential_reads_share_one_page_cache_check_until_it_expires(
     assert asked[0] < 10
     assert file.span_nowait(page, 79 * page + 1) is None, "beyond the end"
     asked[0] = 0
-    now[0] += SEEN_NS
+    now[0] += CACHE_CHECK_VALID_NS
     assert file.span_nowait(page, 40 * page) is not None
     assert asked[0], "what was seen long ago may be gone"
     file.truncate(page)
@@ -238,13 +245,13 @@ def test_the_read_ahead_range_must_be_cached_too(monkeypatch: pytest.MonkeyPatch
         return max(0, min(position + n, cold) - position + page - 1) // page
 
     monkeypatch.setattr(page_cache, "_cached_pages", cached)
-    assert page_cache.is_whole(0, page, 3 * ahead, size)
-    assert not page_cache.is_whole(0, page, 4 * ahead, size)
-    assert page_cache.whole_until(0, 0, size) == ahead
-    assert page_cache.whole_until(0, 3 * ahead, size) == 4 * ahead
-    assert page_cache.whole_until(0, 3 * ahead + page, size) == 3 * ahead + page
-    assert page_cache.whole_until(0, 4 * ahead, cold) == cold
-    assert page_cache.whole_until(0, cold, cold) == cold
+    assert page_cache.is_fully_cached(0, page, 3 * ahead, size)
+    assert not page_cache.is_fully_cached(0, page, 4 * ahead, size)
+    assert page_cache.cached_until(0, 0, size) == ahead
+    assert page_cache.cached_until(0, 3 * ahead, size) == 4 * ahead
+    assert page_cache.cached_until(0, 3 * ahead + page, size) == 3 * ahead + page
+    assert page_cache.cached_until(0, 4 * ahead, cold) == cold
+    assert page_cache.cached_until(0, cold, cold) == cold
 
 
 def test_the_number_of_open_spans_is_bounded(

@@ -19,7 +19,7 @@ def test_relax_gc_raises_the_threshold_only_in_our_own_process(
         assert gc.get_threshold() == before, "in a process of somebody else's nothing changes"
         monkeypatch.setattr(memory, "_settled", True)
         memory.relax_gc(True)
-        assert gc.get_threshold()[0] == memory.MUCH
+        assert gc.get_threshold()[0] == memory.BURST_OBJECTS
         memory.relax_gc(False)
         assert gc.get_threshold()[0] == memory.YOUNG_OBJECTS
     finally:

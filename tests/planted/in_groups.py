@@ -115,7 +115,7 @@ BUGS = (
         "a whole group is answered at once",
         "Everybody's events wait until each member of a large group has its answer.",
         "server/coordinators/runtime.py",
-        "if response is _KNOWN or len(replies) == 1:",
+        "if response is _CACHED_RESPONSE or len(replies) == 1:",
         "if replies:",
         (
             "tests/server/coordinators/groups/test_large_groups.py::test_a_rebalance_is_spread_over_many_loop_iterations",

@@ -325,8 +325,8 @@ BUGS = (
         "unknown topic's files deleted",
         "A folder with another topic id is taken for that of a deleted topic.",
         "server/storage/folders.py",
-        "Fate.KEEP if ours else Fate.SET_ASIDE",
-        "Fate.KEEP if ours else Fate.DELETE",
+        "FolderAction.KEEP if ours else FolderAction.SET_ASIDE",
+        "FolderAction.KEEP if ours else FolderAction.DELETE",
         (
             "tests/server/replicas/test_partition_files.py::test_files_of_an_unknown_topic_of_the_same_name_are_set_aside",
         ),

@@ -93,7 +93,7 @@ BUGS: Final = (
         "complete without all markers",
         "A transaction is over although a partition refused its marker.",
         "server/coordinators/transaction_coordinator.py",
-        "left = tuple(place for place, error in results.items() if error not in _NEEDLESS)",
+        "left = tuple(place for place, error in results.items() if error not in _NO_RETRY_RESULTS)",
         "left = ()",
         (NODE + "test_after_a_crash_between_prepare_and_complete_the_markers_follow",),
     ),

@@ -10,10 +10,10 @@ import pytest
 from barnabas.records.batch import HEADER_SIZE, crc_valid, read_header
 from barnabas.records.builder import (
     build_batch,
-    cuts,
     encode_record,
     rebuild_batch,
     record_size_bound,
+    split_points,
 )
 from barnabas.records.compression import Codec
 from barnabas.records.record import read_records
@@ -141,10 +141,10 @@ def test_the_size_bound_never_underestimates(seed: int) -> None:
 def test_cut_batches_keep_to_the_limit(seed: int) -> None:
     records = random_records(Random(seed), 300)
     for limit in (1, 300, 1_000, 100_000_000):
-        found = cuts(records, limit)
+        found = split_points(records, limit)
         assert (found[0], found[-1]) == (0, 300)
         for start, end in pairwise(found):
             assert start < end
             assert end == start + 1 or len(build_batch(records[start:end])) <= limit
-    assert cuts(records, 100_000_000) == [0, 300]
-    assert len(cuts(records, 1)) == 301
+    assert split_points(records, 100_000_000) == [0, 300]
+    assert len(split_points(records, 1)) == 301

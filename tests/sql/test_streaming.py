@@ -40,7 +40,7 @@ def shared(broker):
 @pytest.fixture
 def session(shared, monkeypatch):
     """It has no copy yet, and looks for an early result after 100 records."""
-    monkeypatch.setattr(sessions, "_FIRST_LOOK", 100)
+    monkeypatch.setattr(sessions, "_FIRST_PEEK_RECORDS", 100)
     monkeypatch.setattr(spool, "_FILE_BYTES", 30_000)
     for key in list(shared._spools):
         shared._drop(key)

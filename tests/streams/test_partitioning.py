@@ -9,7 +9,7 @@ import pytest
 
 from barnabas.streams import StoreNotAvailable, StreamsBuilder, TimeWindows
 from barnabas.streams.partitioning import HASHES, sample_keys
-from barnabas.streams.queries import ReadOnlyStore, answer
+from barnabas.streams.queries import ReadOnlyStore, run_query
 from tests.streams.deployment.shop import HOUR, JSON, KEYS, advised, count, in_shop
 from tests.streams.simulated import failure
 
@@ -151,7 +151,9 @@ async def test_a_query_never_returns_none_for_a_key_that_another_instance_has(sh
 
     def get(app, key):
         try:
-            return ReadOnlyStore(app.plan, "n", lambda query: [answer(app.worker, query)]).get(key)
+            return ReadOnlyStore(app.plan, "n", lambda query: [run_query(app.worker, query)]).get(
+                key
+            )
         except StoreNotAvailable:
             return "elsewhere"
 

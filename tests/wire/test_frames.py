@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.host.system.memory import resize
 from barnabas.wire.errors import ProtocolError
-from barnabas.wire.frames import LARGE_BYTES, ROOM_BYTES, FrameReader
+from barnabas.wire.frames import LARGE_BYTES, MIN_GROWTH_BYTES, FrameReader
 from barnabas.wire.spares import Spares
 
 STREAM = b"\0\0\0\3abc" + b"\0\0\0\0" + b"\0\0\0\2de"
@@ -64,7 +64,7 @@ def test_a_size_alone_takes_no_memory() -> None:
 
 @pytest.mark.parametrize("step", [1_000, LARGE_BYTES, 700_001, 1 << 24])
 def test_the_rest_of_a_large_frame_is_read_directly_into_its_buffer(step: int) -> None:
-    reader, large = FrameReader(1 << 24, resize), Random(step).randbytes(3 * ROOM_BYTES + 7)
+    reader, large = FrameReader(1 << 24, resize), Random(step).randbytes(3 * MIN_GROWTH_BYTES + 7)
     rest = memoryview(len(large).to_bytes(4, "big") + large + STREAM)
     frames: list[memoryview] = []
     placed = 0
@@ -74,7 +74,7 @@ def test_the_rest_of_a_large_frame_is_read_directly_into_its_buffer(step: int) -
             count = min(step, len(rest), LARGE_BYTES)
             frames += reader.feed(rest[:count])
         else:
-            assert len(space) <= max(reader.pending, ROOM_BYTES)
+            assert len(space) <= max(reader.pending, MIN_GROWTH_BYTES)
             count = min(step, len(rest), len(space))
             space[:count] = rest[:count]
             del space  # or it could not grow
@@ -91,7 +91,7 @@ def test_a_huge_declared_size_allocates_little_memory() -> None:
     reader.feed(b"\x7f\xff\xff\xff" + bytes(LARGE_BYTES))
     space = reader.space()
     assert space is not None
-    assert len(space) < ROOM_BYTES
+    assert len(space) < MIN_GROWTH_BYTES
 
 
 def arrive(reader: FrameReader, content: bytes) -> memoryview:
@@ -144,8 +144,8 @@ def test_spare_buffers_that_the_next_frame_does_not_need_are_freed() -> None:
 
 def test_preallocation_is_bounded_by_the_size_of_the_previous_frame() -> None:
     reader = FrameReader(2**31 - 1, resize)
-    arrive(reader, bytes(2 * ROOM_BYTES))
+    arrive(reader, bytes(2 * MIN_GROWTH_BYTES))
     reader.feed(b"\x7f\xff\xff\xff" + bytes(LARGE_BYTES))
     space = reader.space()
     assert space is not None
-    assert 3 * ROOM_BYTES < len(space) < 4 * ROOM_BYTES
+    assert 3 * MIN_GROWTH_BYTES < len(space) < 4 * MIN_GROWTH_BYTES

@@ -20,7 +20,7 @@ from barnabas.wire.messages.describe_user_scram_credentials_response import (
 )
 from barnabas.wire.private_tags import encode_tag, find_tag
 
-_WAY_ON: Final = "Without --secrets-key-file a backup takes everything else."
+_WITHOUT_KEY_HINT: Final = "Without --secrets-key-file a backup takes everything else."
 
 
 async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed:
@@ -31,9 +31,11 @@ async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed:
         lambda: cluster.ask(request, DescribeUserScramCredentialsResponse)
     )
     if response.error_code:
-        raise BackupError(f"Cannot take the logins: {response.error_message} {_WAY_ON}")
+        raise BackupError(f"Cannot take the logins: {response.error_message} {_WITHOUT_KEY_HINT}")
     if (logins := find_tag(response.unknown_tags, LOGINS)) is None:
-        raise BackupError(f"Apache Kafka and older releases do not give out logins. {_WAY_ON}")
+        raise BackupError(
+            f"Apache Kafka and older releases do not give out logins. {_WITHOUT_KEY_HINT}"
+        )
     salt, nonce = cluster.ports.random.bytes(16), cluster.ports.random.bytes(12)
     owner = (cluster.metadata.cluster_id or "").encode()
     return Sealed(salt, nonce, _cipher(key, salt).encrypt(nonce, logins, owner))

@@ -17,8 +17,8 @@ from barnabas.cli.common.options import (
     GivenSettings,
     bootstrap_option,
     examples,
-    filled,
     given_settings,
+    non_empty,
     parse_pairs,
 )
 from barnabas.cli.common.output import note
@@ -84,7 +84,7 @@ def url(text: str) -> str:
     help="The PEM file of the key, if --tls has only the certificate.",
 )
 @click.option(
-    "--name", type=filled, default="default", help="The name shown for the cluster at -b."
+    "--name", type=non_empty, default="default", help="The name shown for the cluster at -b."
 )
 @click.option(
     "--cluster",

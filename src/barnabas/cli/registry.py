@@ -11,7 +11,7 @@ import click
 
 from barnabas.cli.common import logs
 from barnabas.cli.common.exits import Exit, Failure, sentence
-from barnabas.cli.common.options import bootstrap_option, examples, filled
+from barnabas.cli.common.options import bootstrap_option, examples, non_empty
 from barnabas.cli.common.output import note
 from barnabas.cli.node.registry_child import DEFAULT_PORT, require_extra
 from barnabas.host import run
@@ -60,7 +60,7 @@ def command() -> None:
 )
 @click.option(
     "--topic",
-    type=filled,
+    type=non_empty,
     default=TOPIC,
     show_default=True,
     help="The topic that stores the schemas.",

@@ -3,12 +3,12 @@
 `Exchange` (`exchange.py`) encodes the requests and matches the responses to them. `Connection` does
 the I/O, and is in one of these states:
 
-| state           fields                        what happens to a new request
-| opening         `open` has not returned       only `open` sends: ApiVersions, then the login
-| ready           `_error` is None              it is written immediately
-| throttled       `_throttle` is set            its bytes wait in `_held`
-| logging in      `_awaiting_login` is a list   it waits in that list, not yet encoded
-| closed          `_error` is set               its callback gets `_error` immediately
+  state           fields                        what happens to a new request
+  opening         `open` has not returned       only `open` sends: ApiVersions, then the login
+  ready           `_error` is None              it is written immediately
+  throttled       `_throttle` is set            its bytes wait in `_held`
+  logging in      `_awaiting_login` is a list   it waits in that list, not yet encoded
+  closed          `_error` is set               its callback gets `_error` immediately
 
 A response with a throttle time (KIP-219) throttles the connection until a timer ends that. A new
 login (KIP-368) starts with the first request after `_reauthenticate_ms`, and the waiting requests

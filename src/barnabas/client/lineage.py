@@ -283,7 +283,7 @@ async def copy_ids(cluster: Cluster) -> set[str]:
 
     Raises `ClientError` if no broker responds.
     """
-    return {each.decode(errors="replace") for each in await _ask_brokers(cluster, COPY_ID)}
+    return {each.decode(errors="replace") for each in await _query_brokers(cluster, COPY_ID)}
 
 
 async def read_rollbacks(admin: Admin) -> list[Departure]:
@@ -301,7 +301,7 @@ def read_rollbacks_blocking(admin: BlockingAdmin) -> list[Departure]:
 
 async def _rollbacks(cluster: Cluster) -> list[Departure]:
     found: list[Departure] = []
-    for payload, skew_ms in sorted((await _ask_brokers(cluster, ROLLBACKS)).items()):
+    for payload, skew_ms in sorted((await _query_brokers(cluster, ROLLBACKS)).items()):
         with suppress(msgspec.DecodeError, ValueError):
             recorded = msgspec.json.decode(payload, type=list[Departure])
             found += [each.shifted(skew_ms) for each in recorded]
@@ -318,7 +318,7 @@ def connections_opened(admin: BlockingAdmin, producer: Producer[bytes, bytes]) -
     return opened + admin._admin._calls().cluster.connections_opened
 
 
-async def _ask_brokers(cluster: Cluster, tag: int) -> dict[bytes, int]:
+async def _query_brokers(cluster: Cluster, tag: int) -> dict[bytes, int]:
     """Send ApiVersions with the tagged field `tag` to all brokers.
 
     Returns each distinct payload of the responses, mapped to the number of ms by which the local

@@ -6,7 +6,7 @@ import logging
 from collections import Counter
 
 _log = logging.getLogger("barnabas.client")
-_MOST = 1_000
+_MAX_TRACKED = 1_000
 """The maximum number of distinct requests to count. All counts are reset when it is reached."""
 
 
@@ -21,7 +21,7 @@ class RetryLog:
 
     def failed(self, what: str, why: object) -> None:
         """Count a failure of the request described by `what`, which the caller will retry."""
-        if len(self._failures) >= _MOST:
+        if len(self._failures) >= _MAX_TRACKED:
             self._failures.clear()
         self._failures[what] = count = self._failures[what] + 1
         while count % 10 == 0:

@@ -98,7 +98,7 @@ def _items(item: Schema) -> list[Any]:
     return [placeholder(item)]
 
 
-_DEBEZIUMS: Final[dict[str, Any]] = {
+_DEBEZIUM_PLACEHOLDERS: Final[dict[str, Any]] = {
     "string": f'{{"{UNAVAILABLE}":"{UNAVAILABLE}"}}',
     "map": {UNAVAILABLE: UNAVAILABLE},
     "array": ["b68a35a7-17ad-35b3-af2a-ae46edb4545a"],
@@ -109,12 +109,16 @@ _DEBEZIUMS: Final[dict[str, Any]] = {
 @lru_cache(maxsize=1024)
 def placeholders(schema: Schema) -> tuple[Any, ...]:
     """Return every placeholder that a column of `schema` may hold, including Debezium's."""
-    further = None if schema.type == "string" and not schema.name else _DEBEZIUMS.get(schema.type)
+    further = (
+        None
+        if schema.type == "string" and not schema.name
+        else _DEBEZIUM_PLACEHOLDERS.get(schema.type)
+    )
     return tuple(each for each in (placeholder(schema), further) if each is not None)
 
 
 _WITHOUT_SCHEMA: Final = (
-    *_DEBEZIUMS.values(),
+    *_DEBEZIUM_PLACEHOLDERS.values(),
     UNAVAILABLE,
     _BYTES,
     [UNAVAILABLE],

@@ -41,7 +41,9 @@ _BY_CODE: Final = {"u": Operation.UPDATE, "d": Operation.DELETE, "t": Operation.
 _WRITES: Final = {"c": Operation.INSERT, "r": Operation.INSERT, "u": Operation.UPDATE}
 _MARKS: Final = frozenset((change_events.TRUNCATE_HEADER, change_events.REPEAT_HEADER))
 _NO_DELETE: Final = object()
-_BY_HAND: Final = "Remove the old rows from the target yourself, and set truncate.enabled=false."
+_MANUAL_TRUNCATE_ADVICE: Final = (
+    "Remove the old rows from the target yourself, and set truncate.enabled=false."
+)
 
 
 class TaskContext(Protocol):
@@ -320,7 +322,9 @@ class ChangePolicy:
         what = f"the source table of {topic} was emptied by TRUNCATE"
         if self.truncates is None and self.keyed and not self.deletes:
             choice = "Set truncate.enabled=true to empty its copy too, or false to keep the rows."
-            raise MismatchError(f"{what}. {choice if self.can_truncate else _BY_HAND}")
+            raise MismatchError(
+                f"{what}. {choice if self.can_truncate else _MANUAL_TRUNCATE_ADVICE}"
+            )
         if not (self.deletes if self.truncates is None else self.truncates):
             context.log.warning("%s; the target keeps its rows, as truncate.enabled is off.", what)
             return False
@@ -337,4 +341,4 @@ class ChangePolicy:
             )
         else:
             return True
-        raise ConnectError(f"{what}, but {obstacle}. {_BY_HAND}")
+        raise ConnectError(f"{what}, but {obstacle}. {_MANUAL_TRUNCATE_ADVICE}")

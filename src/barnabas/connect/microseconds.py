@@ -144,7 +144,7 @@ def restore(data: bytes | None, parts: dict[str, Any], schemas: dict[str, Schema
 
 def _put(parts: dict[str, Any], steps: tuple[str, ...], micros: int, *, typed: bool) -> bool:
     """Restore one time, at the path `steps`. Return False if no field there has its millisecond."""
-    for holder, name in micros_header.places(parts, steps):
+    for holder, name in micros_header.field_locations(parts, steps):
         value = holder[name]
         if _count(value) in (micros, micros - micros % 1000):
             is_clock = isinstance(value, time | Time)

@@ -24,7 +24,7 @@ def topic_name(text: str) -> str:
     return re.sub(r"[^A-Za-z0-9._-]", "_", text)
 
 
-def check_own_topics(tables: Iterable[tuple[str, str]]) -> None:
+def check_distinct_topics(tables: Iterable[tuple[str, str]]) -> None:
     """Raise `ConnectError` if two tables would be written to the same topic.
 
     `tables` has pairs of a table's name and its topic's name, before `topic_name` is applied.

@@ -43,7 +43,7 @@ _NEVER: Final = 2**63
 #: How many samples of rates and lag are kept for the charts.
 _HISTORY: Final = 300
 #: How many times a new topic is described while waiting for its leaders.
-_ELECTION_LOOKS: Final = 10
+_LEADER_POLLS: Final = 10
 _IDLE_S: Final = 600
 _log = logging.getLogger("barnabas.console")
 
@@ -220,7 +220,7 @@ class Monitor:
         A partition without a leader is reported as offline. Only for a new topic does the call wait
         for leaders, for about a second.
         """
-        for _ in range(_ELECTION_LOOKS):
+        for _ in range(_LEADER_POLLS):
             described = (await self.admin.describe_topics([topic]))[topic]
             partitions = described.partitions
             # A new topic is listed shortly before its partitions have leaders.

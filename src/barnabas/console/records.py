@@ -44,7 +44,7 @@ _NESTED_JSON: Final = 3
 #: How long the schema registry is not used after it has failed.
 _REGISTRY_PAUSE_S: Final = 10
 _SEARCH_S: Final = 2
-_JSON_SIGN: Final = re.compile(r"(?:(?<!\s)\s++)?([:,{}\[\]])\s*+")
+_JSON_PUNCTUATION: Final = re.compile(r"(?:(?<!\s)\s++)?([:,{}\[\]])\s*+")
 _PAGE_BYTES: Final = 1 << 20
 #: The most offsets to read, over all partitions, in the first pass and in each later pass.
 _FIRST_WINDOWS: Final = 5_000
@@ -105,7 +105,7 @@ def _unindented(text: str) -> str:
     The console shows JSON indented however it is stored, so a search text may be spaced differently
     from the record.
     """
-    return _JSON_SIGN.sub(r"\1", text)
+    return _JSON_PUNCTUATION.sub(r"\1", text)
 
 
 def _spellings(text: str) -> Iterator[str]:
@@ -307,7 +307,7 @@ class Browser:
     ) -> list[int]:
         """Return the indexes of the records that pass the time range, the filter and the search."""
         wanted = _comparable(request.search)
-        unindented = _unindented(wanted).strip() if _JSON_SIGN.search(wanted) else None
+        unindented = _unindented(wanted).strip() if _JSON_PUNCTUATION.search(wanted) else None
 
         def texts(at: int) -> Iterator[str]:
             for data, context, form in _parts(batch, at, request):

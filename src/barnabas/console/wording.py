@@ -48,7 +48,7 @@ def in_words(error: BaseException) -> str:
         items: dict[str, list[str]] = {}
         for item, cause in error.failures.items():
             items.setdefault(in_words(cause), []).append(item_text(item))
-        lines = [f"{_some(names)}: {text}" for text, names in items.items()]
+        lines = [f"{_abridged_list(names)}: {text}" for text, names in items.items()]
         return "\n".join(lines[:_SHOWN] + ["Further errors are not shown."] * (len(lines) > _SHOWN))
     if not isinstance(error, KafkaError):
         return _without_codes(str(error))
@@ -77,6 +77,6 @@ def _without_codes(text: str) -> str:
     return text
 
 
-def _some(names: list[str]) -> str:
+def _abridged_list(names: list[str]) -> str:
     more = len(names) - _SHOWN
     return ", ".join(names[:_SHOWN]) + (f" and {more} more" if more > 0 else "")

@@ -4,14 +4,14 @@ A port is an interface through which a node or a client reaches the outside worl
 `open_ports`, which returns all of them for one event loop. Get the loop from `new_event_loop()`, or
 call `open_ports` inside the coroutine that you pass to `run(main)`.
 
-| port          implemented in
-| Clock         `clock.py`
-| Random        `random_.py`
-| Executor      `executor.py` (threads), `subprocesses/` (long jobs in other processes)
-| Disk, File    `files/`
-| Network       `net/`, which also has TLS and HTTP
-| Machine       `system/`, which also has resource limits, signals and start-up checks
-| ObjectStore   `object_stores/`; opened by URL, not by `open_ports`
+  port          implemented in
+  Clock         `clock.py`
+  Random        `random_.py`
+  Executor      `executor.py` (threads), `subprocesses/` (long jobs in other processes)
+  Disk, File    `files/`
+  Network       `net/`, which also has TLS and HTTP
+  Machine       `system/`, which also has resource limits, signals and start-up checks
+  ObjectStore   `object_stores/`; opened by URL, not by `open_ports`
 
 `credentials/` loads key stores and fetches tokens. `background.py` runs an event loop in a thread
 for the blocking clients.

@@ -165,7 +165,7 @@ def record_size_bound(
     return size
 
 
-def cuts(records: Sequence[NewRecord], limit: int) -> list[int]:
+def split_points(records: Sequence[NewRecord], limit: int) -> list[int]:
     """The indexes at which to split `records` into batches of at most `limit` bytes.
 
     The list begins with 0 and ends with `len(records)`. A record that exceeds the limit by itself

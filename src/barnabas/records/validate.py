@@ -81,10 +81,10 @@ def check_produce(
     """
     size = len(buf)
     if size < HEADER_SIZE:
-        return odd_bytes(buf), None, False
+        return framing_error(buf), None, False
     header = read_header(buf)
     if header.magic != MAGIC or header.size != size:
-        if code := odd_bytes(buf):
+        if code := framing_error(buf):
             return code, None, False
         size = header.size
     covered = memoryview(buf)[ATTRIBUTES_OFFSET:size]
@@ -92,7 +92,7 @@ def check_produce(
     return (code, None, False) if code > 0 else (0, header, code == MUST_WALK)
 
 
-def odd_bytes(buf: Buffer) -> int:
+def framing_error(buf: Buffer) -> int:
     """The error code for bytes that are not exactly one batch of magic 2.
 
     Returns 0 if they are one complete batch followed by the start of another. As in Kafka, those
@@ -151,7 +151,7 @@ def walk(
             data = decompress(header.codec, payload, limit)
         if stays_as_it_is(data, header, rules, now_ms):
             return WalkResult(0, None, [], None)
-        found = _look(header, rules, now_ms, data)
+        found = _check_each_record(header, rules, now_ms, data)
         if header.codec and len(data) > rules.max_record_bytes:
             _check_sizes(data, rules.max_record_bytes)
     except InflateLimit as error:
@@ -188,7 +188,9 @@ class _Found:
         self.latest = NO_TIMESTAMP
 
 
-def _look(header: BatchHeader, rules: ProduceRules, now_ms: int, data: bytes) -> _Found:
+def _check_each_record(
+    header: BatchHeader, rules: ProduceRules, now_ms: int, data: bytes
+) -> _Found:
     """Check each record's key and timestamp, and summarise the batch. Uses constant memory."""
     found = _Found()
     cursor = Cursor(data, header.records_count)

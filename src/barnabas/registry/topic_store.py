@@ -80,7 +80,7 @@ _NEW_TOPIC: Final = {"delete.retention.ms": str(10 * 365 * 86_400_000)}
 
 An instance that was paused or disconnected for longer than this would miss deletions.
 """
-_POLITE_WAITS: Final = 8
+_WAITS_BEFORE_FENCING: Final = 8
 
 log = logging.getLogger("barnabas.registry")
 
@@ -295,7 +295,7 @@ class TopicStore:
         First wait briefly for an open transaction to end, because fencing would abort it.
         """
         latest = dict.fromkeys(self._topic.partitions, OffsetSpec.LATEST)
-        for attempt in range(_POLITE_WAITS):
+        for attempt in range(_WAITS_BEFORE_FENCING):
             stable = await self._admin.list_offsets(latest, read_committed=True)
             ends = await self._admin.list_offsets(latest)
             if all(stable[name].offset == end.offset for name, end in ends.items()):

@@ -4,13 +4,13 @@ Each login is one `ServerExchange` object; `scram.py` has the one for SCRAM. The
 of the client's messages to `step`, and sends back the result. The login has succeeded when `done`
 is true. It has failed when `step` raises `LoginFailed`. In both cases the exchange is over.
 
-| mechanism     state                     client's message      result
-| PLAIN         new                       correct password      done
-|                                         anything else         `LoginFailed`
-| OAUTHBEARER   new                       valid token           done
-|                                         invalid token         rejected; sends an error status
-|                                         malformed             `LoginFailed`
-|               rejected (`_failure`)     anything              `LoginFailed`
+  mechanism     state                     client's message      result
+  PLAIN         new                       correct password      done
+                                          anything else         `LoginFailed`
+  OAUTHBEARER   new                       valid token           done
+                                          invalid token         rejected; sends an error status
+                                          malformed             `LoginFailed`
+                rejected (`_failure`)     anything              `LoginFailed`
 
 OAUTHBEARER has the state "rejected" because RFC 7628 requires the server to send an error status,
 and to fail the login only after the client has acknowledged it.

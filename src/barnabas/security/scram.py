@@ -5,11 +5,11 @@ As in Kafka, there is no channel binding and no SASLprep: a password is simply i
 A login takes four messages. Each side proves that it knows the password's keys without sending
 them:
 
-| message        content                            written by           read by
-| client-first   user, client's nonce               `ScramClient.first`  `ScramServer._first`
-| server-first   combined nonce, salt, iterations   `ScramServer._first` `ScramClient.challenge`
-| client-final   combined nonce, client's proof     `ScramClient.final`  `ScramServer._final`
-| server-final   server's signature                 `ScramServer._final` `ScramClient.verify`
+  message        content                            written by           read by
+  client-first   user, client's nonce               `ScramClient.first`  `ScramServer._first`
+  server-first   combined nonce, salt, iterations   `ScramServer._first` `ScramClient.challenge`
+  client-final   combined nonce, client's proof     `ScramClient.final`  `ScramServer._final`
+  server-final   server's signature                 `ScramServer._final` `ScramClient.verify`
 
 `ScramServer` expects client-first while `_credential` is None, and client-final after that. It sets
 `done` when the proof is correct. A malformed or wrong message raises `LoginFailed` on either side,

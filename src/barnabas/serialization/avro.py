@@ -12,7 +12,7 @@ from barnabas.serialization.avro_values import Check, Checks
 from barnabas.serialization.base import Context
 from barnabas.serialization.readers import Named
 from barnabas.serialization.registry.client import RegistryClient
-from barnabas.serialization.registry.described import Described
+from barnabas.serialization.registry.described import RegistrySerde
 from barnabas.serialization.registry.schemas import AVRO, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
 from barnabas.serialization.shapes import Shape, shape_of
@@ -29,7 +29,7 @@ class _Parsed(NamedTuple):
     """
 
 
-class Avro(Described[_Parsed], Generic[T]):
+class Avro(RegistrySerde[_Parsed], Generic[T]):
     """Serializes and deserializes values as Avro in Confluent's wire format.
 
     A value must have the schema's types. It must have every field that has no default, and no field

@@ -87,7 +87,7 @@ def document(schema: Any, root: Document | None = None) -> Document:
         # With `$schema`, jsonschema would switch to its stock validator, which lacks our keywords.
         each.pop("$schema", None)
         if name != "3":
-            _drop_slips(each)
+            _drop_harmless_faults(each)
     uri = draft.META_SCHEMA["$schema"]
     if root is not None and root.draft is not draft:
         schema["$schema"] = uri
@@ -124,7 +124,7 @@ def _guess(schema: Any) -> str | None:
     return "201909" if any(isinstance(each.get("items"), list) for each in found) else "202012"
 
 
-def _drop_slips(schema: dict[str, Any]) -> None:
+def _drop_harmless_faults(schema: dict[str, Any]) -> None:
     """Remove keywords and duplicates that affect no value but might violate the meta-schema."""
     unused = list(_ANNOTATIONS)
     for kinds, names in _OF_TYPE.items():

@@ -14,7 +14,7 @@ from barnabas.serialization.base import Context
 from barnabas.serialization.json_text import Loader, decimal, dumped, loaded
 from barnabas.serialization.library import library
 from barnabas.serialization.registry.client import RegistryClient
-from barnabas.serialization.registry.described import Described
+from barnabas.serialization.registry.described import RegistrySerde
 from barnabas.serialization.registry.schemas import JSON, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
 from barnabas.serialization.shapes import Shape, shape_of
@@ -55,7 +55,7 @@ class _Parsed(NamedTuple):
     """
 
 
-class JsonSchema(Described[_Parsed], Generic[T]):
+class JsonSchema(RegistrySerde[_Parsed], Generic[T]):
     """Serializes and deserializes values as JSON in Confluent's wire format, and validates them.
 
     A value that does not fit the schema raises `ValueError`, both when it is written and when it is

@@ -65,7 +65,7 @@ class String:
         return data.decode(self._encoding)
 
 
-class _Whole:
+class _FixedWidthInteger:
     """The base of the serializers for signed integers of a fixed width."""
 
     _form: Struct
@@ -87,7 +87,7 @@ class _Whole:
         return int(_unpacked(self, self._form, data))
 
 
-class Short(_Whole):
+class Short(_FixedWidthInteger):
     """A signed integer of 16 bits (ShortSerializer).
 
     Example:
@@ -97,7 +97,7 @@ class Short(_Whole):
     _form = Struct(">h")
 
 
-class Integer(_Whole):
+class Integer(_FixedWidthInteger):
     """A signed integer of 32 bits (IntegerSerializer).
 
     Example:
@@ -107,7 +107,7 @@ class Integer(_Whole):
     _form = Struct(">i")
 
 
-class Long(_Whole):
+class Long(_FixedWidthInteger):
     """A signed integer of 64 bits (LongSerializer).
 
     Example:

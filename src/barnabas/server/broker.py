@@ -40,7 +40,7 @@ from barnabas.server.requests.response_limiter import ResponseLimiters
 from barnabas.server.scheduling.meter import Metered
 from barnabas.server.scheduling.scheduler import CLIENT
 from barnabas.server.schema_validation.gate import SchemaGate
-from barnabas.server.storage.ownership import Owned
+from barnabas.server.storage.ownership import OwnershipRecord
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.allocate_producer_ids_request import AllocateProducerIdsRequest
 from barnabas.wire.messages.allocate_producer_ids_response import AllocateProducerIdsResponse
@@ -70,7 +70,7 @@ class Broker:
     """The services behind the handlers of one node."""
 
     #: Returns whether the node runs on a copy of another node's files, and its recorded rollbacks.
-    owned: Callable[[], Owned] = Owned
+    owned: Callable[[], OwnershipRecord] = OwnershipRecord
 
     def __init__(
         self,

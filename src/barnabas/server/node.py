@@ -65,7 +65,7 @@ from barnabas.server.log.manager import LogManager
 from barnabas.server.log.names import LOCK, MAX_LONG
 from barnabas.server.log.shortage import PatientDisk, PatientPorts, Shortage, Shortages
 from barnabas.server.metadata.controller.decision import ControllerSettings
-from barnabas.server.metadata.controller.restored import PutBack, departure_epochs
+from barnabas.server.metadata.controller.restored import OldCopyReport, departure_epochs
 from barnabas.server.metadata.controller.topic_names import FileNames
 from barnabas.server.metadata_store.kraft.kraft import make_kraft
 from barnabas.server.metadata_store.kraft.metadata_log import MetadataLog
@@ -489,7 +489,7 @@ class Node:
             self._zookeeper.serve(broker.context, self._group_shards)
         self._start_background_work(manager, broker.metadata)
 
-    async def _departure(self, guard: MetadataGuard) -> PutBack | None:
+    async def _departure(self, guard: MetadataGuard) -> OldCopyReport | None:
         """Record a rollback, if the metadata was restored or the files may be an old copy.
 
         The cluster's history then departs from the one that clients have seen (`wire/lineage.py`).
@@ -502,7 +502,7 @@ class Node:
         seen, epoch = departure_epochs(self.broker.image, guard.former, guard.floors)
         departure = ownership.depart(guard.former.time_ms, epoch)
         await ownership.save()
-        return PutBack(departure.noticed_ms - departure.time_ms, seen)
+        return OldCopyReport(departure.noticed_ms - departure.time_ms, seen)
 
     async def _outlast_originals(self, copied_at: int) -> None:
         """On a copy of a cluster, wait until the original brokers are fenced or have registered

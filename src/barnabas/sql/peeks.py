@@ -153,7 +153,7 @@ def peek(cursor: Any, sql: str, topics: Collection[str]) -> Peek | None:
     if not topics or any(_depends_on_all_columns(each, rows) for each in every):
         return None
     finder = _Finder(cursor, tree, {name.lower() for name in topics}, Peek(sql))
-    if finder.query(finder.root, {}) is not _Need.NOTHING:
+    if finder.query(finder.root, {}) is not _UnreadEffect.NOTHING:
         return None
     describes = any(each.get("show_type") in ("DESCRIBE", "SHOW") for each in every)
     computes = any(each.get("class") in ("FUNCTION", "CAST", "OPERATOR") for each in every)
@@ -173,13 +173,15 @@ def _depends_on_all_columns(node: _Node, rows: set[str]) -> bool:
         node.get("class") == "POSITIONAL_REFERENCE"
         or (node.get("class") == "STAR" and node["columns"])
         or (node.get("class") == "COLUMN_REF" and node["column_names"][-1].lower() in rows)
-        or bool((node.get("column_name_alias") or node.get("aliases")) and _unless_it_reads(node))
+        or bool(
+            (node.get("column_name_alias") or node.get("aliases")) and _effect_of_unanalysed(node)
+        )
         or node.get("ref_type") == "NATURAL"
         or node.get("function_name") in ("query", "query_table")
     )
 
 
-class _Need(enum.IntEnum):
+class _UnreadEffect(enum.IntEnum):
     """How unread records could affect a part of a query: not at all, add rows, or change rows."""
 
     NOTHING = 0
@@ -191,7 +193,7 @@ class _Cte(NamedTuple):
     """An entry of a WITH clause, and how unread records could affect its rows."""
 
     entry: _Node
-    need: _Need
+    need: _UnreadEffect
 
 
 class _Finder:
@@ -202,7 +204,7 @@ class _Finder:
         self.root: _Node = tree["statements"][0]["node"]
         self.peek = found
 
-    def query(self, node: _Node, ctes: dict[str, _Cte]) -> _Need:
+    def query(self, node: _Node, ctes: dict[str, _Cte]) -> _UnreadEffect:
         """Return how unread records could affect a SELECT or a set operation.
 
         This includes its WITH clause, and modifiers such as LIMIT.
@@ -216,21 +218,21 @@ class _Finder:
             parts = node.get("children") or (node["left"], node["right"])
             need = max(self.query(each, ctes) for each in parts)
         else:
-            need = _unless_it_reads(node)
-        need = max(need, _unless_it_reads(node["modifiers"]))
-        for modifier in node["modifiers"] if need is _Need.ADD else ():
+            need = _effect_of_unanalysed(node)
+        need = max(need, _effect_of_unanalysed(node["modifiers"]))
+        for modifier in node["modifiers"] if need is _UnreadEffect.ADD else ():
             if (count := _row_count(modifier)) is not None:
                 sql = None if node is self.root else self._sql(node, ctes)
                 self.peek.limits.append(_Limit(sql, count))
-                return _Need.NOTHING
+                return _UnreadEffect.NOTHING
             if modifier["type"] != "DISTINCT_MODIFIER" or modifier["distinct_on_targets"]:
-                return _Need.CHANGE
+                return _UnreadEffect.CHANGE
         return need
 
-    def _select(self, node: _Node, ctes: dict[str, _Cte]) -> _Need:
+    def _select(self, node: _Node, ctes: dict[str, _Cte]) -> _UnreadEffect:
         own = {k: v for k, v in node.items() if k not in ("from_table", "cte_map", "modifiers")}
-        need = max(self._table(node["from_table"], ctes), _unless_it_reads(own))
-        if need is not _Need.ADD:
+        need = max(self._table(node["from_table"], ctes), _effect_of_unanalysed(own))
+        if need is not _UnreadEffect.ADD:
             return need
         parts = list(nodes(own))
         if (
@@ -238,7 +240,7 @@ class _Finder:
             or any(map(node.get, _CLAUSES))
             or any(each.get("class") == "WINDOW" for each in parts)
         ):
-            return _Need.CHANGE
+            return _UnreadEffect.CHANGE
         used = {each["column_names"][0].lower() for each in parts if "column_names" in each}
         self.peek.aliases |= used & {each["alias"].lower() for each in node["select_list"]}
         probe = parse(self._cursor, 'select "one row" from t, (select 1 as "one row")')
@@ -250,10 +252,10 @@ class _Finder:
         self.peek.ungrouped.append(self._sql(node | changed, ctes))
         return need
 
-    def _table(self, node: _Node, ctes: dict[str, _Cte]) -> _Need:
+    def _table(self, node: _Node, ctes: dict[str, _Cte]) -> _UnreadEffect:
         if node["type"] == "BASE_TABLE":
             name = node["table_name"].lower()
-            need = ctes[name].need if name in ctes else _Need(name in self._topics)
+            need = ctes[name].need if name in ctes else _UnreadEffect(name in self._topics)
         elif node["type"] == "SUBQUERY":
             need = self.query(node["subquery"]["node"], ctes)
         elif node["type"] == "JOIN":
@@ -261,13 +263,17 @@ class _Finder:
             only_adds = node["ref_type"] in ("REGULAR", "CROSS") and (
                 node["join_type"] == "INNER" or (node["join_type"] == "LEFT" and not right)
             )
-            need = max(left, right, _unless_it_reads(node["condition"]))
-            need = _Need.CHANGE if need and not only_adds else need
+            need = max(left, right, _effect_of_unanalysed(node["condition"]))
+            need = _UnreadEffect.CHANGE if need and not only_adds else need
         elif node.get("show_type") == "SUMMARY":
-            need = _Need.CHANGE if self.query(node["query"], ctes) else _Need.NOTHING
+            need = (
+                _UnreadEffect.CHANGE if self.query(node["query"], ctes) else _UnreadEffect.NOTHING
+            )
         else:
-            need = _Need.NOTHING if node["type"] == "SHOW_REF" else _unless_it_reads(node)
-        return _Need.CHANGE if need and node.get("sample") else need
+            need = (
+                _UnreadEffect.NOTHING if node["type"] == "SHOW_REF" else _effect_of_unanalysed(node)
+            )
+        return _UnreadEffect.CHANGE if need and node.get("sample") else need
 
     def _sql(self, node: _Node, ctes: dict[str, _Cte]) -> str:
         """Return the SQL of a subquery as a standalone statement, with the CTEs in scope."""
@@ -276,10 +282,10 @@ class _Finder:
         return unparse(self._cursor, self._tree | {"statements": [statement]})
 
 
-def _unless_it_reads(tree: object) -> _Need:
+def _effect_of_unanalysed(tree: object) -> _UnreadEffect:
     """Judge a part of the tree that is not analysed: it is unaffected only if it names no table."""
     reads = any(each.get("type") in ("BASE_TABLE", "SHOW_REF") for each in nodes(tree))
-    return _Need.CHANGE if reads else _Need.NOTHING
+    return _UnreadEffect.CHANGE if reads else _UnreadEffect.NOTHING
 
 
 def _row_count(modifier: _Node) -> int | None:

@@ -43,7 +43,7 @@ from barnabas.sql.spool import THREADS, Spool
 from barnabas.sync import Admin, Consumer
 
 _MAX_SPOOLS: Final = 8
-_FIRST_LOOK: Final = 10_000
+_FIRST_PEEK_RECORDS: Final = 10_000
 """The number of records of each topic that are fetched before a peek is first tried.
 
 Each further attempt fetches four times as many as the one before.
@@ -116,7 +116,7 @@ class _Query:
 
         Returns the spools, and the query's result if it is a peek that was answered early.
         """
-        step = inf if found is None else _FIRST_LOOK
+        step = inf if found is None else _FIRST_PEEK_RECORDS
         while True:
             for each in copies:
                 each.fetch(step)

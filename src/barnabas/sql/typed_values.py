@@ -15,7 +15,7 @@ import msgspec
 from barnabas.client.record_formats import to_json
 from barnabas.sql.conversions import NOTHING_DECLARED, JsonConversion, declaration_of, exact
 from barnabas.sql.inference import Declaration, FieldPath
-from barnabas.wire.micros_header import Times, places
+from barnabas.wire.micros_header import Times, field_locations
 
 _MAX_PRECISION: Final = 38
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -66,7 +66,7 @@ def _with_micros(value: object, times: Times) -> object:
     for steps, micros in times.items():
         exact = _EPOCH + timedelta(microseconds=micros) if micros in _PYTHON_MICROS else _EPOCH
         stored = exact.replace(microsecond=exact.microsecond // 1000 * 1000)
-        for holder, name in places(root, steps):
+        for holder, name in field_locations(root, steps):
             if holder[name] in (stored, stored.time()):
                 holder[name] = holder[name].replace(microsecond=exact.microsecond)
     return root["value"]

@@ -4,18 +4,18 @@ The DSL and its operators are in `barnabas.streams.topology`, which is pure. Thi
 runtime: it connects a topology to a cluster and to local storage. Begin with `worker`, which has
 the processing loop and the commit protocol, and then read `task`.
 
-| Subject       Modules
-| ------------  ---------------------------------------------------------------------------------
-| The API       `api` (`KafkaStreams`), `config`, `errors`, `testing` (`TopologyTestDriver`)
-| Processes     `instance` runs one worker on an event loop. `processes` forks several instances.
-| Processing    `worker` drives `task_manager`, which moves each `task` through its life cycle.
-| Input/output  `reader` fetches, `collector` produces, and `scan` reads a range of offsets once.
-| The group     `rebalance` takes part in it, `protocol` has its messages, `assignor` its policy.
-| State         `state/` stores it. `restore` and `global_state` fill it from topics.
-| Event time    `offset_monitor` polls the commits from which `watermarks` computes watermarks.
-| Topics        `topics` looks them up, `purge` trims them, `partitioning` checks where keys are.
-| Deployments   `deployment/` checks at each start that the topology fits the existing state.
-| Observation   `queries`, `status`, `http`, `overview` and `progress`
+  Subject       Modules
+  ------------  ---------------------------------------------------------------------------------
+  The API       `api` (`KafkaStreams`), `config`, `errors`, `testing` (`TopologyTestDriver`)
+  Processes     `instance` runs one worker on an event loop. `processes` forks several instances.
+  Processing    `worker` drives `task_manager`, which moves each `task` through its life cycle.
+  Input/output  `reader` fetches, `collector` produces, and `scan` reads a range of offsets once.
+  The group     `rebalance` takes part in it, `protocol` has its messages, `assignor` its policy.
+  State         `state/` stores it. `restore` and `global_state` fill it from topics.
+  Event time    `offset_monitor` polls the commits from which `watermarks` computes watermarks.
+  Topics        `topics` looks them up, `purge` trims them, `partitioning` checks where keys are.
+  Deployments   `deployment/` checks at each start that the topology fits the existing state.
+  Observation   `queries`, `status`, `http`, `overview` and `progress`
 
 The worker reaches the clock, the network and the disk through `Ports`, so it also runs in the
 simulator. `instance`, `processes` and `http` put it on a real machine.

@@ -28,7 +28,7 @@ from barnabas.streams.errors import StoreNotAvailable, cause_traceback
 from barnabas.streams.instance import Application, Instance, check, persistent_by_default
 from barnabas.streams.processes import ProcessGroup
 from barnabas.streams.progress import RestoreDisplay
-from barnabas.streams.queries import Answer, KeyLocation, Query, ReadOnlyStore
+from barnabas.streams.queries import KeyLocation, Query, QueryResult, ReadOnlyStore
 from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import clean_up
 from barnabas.streams.status import ProcessStatus, State, metrics_of
@@ -406,7 +406,7 @@ class KafkaStreams:
         """
         return self.store(store).locate(key)
 
-    def _query(self, query: Query) -> list[Answer]:
+    def _query(self, query: Query) -> list[QueryResult]:
         if self._runner is None:
             raise StoreNotAvailable("The application is not started.")
         return self._runner.query(query)

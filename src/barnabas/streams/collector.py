@@ -17,7 +17,7 @@ from barnabas.ports import Ports
 from barnabas.records.batch import HEADER_SIZE
 from barnabas.records.kernels.arguments import as_headers
 from barnabas.records.kernels.hashing import murmur2
-from barnabas.records.kernels.sending import OWN_TIME, record_size
+from barnabas.records.kernels.sending import CALLER_TIMESTAMP_BYTES, record_size
 from barnabas.streams.config import Settings
 from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
 from barnabas.streams.topology.batches import OutputBatch
@@ -277,7 +277,9 @@ def _acceptable(output: OutputBatch, limits: _Limits, refused: Refused, now: int
     before, after = limits.time_span or (FOREVER, FOREVER)
     rows = zip(output.keys, output.values, output.timestamps, output.headers, strict=True)
     for index, (key, value, timestamp, headers) in enumerate(rows):
-        size = record_size(key, value, as_headers(headers) if headers else ()) + OWN_TIME
+        size = (
+            record_size(key, value, as_headers(headers) if headers else ()) + CALLER_TIMESTAMP_BYTES
+        )
         error: Exception
         if size > limits.record_bytes:
             error = RecordTooLarge(

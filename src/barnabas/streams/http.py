@@ -22,7 +22,7 @@ from barnabas.security.settings import TlsSettings
 from barnabas.streams.config import StreamsConfig, split_address
 from barnabas.streams.errors import StoreNotAvailable, UnknownStore
 from barnabas.streams.overview import overview
-from barnabas.streams.queries import Answer, Query, ReadOnlyStore, stores_of
+from barnabas.streams.queries import Query, QueryResult, ReadOnlyStore, stores_of
 from barnabas.streams.status import ProcessStatus, State, metrics_of
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.topology.plan import TopologyPlan
@@ -48,7 +48,7 @@ class Queried(Protocol):
     state: State
 
     def status(self) -> list[ProcessStatus]: ...
-    def query(self, query: Query) -> list[Answer]: ...
+    def query(self, query: Query) -> list[QueryResult]: ...
 
 
 class Reply(NamedTuple):

@@ -3,17 +3,17 @@
 `Instance` opens the ports, the state directory and the HTTP endpoint, and runs the worker as one
 asyncio task. These events change `Instance.state`:
 
-| From                  Event                                                   To
-| --------------------  ------------------------------------------------------  ----------------
-| CREATED               The topics are checked, and the worker begins to join   REBALANCING
-| REBALANCING           The rebalance is over, and all active tasks and global  RUNNING
-|                       stores are restored
-| RUNNING               A rebalance begins, or the tasks roll back              REBALANCING
-| REBALANCING, RUNNING  A broker keeps refusing logins                          LOGIN_FAILED
-| LOGIN_FAILED          Logins work again                                       one of those two
-| any of the above      `stop` is called                                        PENDING_SHUTDOWN
-| any of the above      The worker ends without an error                        NOT_RUNNING
-| any of the above      The worker fails, during the start or later             ERROR
+  From                  Event                                                   To
+  --------------------  ------------------------------------------------------  ----------------
+  CREATED               The topics are checked, and the worker begins to join   REBALANCING
+  REBALANCING           The rebalance is over, and all active tasks and global  RUNNING
+                        stores are restored
+  RUNNING               A rebalance begins, or the tasks roll back              REBALANCING
+  REBALANCING, RUNNING  A broker keeps refusing logins                          LOGIN_FAILED
+  LOGIN_FAILED          Logins work again                                       one of those two
+  any of the above      `stop` is called                                        PENDING_SHUTDOWN
+  any of the above      The worker ends without an error                        NOT_RUNNING
+  any of the above      The worker fails, during the start or later             ERROR
 
 With `stop.when.drained` the worker ends by itself, so PENDING_SHUTDOWN is skipped. In
 PENDING_SHUTDOWN the worker makes a last commit. If that takes longer than the timeout of `stop`,
@@ -51,7 +51,7 @@ from barnabas.streams.config import Settings
 from barnabas.streams.deployment.deployer import Deployer
 from barnabas.streams.deployment.verdict import Verdict
 from barnabas.streams.errors import StoreNotAvailable, cannot_start
-from barnabas.streams.queries import Answer, Query, answer
+from barnabas.streams.queries import Query, QueryResult, run_query
 from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.state.storage import StorageEngine
@@ -289,12 +289,12 @@ class Instance:
         except StoreNotAvailable:
             return []
 
-    def query(self, query: Query) -> list[Answer]:
+    def query(self, query: Query) -> list[QueryResult]:
         """Run a query on the worker, and return its result as a list of one.
 
         Raises `StoreNotAvailable`.
         """
-        return [self._call(lambda worker: answer(worker, query))]
+        return [self._call(lambda worker: run_query(worker, query))]
 
     def _call(self, function: Callable[[Worker], T], timeout: float | None = None) -> T:
         """Run `function` on the worker's event loop, and wait for its result."""

@@ -22,7 +22,7 @@ from barnabas.streams.task import Observation, Task, TaskContext, TaskState
 from barnabas.streams.task_manager import TaskManager
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.windows import time_text
-from barnabas.streams.watermarks import CommitSnapshot, Dataflow, Offsets, Readings, Survey
+from barnabas.streams.watermarks import CommitSnapshot, Dataflow, Offsets, Readings, WatermarkSurvey
 from barnabas.wire.partitions import TopicPartition
 
 POLL_MS: Final = 250
@@ -35,7 +35,7 @@ _REPEAT_MS: Final = 600_000
 _log = logging.getLogger("barnabas.streams")
 
 
-class _Past(NamedTuple):
+class _TimedReading(NamedTuple):
     time_ms: int
     reading: CommitSnapshot
 
@@ -45,7 +45,7 @@ class _Warning(NamedTuple):
     after_ms: int = _SKEW_MS
 
 
-def _delays(flow: Dataflow, survey: Survey) -> Iterator[tuple[object, _Warning]]:
+def _delays(flow: Dataflow, survey: WatermarkSurvey) -> Iterator[tuple[object, _Warning]]:
     """Yield a warning for each input that delays results, or that results no longer wait for.
 
     Each warning is paired with a key that identifies its cause from one poll to the next.
@@ -106,7 +106,7 @@ class OffsetMonitor:
         self._admin = admin
         self._tasks = tasks
         self._flow: Dataflow | None = None
-        self._history: deque[_Past] = deque()
+        self._history: deque[_TimedReading] = deque()
         """The recent readings, oldest first, each with the time just after its commits were read.
         """
         self._standby_ms = self._clock.monotonic_ms()
@@ -156,7 +156,7 @@ class OffsetMonitor:
         """Add the end offsets to a reading, give `waiting` their watermarks, and warn of delays."""
         now, wall_ms, history = self._clock.monotonic_ms(), self._clock.wall_ms(), self._history
         reading = replace(commits, ends=await self._ends(flow), wall_ms=wall_ms)
-        history.append(_Past(now, reading))
+        history.append(_TimedReading(now, reading))
         ages = self._config.source_idle_ms, _TREND_MS
         while len(history) > 1 and history[1].time_ms <= now - max(ages):
             history.popleft()
@@ -169,7 +169,7 @@ class OffsetMonitor:
         )
         if await self._has_grown(flow, reading.ends) or flow is not self._tasks.dataflow:
             return
-        survey = Survey(flow, Readings(reading, aged, old), self._context.settings)
+        survey = WatermarkSurvey(flow, Readings(reading, aged, old), self._context.settings)
         for task in waiting:
             for name in task.inputs if task.state is TaskState.RUNNING else ():
                 task.observe(name, Observation(reading.ends[name], wall_ms, survey.progress(name)))

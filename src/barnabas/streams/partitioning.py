@@ -29,7 +29,7 @@ from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
 from barnabas.records.kernels.hashing import murmur2
 from barnabas.records.record import Record
 from barnabas.streams.deployment.manifest import Manifest
-from barnabas.streams.deployment.parts import by_murmur2, own_sources, writers
+from barnabas.streams.deployment.parts import by_murmur2, local_sources, writers
 from barnabas.streams.deployment.verdict import reset_advice
 from barnabas.streams.scan import scan
 from barnabas.streams.topics import MetadataAccess
@@ -137,7 +137,7 @@ class _Group:
     sweep_ms: int = 0
 
 
-def _meeting_sources(sub: SubTopology) -> list[tuple[set[SourceNode], set[str]]]:
+def _sources_by_shared_store(sub: SubTopology) -> list[tuple[set[SourceNode], set[str]]]:
     """Group the sources that feed common stores, and return each group with its stores.
 
     Users' processors are left out, because their state need not be organised by the record's key.
@@ -145,7 +145,7 @@ def _meeting_sources(sub: SubTopology) -> list[tuple[set[SourceNode], set[str]]]
     groups: list[tuple[set[SourceNode], set[str]]] = []
     for store in sub.stores:
         users = [n for n in sub.nodes if isinstance(n, ProcessorNode) and store in n.stores]
-        if sources := set(own_sources(node for node in users if not node.is_user_processor)):
+        if sources := set(local_sources(node for node in users if not node.is_user_processor)):
             joined = [group for group in groups if group[0] & sources]
             groups = [group for group in groups if group not in joined]
             groups.append(
@@ -182,7 +182,7 @@ class Placement:
         self._layout, before, self._of_input = layout, self._of_input, {}
         for sub in self._plan.subtopologies.values():
             tasks = layout.tasks[sub.id]
-            for sources, stores in _meeting_sources(sub) if tasks > 1 else ():
+            for sources, stores in _sources_by_shared_store(sub) if tasks > 1 else ():
                 group = self._group(sub, sources, stores)
                 for old in filter(None, map(before.get, group.inputs)):
                     group = old if (old.tasks, old.inputs) == (tasks, group.inputs) else group
@@ -206,7 +206,7 @@ class Placement:
         for store in sorted(stores & sub.changelogs.keys()):
             nodes_of_store = writers(sub, store)
             if nodes_of_store[0].meaning.role and all(
-                s.writer is None or by_murmur2(s) for s in own_sources(nodes_of_store)
+                s.writer is None or by_murmur2(s) for s in local_sources(nodes_of_store)
             ):
                 group.changelogs[sub.changelogs[store].name] = window_bytes(sub.stores[store])
         return group
@@ -351,7 +351,9 @@ class Placement:
             tasks = self._layout.tasks[sub.id]
             for store, log in sub.changelogs.items():
                 nodes, spec = writers(sub, store), sub.stores[store]
-                placed = not nodes[0].is_user_processor and all(map(by_murmur2, own_sources(nodes)))
+                placed = not nodes[0].is_user_processor and all(
+                    map(by_murmur2, local_sources(nodes))
+                )
                 if tasks <= 1 or placed or spec.kind == "buffer" or store in self._concluded:
                     continue
                 ranges = await self._readable([log.name])

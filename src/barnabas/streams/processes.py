@@ -26,7 +26,7 @@ from barnabas.host.subprocesses.protocol import portable
 from barnabas.host.system.platforms import why_unavailable
 from barnabas.streams.errors import StoreNotAvailable, cause_traceback
 from barnabas.streams.instance import Application, Instance
-from barnabas.streams.queries import Answer, Query
+from barnabas.streams.queries import Query, QueryResult
 from barnabas.streams.status import ProcessStatus, State
 from barnabas.streams.topology.errors import StreamsError
 
@@ -208,6 +208,6 @@ class ProcessGroup:
                 found += child.call("status", timeout)
         return found
 
-    def query(self, query: Query) -> list[Answer]:
+    def query(self, query: Query) -> list[QueryResult]:
         """Run a query in every child, and return all results. Raises `StoreNotAvailable`."""
         return [each for child in self._children for each in child.call("query", query)]

@@ -50,7 +50,7 @@ class Query:
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class QueryResult:
     """One process's response to a `Query`. `results` has the result for each of its partitions."""
 
     results: Mapping[int, Any]
@@ -80,7 +80,7 @@ def _result(store: Any, query: Query) -> Any:
     return list(islice(found, query.limit)) if isinstance(found, Iterator) else found
 
 
-def answer(worker: Worker, query: Query) -> Answer:
+def run_query(worker: Worker, query: Query) -> QueryResult:
     """Run a query on a worker's tasks. Call it on the worker's event loop.
 
     Raises `StoreNotAvailable` if the store is being restored, or the worker is joining its group.
@@ -91,7 +91,7 @@ def answer(worker: Worker, query: Query) -> Answer:
         if executor is None or not worker.global_state.loaded:
             raise StoreNotAvailable(f"Global store {query.store!r} is being loaded. Try again.")
         found = _result(executor.store(query.store), query)
-        return Answer({-1: found}, frozenset({-1}), {MURMUR2: KeyLocation(-1, True, None)})
+        return QueryResult({-1: found}, frozenset({-1}), {MURMUR2: KeyLocation(-1, True, None)})
     config = worker.settings.task
     topic = f"{worker.plan.application_id}-{worker.plan.stored_name(query.store)}-changelog"
     results, current = {}, set()
@@ -112,7 +112,7 @@ def answer(worker: Worker, query: Query) -> Answer:
     if joining and not (query.stale and results):
         raise StoreNotAvailable("The instance is joining its group. Try again.")
     if rebalancer is None or not query.keyed:
-        return Answer(results, frozenset(current))
+        return QueryResult(results, frozenset(current))
     count = max(rebalancer.topics.layout.tasks[sub.id], 1)
     key = spec.key_bytes(query.arguments[0], config, topic)
     assignment, locations = rebalancer.assignment, {}
@@ -121,7 +121,7 @@ def answer(worker: Worker, query: Query) -> Answer:
         local = owner in assignment.tasks.active
         locations[name] = KeyLocation(owner.partition, local, assignment.endpoints.get(owner))
     hashes = frozenset(worker.placement.hashes(query.store))
-    return Answer(results, frozenset(current), locations, hashes, count)
+    return QueryResult(results, frozenset(current), locations, hashes, count)
 
 
 class ReadOnlyStore:
@@ -143,7 +143,7 @@ class ReadOnlyStore:
         self,
         plan: TopologyPlan,
         name: str,
-        ask: Callable[[Query], list[Answer]],
+        ask: Callable[[Query], list[QueryResult]],
         *,
         stale: bool = False,
     ) -> None:
@@ -159,7 +159,7 @@ class ReadOnlyStore:
 
     def _query(
         self, method: str | None, arguments: tuple[Any, ...], keyed: bool, **keywords: Any
-    ) -> tuple[dict[int, Any], list[Answer]]:
+    ) -> tuple[dict[int, Any], list[QueryResult]]:
         if method is not None and method not in _METHODS[self.kind]:
             raise TypeError(
                 f"{self.name!r} is a {self.kind} store: it has {', '.join(_METHODS[self.kind])}"
@@ -181,7 +181,7 @@ class ReadOnlyStore:
         """
         return self._location(*self._query(None, (key,), True))
 
-    def _location(self, results: Mapping[int, Any], answers: list[Answer]) -> KeyLocation:
+    def _location(self, results: Mapping[int, Any], answers: list[QueryResult]) -> KeyLocation:
         fitting = [name for name in HASHES if all(name in each.hashes for each in answers)]
         if not fitting and len(results) < answers[0].partitions:
             raise StoreNotAvailable(

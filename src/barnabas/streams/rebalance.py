@@ -14,11 +14,11 @@ does not move keeps its state and its position. A rebalance has three steps:
 The callbacks here never change tasks. They set a field and wake the worker, which acts on it
 between two processing steps:
 
-| Field      Set when                                  The worker
-| ---------  ----------------------------------------  -----------------------------------------
-| `pending`  An assignment has arrived                 applies it, and calls `applied`
-| `evicted`  Another member may have run the tasks     drops uncommitted work, calls `applied`
-| `error`    The membership has ended for good         stops the application
+  Field      Set when                                  The worker
+  ---------  ----------------------------------------  -----------------------------------------
+  `pending`  An assignment has arrived                 applies it, and calls `applied`
+  `evicted`  Another member may have run the tasks     drops uncommitted work, calls `applied`
+  `error`    The membership has ended for good         stops the application
 
 Invariants:
 

@@ -4,16 +4,16 @@ A task processes one partition of each source of a sub-topology. An *active* tas
 results. A *standby* task only keeps its stores up to date from the changelogs. `TaskManager` moves
 a task through these states (`Task.state`):
 
-| From       Event                                                             To
-| ---------  ----------------------------------------------------------------  ---------
-| (new)      The stores are opened, at the start or for an assignment          SUSPENDED
-| SUSPENDED  An assignment includes the task                                   CREATED
-| CREATED    Its committed offsets and its changelogs' ends are known          RESTORING
-| RESTORING  It is active, and its stores and the global stores are restored   RUNNING
-| RESTORING  The restore stalls, or a changelog has lost the store's offset    CREATED
-| assigned   A rollback, or an assignment changes its role or its topics       CREATED
-| assigned   The process is evicted from the group                             SUSPENDED
-| any        An assignment leaves the task out, or the worker closes           (closed)
+  From       Event                                                             To
+  ---------  ----------------------------------------------------------------  ---------
+  (new)      The stores are opened, at the start or for an assignment          SUSPENDED
+  SUSPENDED  An assignment includes the task                                   CREATED
+  CREATED    Its committed offsets and its changelogs' ends are known          RESTORING
+  RESTORING  It is active, and its stores and the global stores are restored   RUNNING
+  RESTORING  The restore stalls, or a changelog has lost the store's offset    CREATED
+  assigned   A rollback, or an assignment changes its role or its topics       CREATED
+  assigned   The process is evicted from the group                             SUSPENDED
+  any        An assignment leaves the task out, or the worker closes           (closed)
 
 "Assigned" means any state but SUSPENDED. A standby task stays in RESTORING. Every step backwards
 calls `suspend`, so a task always resumes in the same way: from its committed offsets, after its

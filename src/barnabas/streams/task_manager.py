@@ -28,7 +28,7 @@ from barnabas.streams.restore import (
     tombstone_retention_ms,
 )
 from barnabas.streams.task import Task, TaskContext, TaskState
-from barnabas.streams.topics import with_own_time_limit
+from barnabas.streams.topics import topics_overriding_time_limit
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.watermarks import Dataflow
@@ -39,7 +39,7 @@ STALL_MS: Final = 30_000
 _log = logging.getLogger("barnabas.streams")
 
 
-class _Located(NamedTuple):
+class _StartOffsets(NamedTuple):
     """The offsets that a group of tasks needs in order to start restoring."""
 
     committed: dict[TopicPartition, OffsetAndMetadata]
@@ -81,7 +81,7 @@ class TaskManager:
         self.restored_records = 0
         self._closed: dict[TaskId, tuple[int, int]] = {}
         """For each closed task that is still on disk: its offset sum, and when it was closed."""
-        self._locating: tuple[list[Task], asyncio.Task[_Located]] | None = None
+        self._locating: tuple[list[Task], asyncio.Task[_StartOffsets]] | None = None
         self._moved_ms: dict[TaskId, int] = {}
         self._recovered: dict[TaskId, set[TopicPartition]] = {}
 
@@ -223,12 +223,12 @@ class TaskManager:
             lookup.cancel()
             self._locating = None
 
-    def _lookup_ended(self, lookup: asyncio.Task[_Located]) -> None:
+    def _lookup_ended(self, lookup: asyncio.Task[_StartOffsets]) -> None:
         if not lookup.cancelled():
             lookup.exception()  # mark the exception as retrieved, in case nobody awaits it
         self._wake()
 
-    async def _locate(self, tasks: Sequence[Task]) -> _Located:
+    async def _locate(self, tasks: Sequence[Task]) -> _StartOffsets:
         """Look up the tasks' committed offsets, and then the bounds of their changelogs.
 
         The order matters. The broker withholds the offsets while a transaction that includes them
@@ -246,10 +246,10 @@ class TaskManager:
         bounds = await log_bounds(self._cluster, logs)
         await find_rollbacks(self._cluster, [log for t in tasks for log in t.changelogs])
         external = {topic for topic, _ in inputs} - self._context.plan.internal_topics.keys()
-        overriding = await with_own_time_limit(self._deployer.access.admin, external)
+        overriding = await topics_overriding_time_limit(self._deployer.access.admin, external)
         self._context.own_time_limit.difference_update(external)
         self._context.own_time_limit.update(overriding)
-        return _Located(committed, positions, bounds, recovered)
+        return _StartOffsets(committed, positions, bounds, recovered)
 
     def _start_created(self) -> None:
         tasks, lookup = self._locating or ((), None)
@@ -264,7 +264,7 @@ class TaskManager:
             lookup.add_done_callback(self._lookup_ended)
             self._locating = created, lookup
 
-    def _start(self, task: Task, found: _Located) -> None:
+    def _start(self, task: Task, found: _StartOffsets) -> None:
         inputs = task.inputs if task.active else []
         task.committed = {n: found.committed[n] for n in inputs if n in found.committed}
         task.positions = {name: found.positions[name] for name in inputs}

@@ -148,7 +148,7 @@ async def check_sinks(access: MetadataAccess, plan: TopologyPlan) -> None:
                 raise TopologyError(f"Cannot use output topic {topic!r}: {error}") from error
 
 
-async def with_own_time_limit(admin: Admin, topics: Iterable[str]) -> set[str]:
+async def topics_overriding_time_limit(admin: Admin, topics: Iterable[str]) -> set[str]:
     """The topics that override the brokers' limit on timestamps in the future.
 
     A topic whose configs can't be read is left out, so that no record is skipped on a guess.

@@ -7,7 +7,7 @@ nothing about the others, so the reader cannot take its watermark from the recor
    bound for each repartition topic that it writes: it will send nothing earlier.
 2. `OffsetMonitor` fetches the commits of all tasks, and afterwards the end offsets of all inputs.
    Together these are one *reading* (`CommitSnapshot`).
-3. `Survey` computes the topic's watermark from the readings. It is the least of the writers'
+3. `WatermarkSurvey` computes the topic's watermark from the readings. It is the least of the writers'
    bounds.
 4. The reading task applies that watermark once it has read up to the end offset (`Task.observe`).
 
@@ -18,13 +18,13 @@ late.
 A writer with no input would hold the watermark back for ever. So each partition is classified
 (`_Activity`):
 
-| Activity  An input partition has it if                              Others wait for it
-| --------  --------------------------------------------------------  ------------------
-| IDLE      it is fully committed, and has had no new record for      no
-|           `source.idle.ms`
-| STALLED   its clock is wrong, or it belongs to a table that gets    no
-|           records while its time does not advance
-| BUSY      neither applies                                           yes
+  Activity  An input partition has it if                              Others wait for it
+  --------  --------------------------------------------------------  ------------------
+  IDLE      it is fully committed, and has had no new record for      no
+            `source.idle.ms`
+  STALLED   its clock is wrong, or it belongs to a table that gets    no
+            records while its time does not advance
+  BUSY      neither applies                                           yes
 
 A repartition topic is as busy as the busiest input that feeds it. A partition has a *wrong clock*
 if its task keeps up with it, but either all its records are ahead (see `ClockCheck`), or its time
@@ -132,7 +132,7 @@ class CommitSnapshot:
     ends: Offsets = field(default_factory=dict)
     wall_ms: int = 0
     idle: dict[TopicPartition, int] = field(default_factory=dict)
-    """The watermarks of the partitions that were idle at this reading. `Survey` fills this in."""
+    """The watermarks of the partitions that were idle at this reading. `WatermarkSurvey` fills this in."""
 
     def of(self, task: TaskId) -> TaskTimes:
         """Return the times that a task had committed, which are empty if it had no commit."""
@@ -182,7 +182,7 @@ class Skew(NamedTuple):
     behind_ms: int
 
 
-class Survey:
+class WatermarkSurvey:
     """Computes every partition's watermark from one set of readings.
 
     Each poll creates a new one. It also finds the inputs that delay results, and whether all input

@@ -4,13 +4,13 @@ One coroutine applies assignments, restores, processes and commits, so none of t
 iteration (`_turn`) first handles errors and rebalances, then restores a little, processes for about
 `SLICE_MS`, and commits if that is due. These fields decide what an iteration does:
 
-| State        Field                    The worker
-| -----------  -----------------------  ------------------------------------------------------
-| rebalancing  not `rebalancer.stable`  restores stores, but processes no records
-| processing   `rebalancer.stable`      restores, processes and commits
-| paused       `paused`                 restores and commits, but processes no records
-| rolled back  `_dirty`                 starts a new producer before it does anything else
-| stopping     `stopping`               waits for any rebalance to end, commits, and returns
+  State        Field                    The worker
+  -----------  -----------------------  ------------------------------------------------------
+  rebalancing  not `rebalancer.stable`  restores stores, but processes no records
+  processing   `rebalancer.stable`      restores, processes and commits
+  paused       `paused`                 restores and commits, but processes no records
+  rolled back  `_dirty`                 starts a new producer before it does anything else
+  stopping     `stopping`               waits for any rebalance to end, commits, and returns
 
 There is one way to recover from an error, a *rollback*: discard all uncommitted work, start a new
 producer, replay the changelogs from the stores' checkpoints, and resume at the committed offsets.
@@ -20,13 +20,13 @@ without a commit.
 A commit (`_commit`) covers all running tasks. Each first flushes its caches and sends its output.
 The remaining steps depend on the guarantee:
 
-| With transactions                               Without transactions
-| ----------------------------------------------  ----------------------------------------------
-| 1. Send the offsets' copy to the manifest.      1. Wait until the results are written.
-| 2. Wait until all records are written.          2. Send the changelog records, and wait again.
-| 3. Add the offsets, and commit the transaction. 3. Commit the offsets.
-|                                                 4. Send the offsets' copy to the manifest.
-| 4. Write the stores to disk.                    5. Write the stores to disk.
+  With transactions                               Without transactions
+  ----------------------------------------------  ----------------------------------------------
+  1. Send the offsets' copy to the manifest.      1. Wait until the results are written.
+  2. Wait until all records are written.          2. Send the changelog records, and wait again.
+  3. Add the offsets, and commit the transaction. 3. Commit the offsets.
+                                                  4. Send the offsets' copy to the manifest.
+  4. Write the stores to disk.                    5. Write the stores to disk.
 
 The manifest is a topic that keeps a copy of the offsets, in case the group loses them (see
 `deployment/manifest.py`). The order of the steps keeps these invariants:
@@ -56,7 +56,7 @@ from barnabas import Admin, AdminError, OffsetAndMetadata
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.errors import ClientError, broker_error
-from barnabas.client.membership.events import CommitAnswered
+from barnabas.client.membership.events import CommitResponseReceived
 from barnabas.client.timeout import within
 from barnabas.ports import Ports
 from barnabas.streams.assignor import MemberState, TaskId
@@ -548,7 +548,7 @@ class Worker:
         """
         rebalancer = self.rebalancer
         if rebalancer is not None and code == ErrorCode.UNKNOWN_MEMBER_ID:
-            rebalancer.member.feed(CommitAnswered(code, rebalancer.group.generation_id))
+            rebalancer.member.feed(CommitResponseReceived(code, rebalancer.group.generation_id))
 
     # -- failures --
 

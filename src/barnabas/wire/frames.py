@@ -17,7 +17,7 @@ from barnabas.wire.spares import Spares
 
 LARGE_BYTES: Final = 64 * 1024
 """Once this much of an incomplete frame has arrived, the rest is read directly into its buffer."""
-ROOM_BYTES: Final = 1 << 20
+MIN_GROWTH_BYTES: Final = 1 << 20
 """The smallest size to which a large frame's buffer grows, unless the frame is smaller.
 
 The buffer may also grow to twice the bytes received so far, or twice the previous large frame.
@@ -28,7 +28,7 @@ class FrameReader:
     """Collects received bytes into complete frames.
 
     `max_size` is the largest allowed frame in bytes, not counting its four-byte size. Memory grows
-    with the bytes that have arrived, not with the announced size (see `ROOM_BYTES`). `resize` works
+    with the bytes that have arrived, not with the announced size (see `MIN_GROWTH_BYTES`). `resize` works
     like `ports.Machine.resize`.
     """
 
@@ -70,8 +70,8 @@ class FrameReader:
         if self._resize is None or have < LARGE_BYTES:
             return None
         if not self._free:
-            size = min(4 + self._size(rest, 0), max(2 * have, 2 * self._last, ROOM_BYTES))
-            spare = None if self.spares is None or have >= ROOM_BYTES else self.spares.take()
+            size = min(4 + self._size(rest, 0), max(2 * have, 2 * self._last, MIN_GROWTH_BYTES))
+            spare = None if self.spares is None or have >= MIN_GROWTH_BYTES else self.spares.take()
             if spare is not None:
                 spare[:have] = rest
                 self._rest = rest = spare

@@ -9,8 +9,8 @@ history is identified by its topic id. A *departure* is the start of a new histo
 state of a *parent*. The two share their records up to the *point of departure*. The *lineage* is
 the tree of all known departures.
 
-| parent     0 ─── 100 ─── 180     a backup is taken at offset 100
-| restored          └───── 150     offsets from 100 on are different records
+  parent     0 ─── 100 ─── 180     a backup is taken at offset 100
+  restored          └───── 150     offsets from 100 on are different records
 
 A position at offset 80 of the parent is still valid in the restored topic (`Kinship.OURS`). One at
 120 covers records that are gone (`AHEAD`), so its reader must resume at 100. A position in an

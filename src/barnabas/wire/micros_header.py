@@ -68,7 +68,7 @@ def parse(data: bytes | None) -> Times:
     }
 
 
-def places(holder: Any, steps: Sequence[str]) -> Iterator[FieldLocation]:
+def field_locations(holder: Any, steps: Sequence[str]) -> Iterator[FieldLocation]:
     """Yield each field in `holder` that the path `steps` could refer to.
 
     There can be several. JSON that is read without a schema may have a schema envelope, and
@@ -77,11 +77,11 @@ def places(holder: Any, steps: Sequence[str]) -> Iterator[FieldLocation]:
     for place in _children(holder, steps[0]):
         inner = place.holder[place.name]
         if len(steps) > 1:
-            yield from places(inner, steps[1:])
+            yield from field_locations(inner, steps[1:])
         else:
             yield place
         if isinstance(inner, dict) and inner.keys() == {"schema", "payload"}:
-            yield from places(inner, ("payload", *steps[1:]))
+            yield from field_locations(inner, ("payload", *steps[1:]))
 
 
 def _children(holder: Any, name: str) -> Iterator[FieldLocation]:
@@ -120,7 +120,7 @@ def with_fractions(text: str, part: str, times: Times) -> tuple[str, int]:
         return text, 0
     changes = {}
     for steps, micros in times.items():
-        for holder, name in places(root, steps):
+        for holder, name in field_locations(root, steps):
             found, exact = holder[name], milliseconds(micros)
             if isinstance(found, _Number) and found.text in (str(micros // 1000), exact):
                 changes[found.ordinal] = exact

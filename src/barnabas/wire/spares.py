@@ -8,7 +8,7 @@ from typing import Final
 
 MOST_LENT: Final = 16
 """The most buffers that are tracked. An older buffer is freed when its last view is released."""
-_TELLS: Final = sys.implementation.name == "cpython"
+_DETECTS_VIEWS: Final = sys.implementation.name == "cpython"
 """Whether we can tell that a bytearray has views: on CPython, resizing it then fails."""
 
 
@@ -33,7 +33,7 @@ class Spares:
 
     def lent(self, memory: bytearray) -> None:
         """Track a non-empty buffer. Other code may hold views of it, but not the buffer itself."""
-        if _TELLS:
+        if _DETECTS_VIEWS:
             self._lent.append(memory)
 
     def take(self) -> bytearray | None:

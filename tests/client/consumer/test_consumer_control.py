@@ -9,7 +9,7 @@ import barnabas
 from barnabas import CommitRefused, GroupMetadata, KafkaError, OffsetAndMetadata
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.member import Member
-from barnabas.client.membership.events import CommitAnswered
+from barnabas.client.membership.events import CommitResponseReceived
 from barnabas.sync import Admin, Consumer, Producer
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.join_group_response import JoinGroupResponse
@@ -111,7 +111,7 @@ def test_a_commit_that_races_the_members_own_join_loses_nothing(
         if isinstance(getattr(event, "response", None), JoinGroupResponse) and not joined.is_set():
             held.append(events.pop())
             joined.set()
-        elif isinstance(event, CommitAnswered) and held:
+        elif isinstance(event, CommitResponseReceived) and held:
             refusals.append(event.code)
             events.insert(int(refusal_first), held.pop())
         for each in events:

@@ -7,13 +7,13 @@ from typing import TypeVar
 from barnabas.client.membership.classic import ClassicMember
 from barnabas.client.membership.consumer import ConsumerMember
 from barnabas.client.membership.events import (
-    Answered,
     CoordinatorFound,
     Effect,
     Event,
     Failed,
     FindCoordinator,
     GroupConfig,
+    ResponseReceived,
     Send,
     Subscribed,
     Tick,
@@ -74,7 +74,7 @@ class Harness:
         return self(Tick(), after_ms=max(wake - self.now, 0))
 
     def answer(self, token: int, response: Message, *, after_ms: int = 0) -> list[Effect]:
-        return self(Answered(token, response), after_ms=after_ms)
+        return self(ResponseReceived(token, response), after_ms=after_ms)
 
     def lose_connection(self, token: int) -> list[Effect]:
         return self(Failed(token))

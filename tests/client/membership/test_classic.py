@@ -8,7 +8,7 @@ from barnabas.client.errors import ClientError
 from barnabas.client.membership.classic import Phase
 from barnabas.client.membership.events import (
     Assign,
-    CommitAnswered,
+    CommitResponseReceived,
     CoordinatorFound,
     CoordinatorRefused,
     Describe,
@@ -464,18 +464,18 @@ def test_sticky_reports_its_last_assignment_after_revoking_it() -> None:
 def test_commit_errors_are_handled_like_heartbeat_errors() -> None:
     harness = stable(0)
     assert (
-        harness(CommitAnswered(ErrorCode.ILLEGAL_GENERATION, 0)) == []
+        harness(CommitResponseReceived(ErrorCode.ILLEGAL_GENERATION, 0)) == []
     )  # of an earlier generation
-    harness(CommitAnswered(ErrorCode.UNKNOWN_MEMBER_ID, 1))
+    harness(CommitResponseReceived(ErrorCode.UNKNOWN_MEMBER_ID, 1))
     assert harness.effects[0] == Lose(parts(0))
     harness = stable(0)
-    harness(CommitAnswered(ErrorCode.REBALANCE_IN_PROGRESS, 1))
+    harness(CommitResponseReceived(ErrorCode.REBALANCE_IN_PROGRESS, 1))
     assert harness.effects == [Revoke(parts(0))]
     harness = stable(0, instance="i")
-    harness(CommitAnswered(ErrorCode.FENCED_INSTANCE_ID, 1))
+    harness(CommitResponseReceived(ErrorCode.FENCED_INSTANCE_ID, 1))
     harness.only(Fail)
     harness = stable(0)
-    harness(CommitAnswered(ErrorCode.NOT_COORDINATOR, 1))
+    harness(CommitResponseReceived(ErrorCode.NOT_COORDINATOR, 1))
     harness.only(FindCoordinator)
 
 

@@ -7,7 +7,7 @@ import pytest
 from barnabas.client.membership.consumer import ConsumerMember
 from barnabas.client.membership.events import (
     Assign,
-    CommitAnswered,
+    CommitResponseReceived,
     CoordinatorFound,
     Describe,
     Fail,
@@ -231,8 +231,8 @@ def test_a_fatal_heartbeat_error_loses_the_partitions_and_fails_the_member(code:
 
 def test_not_coordinator_on_a_commit_rediscovers_the_coordinator() -> None:
     harness = stable(0)
-    assert harness(CommitAnswered(ErrorCode.STALE_MEMBER_EPOCH, 3)) == []
-    assert harness(CommitAnswered(ErrorCode.NOT_COORDINATOR, 3)) == [FindCoordinator(100)]
+    assert harness(CommitResponseReceived(ErrorCode.STALE_MEMBER_EPOCH, 3)) == []
+    assert harness(CommitResponseReceived(ErrorCode.NOT_COORDINATOR, 3)) == [FindCoordinator(100)]
 
 
 def test_a_commit_carries_the_newest_epoch() -> None:

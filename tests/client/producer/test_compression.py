@@ -7,7 +7,7 @@ from typing import Any
 
 from barnabas.client.config import ProducerConfig
 from barnabas.client.producer.batches import BatchState, ProducerBatch
-from barnabas.client.producer.compression import PACKED_BYTES, BackgroundCompression
+from barnabas.client.producer.compression import MIN_THREADED_BYTES, BackgroundCompression
 from barnabas.records.compression import Codec
 from barnabas.records.kernels.inflating import decompress
 from tests.client.producer.rig import Rig
@@ -51,7 +51,7 @@ class Harness:
         return made
 
 
-def closed(size: int = PACKED_BYTES) -> ProducerBatch:
+def closed(size: int = MIN_THREADED_BYTES) -> ProducerBatch:
     """A batch of one record that takes no more."""
     batch = ProducerBatch("t", 0, 0, 1_000)
     batch.content.add(None, bytes(size), 1, ())
@@ -62,12 +62,12 @@ def closed(size: int = PACKED_BYTES) -> ProducerBatch:
 
 def test_large_batches_are_compressed_with_one_notification_for_all() -> None:
     harness = Harness()
-    batches = [closed(), closed(), closed(PACKED_BYTES // 2)]
+    batches = [closed(), closed(), closed(MIN_THREADED_BYTES // 2)]
     harness.packing.begin(batches)
     assert [batch.packing for batch in batches] == [True, True, False]
     made = harness.run()
     assert [batch.packed for batch in batches] == [*made, None]
-    assert len(decompress(Codec.LZ4, made[0], 2 * PACKED_BYTES)) > PACKED_BYTES
+    assert len(decompress(Codec.LZ4, made[0], 2 * MIN_THREADED_BYTES)) > MIN_THREADED_BYTES
     assert harness.ended == 1
     harness.packing.begin([closed()])
     harness.run()

@@ -106,7 +106,7 @@ def test_send_many_neither_loses_nor_duplicates_records_under_connection_faults(
         return pack(batch, codec, level)
 
     monkeypatch.setattr(ProducerBatch, "pack", noted)
-    monkeypatch.setattr(compression, "PACKED_BYTES", 0)
+    monkeypatch.setattr(compression, "MIN_THREADED_BYTES", 0)
     chance = Random(f"{seed}/many/{number}")
 
     def prepare(node: FakeNode) -> None:

@@ -93,7 +93,7 @@ LISTED: tuple[Listed, ...] = (
         "AlterConfigs v2 that are only checked, resources twice",
     ),
     Listed(
-        "an operation that there is not in IncrementalAlterConfigs",
+        "an unknown operation in IncrementalAlterConfigs",
         _in("IncrementalAlterConfigs", r"responses\[\]\.error_.*", "config_operation 127"),
         "it ends the active controller's term in Kafka",
         "config_operation 127",

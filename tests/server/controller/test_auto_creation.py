@@ -57,7 +57,7 @@ def test_pending_auto_creations_are_bounded(monkeypatch: pytest.MonkeyPatch) -> 
             assert await look(s, [f"t{number}"]) == {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
 
     monkeypatch.setattr(auto_creation, "create", stalled)
-    monkeypatch.setattr(auto_creation, "UNDER_WAY_MAX", 3)
+    monkeypatch.setattr(auto_creation, "MAX_PENDING_CREATIONS", 3)
     calm(scenario, {"barnabas.auto.create.wait.ms": "0"})
     assert len(begun) == 3
 

@@ -207,7 +207,7 @@ def test_many_topics_are_auto_created_in_chunks(
         records.clear()
         look = MetadataRequest([MetadataRequestTopic(name=name) for name in names()])
         with monkeypatch.context() as fewer:
-            fewer.setattr(auto_creation, "UNDER_WAY_MAX", MANY - 1)
+            fewer.setattr(auto_creation, "MAX_PENDING_CREATIONS", MANY - 1)
             found = await s.ask(look, MetadataResponse)
         unknown = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
         assert [(t.name, t.error_code) for t in found.topics] == [(n, unknown) for n in names()]

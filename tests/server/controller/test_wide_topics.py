@@ -10,7 +10,7 @@ import pytest
 
 from barnabas.server.metadata.controller.topics import create_topics_in_steps
 from barnabas.server.metadata.image import Partition
-from barnabas.server.metadata.steps import AT_ONCE, STEP
+from barnabas.server.metadata.steps import STEP, UNPAUSED_STEPS
 from barnabas.server.replicas import replica_manager
 from barnabas.server.scheduling.scheduler import MAX_CHECKS
 from barnabas.testing.sim.disk import SimDisk
@@ -29,13 +29,13 @@ from tests.server.scheduling.slices import Seen
 
 pytestmark = pytest.mark.simulated
 
-MOST = max(AT_ONCE, MAX_CHECKS) * STEP
+MOST = max(UNPAUSED_STEPS, MAX_CHECKS) * STEP
 WIDE = 2 * MOST
 
 
 @pytest.fixture(autouse=True)
 def _few_are_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replica_manager, "AWAITED", 4)
+    monkeypatch.setattr(replica_manager, "MAX_AWAITED_CREATIONS", 4)
 
 
 @pytest.mark.parametrize("stage", ["record", "from_record"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from barnabas.server.coordinators.core.effects import TimerKey
-from barnabas.server.coordinators.timers import COARSE_MS, FIRED_AT_ONCE, LOOKED_AT_ONCE, Timers
+from barnabas.server.coordinators.timers import COARSE_MS, EXAMINED_AT_ONCE, FIRED_AT_ONCE, Timers
 from tests.server.log.world import FakeClock
 
 
@@ -92,7 +92,7 @@ def test_many_due_timers_fire_over_several_loop_iterations() -> None:
 
 def test_many_postponed_timers_are_rescheduled_over_several_loop_iterations() -> None:
     w = Watch()
-    names = [(0, number) for number in range(3 * LOOKED_AT_ONCE)]
+    names = [(0, number) for number in range(3 * EXAMINED_AT_ONCE)]
     for name in names:
         w.timers.set(name, 100)
     for name in names:

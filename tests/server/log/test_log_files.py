@@ -63,8 +63,8 @@ def test_txn_index_entry() -> None:
 def test_txn_index_after_a_crash_ends_before_zeros() -> None:
     first, second = AbortedTxn(1, 5, 9, 10), AbortedTxn(2, 7, 12, 13)
     data = first.encode() + bytes(34) + second.encode()
-    assert txn_index.believable(data, 0) == [first]
-    assert txn_index.believable(first.encode() + second.encode(), 10) == []
+    assert txn_index.valid_entries(data, 0) == [first]
+    assert txn_index.valid_entries(first.encode() + second.encode(), 10) == []
 
 
 def test_aborted_transactions_that_overlap_a_read() -> None:

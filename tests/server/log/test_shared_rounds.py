@@ -261,4 +261,4 @@ def test_segments_are_synced_a_few_at_a_time_until_the_journal_needs_space(
             assert world.step()
     world.settle()
     assert sum(sizes) >= 40
-    assert (max(sizes) <= syncer.GENTLE_BYTES // syncer.FILE_COST_BYTES) == gentle
+    assert (max(sizes) <= syncer.BACKGROUND_SYNC_BYTES // syncer.FILE_COST_BYTES) == gentle

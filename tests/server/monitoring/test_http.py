@@ -12,7 +12,7 @@ from barnabas.server.monitoring.http import (
     EXCESS_BYTES,
     HEAD_BYTES,
     HEAD_MS,
-    LIFE_MS,
+    RESPONSE_MS,
     HttpServer,
     Page,
 )
@@ -166,7 +166,7 @@ def test_a_client_that_does_not_read_is_disconnected() -> None:
         assert exchange.transport is not None
         exchange.transport.pause_reading()
         exchange.transport.write(b"GET /large HTTP/1.1\r\n\r\n")
-        await site.ports.clock.sleep(LIFE_MS - 1000)
+        await site.ports.clock.sleep(RESPONSE_MS - 1000)
         assert site.server.connections
         await site.ports.clock.sleep(2000)
         assert not site.server.connections

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from barnabas.server.quotas.clients import GAUGES_MAX, ClientQuotas, MutationQuota, RateQuota
 from barnabas.server.quotas.keys import QuotaEntity
-from barnabas.server.quotas.limits import LONG, REMEMBERED, Limits
+from barnabas.server.quotas.limits import MAX_CLIENT_ID_LENGTH, REMEMBERED, Limits
 
 USER, CLIENT = "user", "client-id"
 
@@ -69,8 +69,8 @@ def test_the_limit_cache_is_bounded_and_follows_changes() -> None:
     for n in range(2 * REMEMBERED + 1):
         assert limits.of("u", str(n)) == (5.0, ("", str(n)))
         assert len(limits._found) <= REMEMBERED
-    long = "x" * (LONG + 100)
-    assert limits.of("u", long) == (5.0, ("", "x" * LONG))
+    long = "x" * (MAX_CLIENT_ID_LENGTH + 100)
+    assert limits.of("u", long) == (5.0, ("", "x" * MAX_CLIENT_ID_LENGTH))
     assert ("u", long) not in limits._found
     limits.set({entity(client="7"): 1.0})
     assert (limits.of("u", "7"), limits.of("u", "8")) == ((1.0, ("", "7")), None)

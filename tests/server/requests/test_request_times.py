@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.server.datapath.network.request import ApiRoute, Payload, Request
 from barnabas.server.datapath.network.request_times import (
-    PATIENT,
+    GROUP_WAIT_APIS,
     SLOW_LINES,
     SLOW_SWEEPS,
     RequestRecorder,
@@ -148,7 +148,7 @@ def test_waiting_behind_other_requests_does_not_count_as_slow(
     assert [r.__dict__["correlation_id"] for r in slow_lines(caplog)] == [1]
 
 
-@pytest.mark.parametrize("key", sorted(PATIENT))
+@pytest.mark.parametrize("key", sorted(GROUP_WAIT_APIS))
 def test_waiting_for_other_members_is_not_slow(key: int, caplog: pytest.LogCaptureFixture) -> None:
     server = Timed(slow_ms=50)
     server.context.table[key, 2] = ApiRoute(server.handle, False, server.recorder.of(key))

@@ -236,7 +236,7 @@ def administration(story: Story) -> None:
 
 
 def is_intended(found: Difference) -> bool:
-    """The differences that docs/internals.md lists under "Share groups"."""
+    """The differences that docs/compatibility.md lists under "Share groups"."""
     field = found.path.rpartition(".")[2]
     if field == "error_message":
         return True

@@ -108,7 +108,7 @@ def test_at_the_memory_limit_stored_state_may_shrink_but_not_grow():
 
 
 def test_a_stuck_dead_letter_of_an_unused_group_is_unloaded_but_not_lost(monkeypatch):
-    monkeypatch.setattr(leader, "UNATTENDED_ATTEMPTS", 3)
+    monkeypatch.setattr(leader, "UNUSED_DEAD_LETTER_RETRIES", 3)
 
     async def scenario(s: Session) -> None:
         a = await queue(s, 1, **DEAD_LETTERS)

@@ -13,7 +13,7 @@ from barnabas.client.node_status import Trouble
 from barnabas.records.batch import iter_batches
 from barnabas.server.handlers.common.status import status_of
 from barnabas.server.log.checkpoints import read_file, replace_file
-from barnabas.server.storage.ownership import Owned, read_owned, write_owned
+from barnabas.server.storage.ownership import OwnershipRecord, read_owned, write_owned
 from barnabas.testing.sim import SimDisk
 from tests.server.calm import Session, calm, records
 from tests.sim.node_host import journals_for
@@ -136,7 +136,7 @@ def test_a_moved_node_reports_paused_features_until_it_is_adopted(caplog) -> Non
         for _ in range(2):
             assert await is_reported()
             assert await s.node.stop()
-        write_owned(disk, "/data", Owned.adopted(read_owned(disk, "/data")))
+        write_owned(disk, "/data", OwnershipRecord.adopted(read_owned(disk, "/data")))
         assert not await is_reported()
 
     calm(scenario)

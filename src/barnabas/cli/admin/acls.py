@@ -19,7 +19,7 @@ from barnabas.admin import (
     Permission,
 )
 from barnabas.cli.common.exits import Exit, Failure
-from barnabas.cli.common.options import bootstrap_option, examples, filled, output_option
+from barnabas.cli.common.options import bootstrap_option, examples, non_empty, output_option
 from barnabas.cli.common.output import counted, emit, note, table
 from barnabas.cli.common.session import with_admin
 from barnabas.client.admin.acl_mistakes import likely_mistake, never_matches
@@ -53,7 +53,7 @@ def _operation(text: str) -> str:
 
 def acl_options(command: Command) -> Command:
     """Add the options that describe ACLs, which `list`, `add` and `remove` share."""
-    many: dict[str, Any] = {"multiple": True, "metavar": "NAME", "type": filled}
+    many: dict[str, Any] = {"multiple": True, "metavar": "NAME", "type": non_empty}
     for option in reversed(
         (
             click.option(

@@ -20,8 +20,8 @@ from barnabas.cli.admin.resets import (
 from barnabas.cli.common.client_settings import client_settings
 from barnabas.cli.common.escaping import printable
 from barnabas.cli.common.exits import Exit, Failure
-from barnabas.cli.common.explain import says
-from barnabas.cli.common.options import bootstrap_option, examples, filled, output_option
+from barnabas.cli.common.explain import has_error_code
+from barnabas.cli.common.options import bootstrap_option, examples, non_empty, output_option
 from barnabas.cli.common.output import counted, emit, note, table
 from barnabas.cli.common.positions import in_the_future
 from barnabas.cli.common.session import with_admin, with_cluster
@@ -66,7 +66,7 @@ def list_(bootstrap: str, output: str) -> None:
 
 
 @command.command("describe", epilog=examples("barnabas groups describe billing"))
-@click.argument("group", type=filled)
+@click.argument("group", type=non_empty)
 @bootstrap_option
 @output_option
 def describe(group: str, bootstrap: str, output: str) -> None:
@@ -119,7 +119,7 @@ async def _committed(
 
 
 @command.command("members", epilog=examples("barnabas groups members billing"))
-@click.argument("group", type=filled)
+@click.argument("group", type=non_empty)
 @bootstrap_option
 @output_option
 def members(group: str, bootstrap: str, output: str) -> None:
@@ -208,7 +208,7 @@ _LagRow = tuple[str, int, int | None, int, int | None, str | None]
         "barnabas groups lag", "barnabas groups lag billing", "barnabas groups lag g -o json"
     ),
 )
-@click.argument("groups", nargs=-1, type=filled, metavar="[GROUP]...")
+@click.argument("groups", nargs=-1, type=non_empty, metavar="[GROUP]...")
 @click.option(
     "--all", "--all-groups", "everything", is_flag=True, help="Show all groups, as is the default."
 )
@@ -234,7 +234,7 @@ def lag(groups: tuple[str, ...], everything: bool, bootstrap: str, output: str) 
                 rows += [(group, row) for row in await _lag(admin, group)]
             except AdminError as error:
                 # When all groups are shown, skip a group that was deleted after it was listed.
-                if groups or not says(error, ErrorCode.GROUP_ID_NOT_FOUND):
+                if groups or not has_error_code(error, ErrorCode.GROUP_ID_NOT_FOUND):
                     raise
         return rows
 
@@ -258,7 +258,7 @@ async def _lag(admin: Admin, group: str) -> list[_LagRow]:
     try:
         members = (await _describe(admin, group)).members
     except AdminError as error:
-        if not says(error, ErrorCode.GROUP_ID_NOT_FOUND) or not committed:
+        if not has_error_code(error, ErrorCode.GROUP_ID_NOT_FOUND) or not committed:
             raise
         members = ()
     owners = {name: member.member_id for member in members for name in member.partitions}
@@ -278,7 +278,7 @@ async def _lag(admin: Admin, group: str) -> list[_LagRow]:
         "barnabas groups reset-offsets billing --file offsets.csv --execute",
     ),
 )
-@click.argument("group", type=filled)
+@click.argument("group", type=non_empty)
 @bootstrap_option
 def export_offsets(group: str, bootstrap: str) -> None:
     """Print a group's offsets as lines of topic,partition,offset, for reset-offsets --file."""
@@ -417,7 +417,9 @@ async def _reset(
             alter = admin.alter_share_group_offsets if share else admin.alter_consumer_group_offsets
             await alter(group, offsets)
         except AdminError as error:
-            if not says(error, ErrorCode.NON_EMPTY_GROUP if share else ErrorCode.UNKNOWN_MEMBER_ID):
+            if not has_error_code(
+                error, ErrorCode.NON_EMPTY_GROUP if share else ErrorCode.UNKNOWN_MEMBER_ID
+            ):
                 raise
             raise Failure(
                 f"The group {group!r} has members: stop them first.",

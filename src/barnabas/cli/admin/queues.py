@@ -14,8 +14,8 @@ import click
 
 from barnabas.cli.admin.topics import wait_for_leaders
 from barnabas.cli.common.exits import Exit, Failure
-from barnabas.cli.common.explain import says
-from barnabas.cli.common.options import bootstrap_option, examples, filled, output_option
+from barnabas.cli.common.explain import has_error_code
+from barnabas.cli.common.options import bootstrap_option, examples, non_empty, output_option
 from barnabas.cli.common.output import emit, note, table
 from barnabas.cli.common.session import with_admin, with_cluster
 from barnabas.client.admin.api import Admin
@@ -42,7 +42,7 @@ BY_TOPIC: Final = "barnabas.share.dead.letter.topics"
 RESET: Final = "share.auto.offset.reset"
 ATTEMPTS: Final = "share.delivery.count.limit"
 DELAY: Final = "barnabas.share.redelivery.delay.ms"
-_TAKES_LETTERS: Final = {"errors.deadletterqueue.group.enable": "true"}
+_ACCEPTS_DEAD_LETTERS: Final = {"errors.deadletterqueue.group.enable": "true"}
 _JOBS_TOPIC: Final = {
     "cleanup.policy": "delete",
     "retention.ms": str(30 * 86_400_000),
@@ -75,8 +75,8 @@ def command() -> None:
         "barnabas queues create emails --attempts 5 --delay-ms 30000",
     )
 )
-@click.argument("topic", type=filled)
-@click.option("-g", "--group", type=filled, help="The workers' share group. Default: TOPIC.")
+@click.argument("topic", type=non_empty)
+@click.option("-g", "--group", type=non_empty, help="The workers' share group. Default: TOPIC.")
 @click.option("-p", "--partitions", type=click.IntRange(1), help="Default: the node's.")
 @click.option("-r", "--replication-factor", type=click.IntRange(1), help="Default: the node's.")
 @click.option(
@@ -89,7 +89,7 @@ def command() -> None:
 )
 @click.option(
     "--dead-letters",
-    type=filled,
+    type=non_empty,
     metavar="TOPIC",
     help="The dead letter topic. Default: dlq.TOPIC.",
 )
@@ -138,7 +138,7 @@ async def _create(cluster: Cluster, queue: _Queue) -> dict[str, str]:
         raise Failure("Dead letters need a topic of their own.", Exit.USAGE)
     wanted = [
         NewTopic(queue.topic, queue.partitions, queue.replicas, _JOBS_TOPIC),
-        NewTopic(letters, 1, queue.replicas, _LETTERS_TOPIC | _TAKES_LETTERS),
+        NewTopic(letters, 1, queue.replicas, _LETTERS_TOPIC | _ACCEPTS_DEAD_LETTERS),
     ]
     existing = await partial_results(admin.describe_topics([queue.topic, letters]))
     for name in existing:
@@ -152,7 +152,7 @@ async def _create(cluster: Cluster, queue: _Queue) -> dict[str, str]:
     await admin.create_topics(new)
     await wait_for_leaders(cluster, [queue.topic])
     if letters in existing:
-        await _set(admin, ResourceType.TOPIC, letters, _TAKES_LETTERS)
+        await _set(admin, ResourceType.TOPIC, letters, _ACCEPTS_DEAD_LETTERS)
     await _set(admin, ResourceType.GROUP, queue.group, configs)
     await _wait_for_dead_letters(cluster, queue, letters)
     if (group is None or not group.members) and configs[RESET] == "earliest":
@@ -187,7 +187,7 @@ def _letters_of(topic: str, configs: Mapping[str, str]) -> str:
     return _by_topic(configs).get(topic) or configs[DEAD_LETTERS]
 
 
-async def _beside_other_queues(
+async def _additional_queue_configs(
     admin: Admin, queue: _Queue, own: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the configs that give an additional queue of a group a separate dead letter topic.
@@ -230,9 +230,9 @@ async def _group_configs(admin: Admin, queue: _Queue) -> dict[str, str]:
     whole = {"barnabas.share.dead.letter.whole.record": "true"}
     try:
         await _set(admin, ResourceType.GROUP, queue.group, whole, validate_only=True)
-        configs |= whole | await _beside_other_queues(admin, queue, own)
+        configs |= whole | await _additional_queue_configs(admin, queue, own)
     except AdminError as error:
-        if not says(error, ErrorCode.INVALID_CONFIG):
+        if not has_error_code(error, ErrorCode.INVALID_CONFIG):
             raise
         if DELAY in queue.configs:
             raise Failure("Apache Kafka has no delays.", hint="Leave out --delay-ms.") from None
@@ -285,7 +285,7 @@ async def _set(
 
 
 @command.command("given-up", epilog=examples("barnabas queues given-up workers"))
-@click.argument("group", type=filled)
+@click.argument("group", type=non_empty)
 @bootstrap_option
 @output_option
 def given_up(group: str, bootstrap: str, output: str) -> None:

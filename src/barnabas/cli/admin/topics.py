@@ -16,7 +16,7 @@ from barnabas.cli.common.explain import explain
 from barnabas.cli.common.options import (
     bootstrap_option,
     examples,
-    filled,
+    non_empty,
     output_option,
     parse_pairs,
 )
@@ -166,7 +166,7 @@ def _summary(state: TopicDescription) -> dict[str, object]:
         "barnabas topics describe orders flights --offsets -o json",
     )
 )
-@click.argument("names", nargs=-1, type=filled, metavar="[NAME]...")
+@click.argument("names", nargs=-1, type=non_empty, metavar="[NAME]...")
 @click.option("--offsets", is_flag=True, help="Show where each partition starts and ends.")
 @bootstrap_option
 @output_option
@@ -327,14 +327,14 @@ def _finish(
         elif isinstance(error, KafkaError) and error.code in harmless:
             note(f"{name}: {harmless[error.code]}")
         else:
-            told.append(_told(name, error))
+            told.append(_as_failure(name, error))
     for failure in told[1:]:
         note(failure.message)
     if told:
         raise told[0]
 
 
-def _told(name: str, error: Cause) -> Failure:
+def _as_failure(name: str, error: Cause) -> Failure:
     """Turn a topic's error into a `Failure` for the user."""
     if not isinstance(error, KafkaError):
         return explain(error) or Failure(str(error))

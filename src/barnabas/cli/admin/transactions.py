@@ -11,8 +11,8 @@ from barnabas.cli.admin.hanging import abort_at, find_hanging
 from barnabas.cli.admin.topic_records import producers
 from barnabas.cli.common.escaping import printable
 from barnabas.cli.common.exits import Exit, Failure
-from barnabas.cli.common.explain import says
-from barnabas.cli.common.options import bootstrap_option, examples, filled, output_option
+from barnabas.cli.common.explain import has_error_code
+from barnabas.cli.common.options import bootstrap_option, examples, non_empty, output_option
 from barnabas.cli.common.output import emit, note, table
 from barnabas.cli.common.session import with_admin, with_cluster
 from barnabas.client.admin.api import Admin
@@ -97,7 +97,7 @@ def list_(
             ),
         )
     except AdminError as error:
-        if not says(error, ErrorCode.INVALID_REGULAR_EXPRESSION):
+        if not has_error_code(error, ErrorCode.INVALID_REGULAR_EXPRESSION):
             raise
         raise Failure(
             f"--pattern: {pattern!r} is not a valid regular expression.",
@@ -112,7 +112,7 @@ def list_(
 
 
 @command.command("describe", epilog=examples("barnabas transactions describe billing-1"))
-@click.argument("transactional_id", type=filled)
+@click.argument("transactional_id", type=non_empty)
 @bootstrap_option
 @output_option
 def describe(transactional_id: str, bootstrap: str, output: str) -> None:
@@ -231,7 +231,7 @@ def _moment(ms: int) -> str:
         "barnabas transactions abort --topic orders --partition 0 --start-offset 42",
     ),
 )
-@click.argument("transactional_id", type=filled, required=False)
+@click.argument("transactional_id", type=non_empty, required=False)
 @click.option("--topic", metavar="TOPIC", help="The topic of the hanging transaction.")
 @click.option(
     "--partition", type=int, metavar="N", help="The partition of the hanging transaction."

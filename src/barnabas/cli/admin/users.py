@@ -8,7 +8,7 @@ import click
 
 from barnabas.admin import ScramMechanism
 from barnabas.cli.common.exits import Exit, Failure
-from barnabas.cli.common.options import bootstrap_option, examples, filled, output_option
+from barnabas.cli.common.options import bootstrap_option, examples, non_empty, output_option
 from barnabas.cli.common.output import emit, note, table
 from barnabas.cli.common.session import with_admin
 from barnabas.client.admin.api import Admin
@@ -73,7 +73,7 @@ def list_(bootstrap: str, output: str) -> None:
 @command.command(
     "set", epilog=examples("barnabas users set alice", "barnabas users set alice < password.txt")
 )
-@click.argument("user", type=filled)
+@click.argument("user", type=non_empty)
 @mechanism_option
 @click.option(
     "--iterations",
@@ -98,7 +98,7 @@ def set_(user: str, mechanism: str | None, iterations: int, bootstrap: str) -> N
 
 
 @command.command(epilog=examples("barnabas users delete alice"))
-@click.argument("user", type=filled)
+@click.argument("user", type=non_empty)
 @mechanism_option
 @bootstrap_option
 def delete(user: str, mechanism: str | None, bootstrap: str) -> None:

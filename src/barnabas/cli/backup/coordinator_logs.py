@@ -83,7 +83,9 @@ def share_records(manifest: Manifest, ids: Mapping[str, bytes]) -> Iterator[Keye
         yield Keyed(str(key), ShareSnapshotKey(*key), value)
 
 
-def placed(records: Iterable[Keyed], partitions: int, time_ms: int) -> list[list[NewRecord]]:
+def encode_by_partition(
+    records: Iterable[Keyed], partitions: int, time_ms: int
+) -> list[list[NewRecord]]:
     """Encode the records, and return a list of them for each partition of the coordinator's topic."""
     found: list[list[NewRecord]] = [[] for _ in range(partitions)]
     for each in records:

@@ -30,7 +30,7 @@ from barnabas.backup.repository import Repository
 from barnabas.backup.restored_log import Chunk, marker_epoch, restored_chunks
 from barnabas.backup.selection import SHARE_STATE
 from barnabas.backup.topic_restore import OnGap
-from barnabas.cli.backup.coordinator_logs import group_records, placed, share_records
+from barnabas.cli.backup.coordinator_logs import encode_by_partition, group_records, share_records
 from barnabas.cli.backup.restored_configs import MIN_ISR, pause_of
 from barnabas.ports import Disk, Ports
 from barnabas.records.builder import NewRecord, build_batch
@@ -246,7 +246,7 @@ def _topics(
         (number, factor), configs = _shape(plan, name), dict(own_configs(plan.config, name))
         if MIN_ISR in configs:
             configs[MIN_ISR] = str(min(int(configs[MIN_ISR]), factor))
-        if any(logs := placed(make(manifest, ids), number, manifest.time_ms)):
+        if any(logs := encode_by_partition(make(manifest, ids), number, manifest.time_ms)):
             yield written(name, configs, factor, logs)
     entries = [(*each, manifest.time_ms, ()) for each in entries_of(departures, pauses)]
     yield written(LINEAGE_TOPIC, LINEAGE_CONFIGS, min(len(brokers), 3), [entries])

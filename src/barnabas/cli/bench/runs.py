@@ -20,7 +20,7 @@ _POOL_BYTES: Final = 1 << 20
 _POLL_MS: Final = 500
 _WAIT_MS: Final = 30_000
 #: How many records are sent before the event loop gets control back.
-_TURN: Final = 64
+_YIELD_EVERY: Final = 64
 #: How long a producer with a rate limit sleeps before it checks the clock again.
 _PACE_MS: Final = 5
 QUANTILES: Final = (("p50", 0.5), ("p95", 0.95), ("p99", 0.99), ("p999", 0.999))
@@ -123,7 +123,7 @@ class Production:
         values = Values(self._size, cluster.ports.random)
         now_ns, sent = self._now_ns, self._sent
         for number in range(self._records):
-            if number % _TURN == 0:
+            if number % _YIELD_EVERY == 0:
                 await cluster.ports.clock.sleep(0)  # let responses be read
             if self._rate:
                 while number > (now_ns() - began) * self._rate // 1_000_000_000:

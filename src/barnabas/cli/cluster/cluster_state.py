@@ -96,7 +96,7 @@ async def quorum_or_reason(admin: Admin) -> QuorumDescription | str | None:
         return "No active controller answers."
 
 
-def some(names: list[str]) -> str:
+def first_few(names: list[str]) -> str:
     """Join the first five names with commas, and add an ellipsis if there are more."""
     shown = ", ".join(names[:5])
     return shown if len(names) <= 5 else f"{shown}, …"

@@ -9,12 +9,12 @@ import click
 
 from barnabas.cli.cluster.cluster_state import (
     all_topics,
+    first_few,
     is_silent,
     lag,
     partition_state,
     quorum_or_reason,
     required_quorum,
-    some,
     with_fenced,
 )
 from barnabas.cli.cluster.decommission import decommission, unregister
@@ -99,7 +99,7 @@ def describe(bootstrap: str, output: str) -> None:
         ("Offline:", state.offline),
         ("Under-replicated:", state.under_replicated),
     ):
-        click.echo(f"{title:17} {len(names)}{f' ({some(names)})' if names else ''}")
+        click.echo(f"{title:17} {len(names)}{f' ({first_few(names)})' if names else ''}")
     if found.quorum is not None:
         click.echo(f"Quorum:           {_quorum_line(found.quorum)}")
     click.echo("")

@@ -14,12 +14,12 @@ from typing import Final
 
 import click
 
-from barnabas.cli.cluster.cluster_state import all_topics, is_silent, some, with_fenced
+from barnabas.cli.cluster.cluster_state import all_topics, first_few, is_silent, with_fenced
 from barnabas.cli.cluster.moves import (
     POLL_MS,
     cancel_moves,
+    describe_disks,
     joined,
-    look_at_disks,
     max_moves_option,
     move,
     remove_throttles,
@@ -216,7 +216,7 @@ class _Decommission:
         admin, node = self._admin, self._node
         if leaderless := [f"{t}-{n}" for (t, n), each in held.items() if each.leader < 0]:
             raise Failure(
-                f"Partitions without a leader cannot be copied: {some(leaderless)}.",
+                f"Partitions without a leader cannot be copied: {first_few(leaderless)}.",
                 hint="Start their brokers; `barnabas doctor` says which. If those are lost, run "
                 "`barnabas cluster elect-leaders --unclean` or delete the topics.",
             )
@@ -235,7 +235,7 @@ class _Decommission:
         racks: dict[int, str | None] = {b: None for each in current.values() for b in each}
         racks |= {each.id: each.rack for each in brokers}
         racks.pop(node, None)
-        disks = await look_at_disks(admin, required=False)
+        disks = await describe_disks(admin, required=False)
         closed = disks.cordoned | (racks.keys() - running)
         try:
             targets = plan(current, racks, closed=closed, sizes=disks.sizes, even_out=False)

@@ -46,7 +46,7 @@ class Disks(NamedTuple):
     """The brokers whose directories are all cordoned or failed, and so take no new replicas."""
 
 
-async def look_at_disks(admin: Admin, *, required: bool) -> Disks:
+async def describe_disks(admin: Admin, *, required: bool) -> Disks:
     """Describe the log directories of all running brokers.
 
     If a broker does not respond, it is left out. With `required`, `AdminError` is raised instead.

@@ -10,8 +10,8 @@ import click
 
 from barnabas.cli.cluster.moves import (
     cancel_moves,
+    describe_disks,
     joined,
-    look_at_disks,
     max_moves_option,
     move,
     remove_throttles,
@@ -38,7 +38,7 @@ SHOWN_MOVES = 40
 ELECTIONS_AT_ONCE = 1_000
 
 
-class Wanted(NamedTuple):
+class RebalanceOptions(NamedTuple):
     """The options of `cluster rebalance` that determine the plan."""
 
     topics: Sequence[str]
@@ -152,7 +152,7 @@ def rebalance(
                 )
             await move(admin, clock, {}, max_moves, moving.keys())
             await remove_throttles(admin, {topic for topic, _ in moving})
-        found = await _plan(admin, Wanted(topics, drain, factor, by == "bytes"))
+        found = await _plan(admin, RebalanceOptions(topics, drain, factor, by == "bytes"))
         _show(found, output)
         if not (found.changes or found.elections):
             note("Nothing to do: replicas and leaders are as even as they can be.")
@@ -169,7 +169,7 @@ def rebalance(
     with_cluster(bootstrap, work)
 
 
-async def _plan(admin: Admin, wanted: Wanted) -> RebalancePlan:
+async def _plan(admin: Admin, wanted: RebalanceOptions) -> RebalancePlan:
     brokers = {each.id: each.rack for each in (await admin.describe_cluster()).brokers}
     names = wanted.topics or list(await admin.list_topics(list_internal=True))
     partitions = {
@@ -196,7 +196,7 @@ async def _plan(admin: Admin, wanted: Wanted) -> RebalancePlan:
                 hint=f"Start one of its brokers ({joined(each.replicas)}), or choose with --topic.",
             )
     racks = {broker: rack for broker, rack in brokers.items() if broker not in wanted.drain}
-    disks = await look_at_disks(admin, required=wanted.by_bytes)
+    disks = await describe_disks(admin, required=wanted.by_bytes)
     sizes = disks.sizes if wanted.by_bytes else None
     current = {key: each.replicas for key, each in partitions.items()}
     try:

@@ -109,7 +109,7 @@ def _explained(error: Exception) -> Failure | None:
     return None
 
 
-def says(error: AdminError, code: ErrorCode) -> bool:
+def has_error_code(error: AdminError, code: ErrorCode) -> bool:
     """Whether any item of the admin request failed with this error code."""
     return any(isinstance(e, KafkaError) and e.code is code for e in error.failures.values())
 

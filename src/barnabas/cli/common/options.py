@@ -19,7 +19,7 @@ DEFAULT_PORT = 9092
 BOOTSTRAP_SERVERS = "bootstrap.servers"
 
 
-def filled(text: str) -> str:
+def non_empty(text: str) -> str:
     """A click type for arguments that must not be empty."""
     if not text:
         raise click.BadParameter("it is empty.")

@@ -10,9 +10,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from statistics import median_low
 from typing import Final, NamedTuple
 
-from barnabas.cli.cluster.cluster_state import some
+from barnabas.cli.cluster.cluster_state import first_few
 from barnabas.cli.doctor.findings import Finding, Level, error, ok, warning
-from barnabas.cli.doctor.survey import SILENT, Seen
+from barnabas.cli.doctor.survey import SILENT, ClusterFacts
 from barnabas.client.admin.cluster import BrokerDescription
 from barnabas.client.node_status import Condition, Trouble
 from barnabas.server.log.checked_clock import duration
@@ -206,10 +206,10 @@ _OTHER: Final = _Advice(Level.WARNING, "cluster", "{who}: {what}: {detail}.", "L
 def listed_brokers(ids: Iterable[int]) -> str:
     """Format broker ids for a sentence, such as "broker 1" or "brokers 1, 2"."""
     names = [str(each) for each in sorted(set(ids))]
-    return f"broker{'s' * (len(names) > 1)} {some(names)}"
+    return f"broker{'s' * (len(names) > 1)} {first_few(names)}"
 
 
-def judge_conditions(seen: Seen) -> Iterator[Finding]:
+def judge_conditions(seen: ClusterFacts) -> Iterator[Finding]:
     """Yield findings for the conditions that brokers report about themselves.
 
     Brokers that report the same kind of condition for the same subjects share one finding.
@@ -230,7 +230,9 @@ def judge_conditions(seen: Seen) -> Iterator[Finding]:
         advice = _ADVICE.get(kind, _OTHER)
         alike: dict[str, list[int]] = {}
         for broker, conditions in by_broker.items():
-            alike.setdefault(some(sorted(each.subject for each in conditions)), []).append(broker)
+            alike.setdefault(first_few(sorted(each.subject for each in conditions)), []).append(
+                broker
+            )
         for what, brokers in alike.items():
             first = min(by_broker[brokers[0]], key=lambda each: each.subject)
             who = listed_brokers(brokers).capitalize()
@@ -242,13 +244,13 @@ def _address(broker: BrokerDescription) -> str:
     return format_address(broker.host, broker.port)
 
 
-def lacks_controller(seen: Seen) -> bool:
+def lacks_controller(seen: ClusterFacts) -> bool:
     """Whether no broker has an active controller, so that the metadata may be out of date."""
     cut_off = bool(seen.statuses) and all(s.controller < 0 for s in seen.statuses.values())
     return isinstance(seen.quorum, str) or (seen.quorum is None and cut_off)
 
 
-def judge_controller(seen: Seen) -> Iterator[Finding]:
+def judge_controller(seen: ClusterFacts) -> Iterator[Finding]:
     """Report a missing controller or a lost quorum, and the brokers that may be down with it."""
     if not lacks_controller(seen):
         if seen.controller < 0:
@@ -271,7 +273,7 @@ def judge_controller(seen: Seen) -> Iterator[Finding]:
             )
 
 
-def judge_brokers(seen: Seen, needed: Collection[int]) -> Iterator[Finding]:
+def judge_brokers(seen: ClusterFacts, needed: Collection[int]) -> Iterator[Finding]:
     """Report brokers that are down, fenced or unreachable.
 
     `needed` has the brokers that hold a replica of a partition that is offline or below
@@ -303,7 +305,7 @@ def judge_brokers(seen: Seen, needed: Collection[int]) -> Iterator[Finding]:
             yield _unreachable(seen, broker, problem)
 
 
-def _unregistered(seen: Seen, needed: Collection[int]) -> Iterator[Finding]:
+def _unregistered(seen: ClusterFacts, needed: Collection[int]) -> Iterator[Finding]:
     holders = {b for topic in seen.topics for each in topic.partitions for b in each.replicas}
     for broker in sorted(holders - {each.id for each in (*seen.brokers, *seen.fenced)}):
         yield Finding(
@@ -314,7 +316,7 @@ def _unregistered(seen: Seen, needed: Collection[int]) -> Iterator[Finding]:
         )
 
 
-def _unreachable(seen: Seen, broker: BrokerDescription, problem: str) -> Finding:
+def _unreachable(seen: ClusterFacts, broker: BrokerDescription, problem: str) -> Finding:
     address = _address(broker)
     text = (
         f"Clients are told {address} for broker {broker.id}, which cannot be reached from here: "
@@ -333,7 +335,7 @@ def _unreachable(seen: Seen, broker: BrokerDescription, problem: str) -> Finding
     return error("cluster", text, f"It probably {state}. If it is running normally, {listeners}")
 
 
-def judge_clocks(seen: Seen) -> Iterator[Finding]:
+def judge_clocks(seen: ClusterFacts) -> Iterator[Finding]:
     """Report brokers whose clocks differ from the median of all brokers' clocks.
 
     With an even number of brokers, this machine's clock is included to break the tie.

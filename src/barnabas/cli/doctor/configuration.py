@@ -75,7 +75,7 @@ def judge_listeners(config: BrokerConfig) -> Iterator[Finding]:
     for listener in config.broker_listeners:
         advertised = told.get(listener.name)
         open_ = listener.everywhere or not is_loopback(listener.host)
-        yield from _told(listener, advertised, open_=open_)
+        yield from _judge_advertised(listener, advertised, open_=open_)
     metrics = config.metrics_listener
     is_open = not config.get_str("barnabas.metrics.auth.file")
     if metrics is not None and is_open and (not metrics[0] or not is_loopback(metrics[0])):
@@ -104,7 +104,9 @@ def judge_opening(listener: Endpoint, problem: str, *, running: bool) -> Finding
     )
 
 
-def _told(listener: Endpoint, advertised: Endpoint | None, *, open_: bool) -> Iterator[Finding]:
+def _judge_advertised(
+    listener: Endpoint, advertised: Endpoint | None, *, open_: bool
+) -> Iterator[Finding]:
     """Check the address that a listener advertises. `open_` means that it is not on loopback."""
     if advertised is None:
         yield error(

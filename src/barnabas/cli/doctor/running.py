@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from barnabas.cli.cluster.cluster_state import is_silent, lag, some
+from barnabas.cli.cluster.cluster_state import first_few, is_silent, lag
 from barnabas.cli.common.output import counted
 from barnabas.cli.doctor import causes
 from barnabas.cli.doctor.findings import Finding, error, note, ok, warning
-from barnabas.cli.doctor.survey import TRANSACTION_STATE, Seen
+from barnabas.cli.doctor.survey import TRANSACTION_STATE, ClusterFacts
 from barnabas.client.admin.cluster import QuorumDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigSource
 from barnabas.client.admin.storage import LogDirDescription
@@ -42,7 +42,7 @@ class _Troubled(NamedTuple):
     behind: Partitions
 
 
-def judge_cluster(seen: Seen) -> Iterator[Finding]:
+def judge_cluster(seen: ClusterFacts) -> Iterator[Finding]:
     """Yield all findings about a cluster, from the facts that `survey.py` has collected."""
     yield ok("cluster", f"{seen.cluster_id}, {counted(len(seen.brokers), 'broker')}")
     troubled = _troubled(seen)
@@ -73,7 +73,7 @@ def judge_cluster(seen: Seen) -> Iterator[Finding]:
         yield note("cluster", f"could not be asked for {text}")
 
 
-def _troubled(seen: Seen) -> _Troubled:
+def _troubled(seen: ClusterFacts) -> _Troubled:
     found = _Troubled({}, {}, {})
     for topic in seen.topics:
         for each in topic.partitions:
@@ -92,7 +92,7 @@ def _names(partitions: Sequence[TopicPartition]) -> str:
     """List partitions for a message. Internal topics come last, each named only once."""
     internal = sorted({topic for topic, _ in partitions if topic in _STOPS})
     own = [f"{topic}-{index}" for topic, index in partitions if topic not in _STOPS]
-    return ", ".join(filter(None, [some(own), *internal]))
+    return ", ".join(filter(None, [first_few(own), *internal]))
 
 
 def _stops(partitions: Partitions) -> str:
@@ -100,7 +100,7 @@ def _stops(partitions: Partitions) -> str:
     return "".join(text for name, text in _STOPS.items() if any(t == name for t, _ in partitions))
 
 
-def _partitions(seen: Seen, troubled: _Troubled) -> Iterator[Finding]:
+def _partitions(seen: ClusterFacts, troubled: _Troubled) -> Iterator[Finding]:
     offline, below, behind = troubled
     if offline:
         text = f"{len(offline)} without a leader: {_names([*offline])}.{_stops(offline)}"
@@ -120,7 +120,7 @@ def _partitions(seen: Seen, troubled: _Troubled) -> Iterator[Finding]:
         yield ok("partitions", f"{total} in {len(seen.topics)} topics, all led and in sync")
 
 
-def _awaited(seen: Seen, offline: Partitions) -> str:
+def _awaited(seen: ClusterFacts, offline: Partitions) -> str:
     """Return the advice for partitions without a leader, naming the brokers to start.
 
     It names the stopped brokers that were last in sync. For a partition that has no such broker, it
@@ -142,7 +142,7 @@ def _awaited(seen: Seen, offline: Partitions) -> str:
     )
 
 
-def _out_of_sync(seen: Seen, partitions: Partitions) -> str:
+def _out_of_sync(seen: ClusterFacts, partitions: Partitions) -> str:
     """Return the advice for out-of-sync replicas, naming the brokers that are down or lagging."""
     running = {broker.id for broker in seen.brokers}
     missing = [(key, b) for key, p in partitions.items() for b in p.replicas if b not in p.isr]
@@ -159,7 +159,7 @@ def _out_of_sync(seen: Seen, partitions: Partitions) -> str:
     return " ".join(sentences)
 
 
-def _copied(seen: Seen, replicas: Sequence[tuple[TopicPartition, int]]) -> str:
+def _copied(seen: ClusterFacts, replicas: Sequence[tuple[TopicPartition, int]]) -> str:
     """Describe how far these replicas have caught up, as a remark in parentheses.
 
     Each replica's size is compared with the largest replica of its partition. The result is empty
@@ -175,7 +175,7 @@ def _copied(seen: Seen, replicas: Sequence[tuple[TopicPartition, int]]) -> str:
     return f" ({100 * done // total} % of {total / (1 << 20):,.1f} MiB copied)" if total else ""
 
 
-def _hanging(seen: Seen) -> Iterator[Finding]:
+def _hanging(seen: ClusterFacts) -> Iterator[Finding]:
     for each in seen.hanging[:SHOWN_HANGING]:
         yield error(
             "transactions",
@@ -190,7 +190,7 @@ def _hanging(seen: Seen) -> Iterator[Finding]:
         yield error("transactions", f"Hanging transactions that are not shown: {more}.", fix)
 
 
-def _moves(seen: Seen) -> Iterator[Finding]:
+def _moves(seen: ClusterFacts) -> Iterator[Finding]:
     adding = [(key, broker) for key, move in seen.moves.items() for broker in move.adding_replicas]
     targets = {broker for _, broker in adding}
     if seen.moves:
@@ -206,13 +206,13 @@ def _moves(seen: Seen) -> Iterator[Finding]:
             yield note("moves", text)
 
 
-def _single_replicas(seen: Seen) -> Iterator[Finding]:
+def _single_replicas(seen: ClusterFacts) -> Iterator[Finding]:
     single = [t.name for t in seen.topics if any(len(p.replicas) == 1 for p in t.partitions)]
     if single and len(seen.brokers) > 1:
         yield warning(
             "partitions",
             f"{len(single)} topics have one replica, so one broker's failure stops them: "
-            f"{some(single)}.",
+            f"{first_few(single)}.",
             f"barnabas cluster rebalance --replication-factor {min(3, len(seen.brokers))} --execute",
         )
 
@@ -271,16 +271,16 @@ def _configs(broker: int, entries: Sequence[ConfigEntry]) -> Iterator[Finding]:
             "configuration",
             f"broker {broker} acknowledges from the page cache: a power cut can lose events",
         )
-    changed = sorted(entry.name for entry in entries if _outdoes_file(entry))
+    changed = sorted(entry.name for entry in entries if _overrides_file(entry))
     if changed:
         yield note(
             "configuration",
             f"broker {broker} has configs that were set at run time and override its file: "
-            f"{some(changed)}",
+            f"{first_few(changed)}",
         )
 
 
-def _outdoes_file(entry: ConfigEntry) -> bool:
+def _overrides_file(entry: ConfigEntry) -> bool:
     """Whether a config has a dynamic value that differs from its static value.
 
     Equal values are not reported, because a node sets min.insync.replicas dynamically to its static

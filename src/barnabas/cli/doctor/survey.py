@@ -52,7 +52,7 @@ class ClockOffset(NamedTuple):
     error_ms: int
 
 
-class Seen(NamedTuple):
+class ClusterFacts(NamedTuple):
     """Everything that the survey has found out about a cluster.
 
     `brokers` excludes the fenced brokers. `unreachable` maps each advertised address that failed to
@@ -93,7 +93,7 @@ class _Probe(NamedTuple):
     clock: ClockOffset | None = None
 
 
-async def look_at_cluster(cluster: Cluster) -> Seen:
+async def look_at_cluster(cluster: Cluster) -> ClusterFacts:
     """Survey the cluster. Raises `ClientError` or `KafkaError` if the first broker fails."""
     seed = await cluster.any_connection()
     brokers = (await with_fenced(Admin.over(cluster))).brokers
@@ -161,7 +161,7 @@ class _Survey:
         self._probes = probes
         self._refused: list[str] = []
 
-    async def run(self, reached: str, quorum: QuorumDescription | str | None) -> Seen:
+    async def run(self, reached: str, quorum: QuorumDescription | str | None) -> ClusterFacts:
         admin, probes = self._admin, self._probes
         described, topics = await with_fenced(admin), await all_topics(admin)
         silent = {broker.id for broker, probe in probes.items() if probe.problem}
@@ -182,7 +182,7 @@ class _Survey:
         # This request comes last, because a broker with a hung disk then stops responding on this
         # connection.
         directories = await self._partly("log directories", admin.describe_log_dirs(ids))
-        return Seen(
+        return ClusterFacts(
             described.cluster_id,
             described.controller,
             brokers,

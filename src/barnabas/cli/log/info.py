@@ -70,14 +70,14 @@ def inspect_directories(config: str | None, data: str | None) -> tuple[list[Foun
         paths = sorted({*node.log_dirs, node.metadata_log_dir})
     else:
         paths = [os.path.abspath(data or DEFAULT_DATA)]
-    found = [_look(path) for path in paths]
+    found = [_inspect(path) for path in paths]
     problems = [f"{path} {problem}" for path, _, problem in found if problem is not None]
     problems += filter(None, map(journal_refusal, paths))
     problems += _contradictions([meta for _, meta, _ in found if meta is not None], node_id)
     return found, problems
 
 
-def _look(path: str) -> Found:
+def _inspect(path: str) -> Found:
     try:
         if not exists(path):
             return path, None, "does not exist"

@@ -28,7 +28,7 @@ from barnabas.client.config import ProducerConfig
 from barnabas.client.producer.sender import Sender
 from barnabas.host.files.disk import open_disk
 from barnabas.server.log import names
-from barnabas.server.storage.ownership import MovedVoter, Owned, read_owned, write_owned
+from barnabas.server.storage.ownership import MovedVoter, OwnershipRecord, read_owned, write_owned
 
 _FOLDER = re.compile(r"(?:(.+)-)?(\d+)(?:\.[0-9a-f]{32}-(?:stray|delete))?")
 _IN_FLIGHT = 1_000
@@ -67,7 +67,7 @@ def node(data: Path, voters: str | None) -> None:
     Stop the original first, and do not start it again.
     """
     if voters is None:
-        _change(data, Owned.adopted)
+        _change(data, OwnershipRecord.adopted)
         return
     moved = []
     for each in voters.split(","):
@@ -89,7 +89,7 @@ def store(data: Path) -> None:
     _change(data, lambda owned: owned._replace(borrowed=False, takes_store=True))
 
 
-def _change(data: Path, change: Callable[[Owned], Owned]) -> None:
+def _change(data: Path, change: Callable[[OwnershipRecord], OwnershipRecord]) -> None:
     """Apply `change` to the `barnabas.place` file of one node, or of each node of `cluster up`."""
     nodes = existing_nodes(data.absolute(), {})
     with closing(open_disk()) as disk:

@@ -22,7 +22,7 @@ from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.options import DEFAULT_PORT, examples, parse_pairs
 from barnabas.cli.common.output import counted, note
 from barnabas.cli.common.properties_file import load_properties
-from barnabas.cli.node.console_child import beside, console_options
+from barnabas.cli.node.console_child import console_options, with_console
 from barnabas.cli.node.node_file import node_file
 from barnabas.cli.node.registry_child import registry_options, with_registry
 from barnabas.cli.node.secure import (
@@ -314,7 +314,7 @@ class _Supervisor:
                 bootstrap = ",".join(node.address for node in self._cluster)
                 admin_file = root / ADMIN_FILE if is_secured(root) else None
                 registry = with_registry(bootstrap, admin_file, self._cluster[0].config)
-                async with registry as url, beside(bootstrap, admin_file, url):
+                async with registry as url, with_console(bootstrap, admin_file, url):
                     await stop.wait()
             finally:
                 stop.set()

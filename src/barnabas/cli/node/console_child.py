@@ -37,7 +37,7 @@ def require_extra() -> None:
 def console_options(command: Command) -> Command:
     """A decorator that adds --console and --console-port to a command.
 
-    The command gets no argument for them. The port is kept in click's context, where `beside` reads
+    The command gets no argument for them. The port is kept in click's context, where `with_console` reads
     it.
     """
 
@@ -63,7 +63,7 @@ def console_options(command: Command) -> Command:
     )(command)
 
 
-def inside_only(server: str, variable: str) -> str:
+def no_login_warning(server: str, variable: str) -> str:
     """The warning that a server has no login, and so cannot be reached from outside the container."""
     return (
         f"warning: the {server} has no login, so it listens only inside the container. Set "
@@ -72,7 +72,7 @@ def inside_only(server: str, variable: str) -> str:
 
 
 @asynccontextmanager
-async def beside(
+async def with_console(
     bootstrap: str, client_config: Path | None, registry_url: str | None, *, exposed: bool = False
 ) -> AsyncIterator[None]:
     """Run the console during the `async with` block, if the command's options ask for it.
@@ -101,7 +101,7 @@ async def beside(
     elif exposed and os.environ.get(LOGIN):
         arguments.append("--host=0.0.0.0")
     elif exposed:
-        click.echo(inside_only("console", LOGIN), err=True)
+        click.echo(no_login_warning("console", LOGIN), err=True)
     # The console acts as the admin user, so its users must give the admin's password.
     if client_config is not None:
         arguments += ["--command-config", str(client_config)]

@@ -59,7 +59,7 @@ def prepare_broker(
         tree = Tree(open_client(config.zookeeper), config.zookeeper, ports.clock)
         try:
             if users:
-                await tree.reach(partial(_found, tree, ports, config, service, users))
+                await tree.reach(partial(_create_cluster, tree, ports, config, service, users))
             if needs_id:
                 node_id = await tree.reach(partial(_next_id, tree, int(reserved)))
                 properties["broker.id"] = properties["node.id"] = str(node_id)
@@ -86,13 +86,13 @@ def prepare_broker(
     return done
 
 
-async def _found(
+async def _create_cluster(
     tree: Tree, ports: Ports, config: BrokerConfig, service: Service, users: Sequence[Message]
 ) -> None:
     """Create a cluster in ZooKeeper with these users, unless ZooKeeper already holds one."""
     if await metadata_log.read_cluster_id(tree) is None:
         records = with_cluster_min_isr(bootstrap_records(), config.get_int("min.insync.replicas"))
-        await metadata_log.found_cluster(
+        await metadata_log.create_cluster(
             tree,
             service.cluster_id or uuids.to_text(new_id(ports.random.bytes)),
             metadata_log.first_image([*records, *users], ports.clock.wall_ms()),

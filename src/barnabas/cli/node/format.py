@@ -135,7 +135,7 @@ def command(
         initial_controllers=initial_controllers,
         joining=joining,
         scram=scram,
-        on_formatted=partial(_tell, with_users=bool(scram)),
+        on_formatted=partial(_report_formatted, with_users=bool(scram)),
     )
     click.echo(f"Cluster id: {cluster_id}")
     note(f"metadata.version {release_name(levels[METADATA_VERSION])}")
@@ -312,7 +312,7 @@ def _voters(
     return voters
 
 
-def _tell(formatted: Formatted, *, with_users: bool) -> None:
+def _report_formatted(formatted: Formatted, *, with_users: bool) -> None:
     kind = "metadata directory" if formatted.metadata else "data directory"
     note(f"{'already formatted' if formatted.before else 'formatted'}: {kind} {formatted.path}")
     if with_users and formatted.metadata and formatted.before:

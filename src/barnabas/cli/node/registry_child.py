@@ -15,7 +15,7 @@ import click
 from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.options import Command
 from barnabas.cli.node.console_child import LOGIN as CONSOLE_LOGIN
-from barnabas.cli.node.console_child import REGISTRY_LOGINS, inside_only
+from barnabas.cli.node.console_child import REGISTRY_LOGINS, no_login_warning
 from barnabas.cli.node.secure import add_registry
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ async def with_registry(
         if not os.environ.get(READ_LOGIN):
             variables[LOGIN] = os.environ.get(CONSOLE_LOGIN, "")
     elif exposed:
-        click.echo(inside_only("registry", LOGIN), err=True)
+        click.echo(no_login_warning("registry", LOGIN), err=True)
     # Check the port first. If it is taken, the URL could lead the console to another registry.
     if reason := _cannot_listen(host, port):
         text = (

@@ -16,7 +16,7 @@ from barnabas import __version__
 from barnabas.cli.common import logs
 from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.options import DEFAULT_PORT, examples, parse_pairs
-from barnabas.cli.node.console_child import beside, console_options
+from barnabas.cli.node.console_child import console_options, with_console
 from barnabas.cli.node.container import FILE_ONLY, NO_NODE, STARTING, in_image, record_state
 from barnabas.cli.node.node_config import (
     DEFAULT_DATA,
@@ -286,7 +286,7 @@ async def _serve(
     async with (
         _container_work(node, service),
         with_registry(address, admin_file, config, exposed=exposed) as url,
-        beside(address, admin_file, url, exposed=exposed),
+        with_console(address, admin_file, url, exposed=exposed),
     ):
         await _until_stopped(node, stop)
 

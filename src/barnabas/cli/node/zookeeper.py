@@ -223,7 +223,7 @@ async def _to_zookeeper(
     click.echo(f"To:         {address}")
     if execute:
         unique = ports.random.bytes(8).hex()
-        await tree.reach(lambda: log.found_cluster(tree, found.cluster_id, image, unique))
+        await tree.reach(lambda: log.create_cluster(tree, found.cluster_id, image, unique))
 
 
 def _need_one_batch(found: Export) -> None:

@@ -21,7 +21,7 @@ from barnabas.cli.records.formats import (
     template_writer,
 )
 from barnabas.cli.records.produce import Escaped
-from barnabas.cli.records.reading import SETTINGS, ReadJob, print_partitions, print_share
+from barnabas.cli.records.reading import SETTINGS, ReadJob, print_as_member, print_partitions
 from barnabas.cli.records.share_reading import print_queue
 
 _NOT_WITH_SHARE_GROUP = "--share-group does not go with --from, --until, --partition, --read-committed or --group options."
@@ -190,7 +190,7 @@ def command(
         follow=follow,
         limit=limit,
     )
-    (print_share if "group.id" in settings else print_partitions)(job)
+    (print_as_member if "group.id" in settings else print_partitions)(job)
     if sys.stderr.isatty():
         note(f"{counted(job.count, 'record')} from {job.title} in {job.took_ms / 1000:.1f} s")
     if decoding is not None:

@@ -57,7 +57,9 @@ _all_option = click.option(
 )
 
 
-def _with_shelf(bootstrap: str, topic: str, work: Callable[[DeadLetterTopic], Awaitable[T]]) -> T:
+def _with_dead_letter_topic(
+    bootstrap: str, topic: str, work: Callable[[DeadLetterTopic], Awaitable[T]]
+) -> T:
     """Connect, open the dead letter topic, and return the result of `work` on it."""
 
     async def body(cluster: Cluster) -> T:
@@ -115,7 +117,7 @@ def list_(
                 break
         return found
 
-    found = _with_shelf(bootstrap, topic, work)
+    found = _with_dead_letter_topic(bootstrap, topic, work)
     if by_reason:
         _count(found, output)
         return
@@ -191,7 +193,7 @@ def show(topic: str, place: str, bootstrap: str, output: str) -> None:
                 return letter
         return None
 
-    letter = _with_shelf(bootstrap, topic, work)
+    letter = _with_dead_letter_topic(bootstrap, topic, work)
     if letter is None:
         raise Failure(
             f"{topic} has nothing at {place}.",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from barnabas.cli.common.exits import Exit, Failure, sentence
-from barnabas.cli.common.options import Command, filled
+from barnabas.cli.common.options import Command, non_empty
 from barnabas.cli.common.registry_option import registry_option, using_registry
 from barnabas.cli.records.formats import NewRecord
 from barnabas.cli.records.inputs import Input
@@ -30,11 +30,11 @@ def schema_options(command: Command) -> Command:
             help="The Protobuf message type of values. Default: the schema's first.",
         ),
         click.option(
-            "--key-schema", type=filled, metavar="SCHEMA", help="Like --value-schema, for keys."
+            "--key-schema", type=non_empty, metavar="SCHEMA", help="Like --value-schema, for keys."
         ),
         click.option(
             "--value-schema",
-            type=filled,
+            type=non_empty,
             metavar="SCHEMA",
             help="Read values as JSON, and encode them with a registered schema. SCHEMA is latest, a "
             "version of TOPIC-value, or SUBJECT[:VERSION].",

@@ -1,6 +1,6 @@
 """Runs the consumer of `barnabas consume`, and prints its records.
 
-`print_partitions` reads partitions directly, and `print_share` reads as a member of a consumer
+`print_partitions` reads partitions directly, and `print_as_member` reads as a member of a consumer
 group. (Share groups are in `share_reading.py`.)
 
 In a group, a printed batch counts as processed when the next batch is requested. Offsets are
@@ -36,14 +36,14 @@ SETTINGS: Mapping[str, object] = {
     "auto.commit.interval.ms": 1_000,
 }
 POLL_MS = 200
-NOTHING_MS = 6_000
+UNASSIGNED_MS = 6_000
 """How long a group member without partitions waits for some before it may exit.
 
 A KIP-848 coordinator may assign partitions only with the next heartbeat.
 """
 
 
-class Cut(NamedTuple):
+class PrintedPart(NamedTuple):
     """The part of a batch that is printed.
 
     `printed` counts the records in `text`. `passed` counts the records that are consumed from the
@@ -154,7 +154,7 @@ class ReadJob:
         """Return the most records that the next batch should have, or None for no limit."""
         return None if self.limit is None or self._times != TimeRange() else self.limit - self.count
 
-    def cut(self, batch: Batch, end: int | None) -> Cut:
+    def cut(self, batch: Batch, end: int | None) -> PrintedPart:
         """Format the batch's records that are below `end`, in the time range and within --max."""
         rows = zip(
             batch.offsets, batch.timestamps, batch.keys, batch.values, batch.headers, strict=True
@@ -169,7 +169,7 @@ class ReadJob:
             records = records[: self.limit - self.count]
             passed = batch.index(records[-1].offset) + 1
         text = self._writer(batch.topic, batch.partition, batch.timestamp_type, records)
-        return Cut(text, len(records), passed)
+        return PrintedPart(text, len(records), passed)
 
 
 def print_partitions(job: ReadJob) -> None:
@@ -191,7 +191,7 @@ def print_partitions(job: ReadJob) -> None:
     job.took_ms = monotonic_ms() - begun
 
 
-def print_share(job: ReadJob) -> None:
+def print_as_member(job: ReadJob) -> None:
     """Like `print_partitions`, but as a member of a consumer group, for its assigned partitions.
 
     At the end, the printed offsets are committed and the member leaves the group.
@@ -303,11 +303,11 @@ class GroupMembership(RebalanceListener):
         self._since_ms = monotonic_ms()
 
     def settled(self, consumer: Consumer) -> bool:
-        """Whether the member has partitions, or has had none assigned for `NOTHING_MS`."""
+        """Whether the member has partitions, or has had none assigned for `UNASSIGNED_MS`."""
         if not self._told:
             self._since_ms = monotonic_ms()
             return False
-        return bool(consumer.assignment()) or monotonic_ms() - self._since_ms > NOTHING_MS
+        return bool(consumer.assignment()) or monotonic_ms() - self._since_ms > UNASSIGNED_MS
 
     def on_assigned(self, partitions: list[TopicPartition]) -> None:
         """Seek to the --from position in the partitions that have no committed offset."""

@@ -18,7 +18,7 @@ from barnabas.cli.common.options import (
     Command,
     bootstrap_option,
     examples,
-    filled,
+    non_empty,
     output_option,
     parse_pairs,
 )
@@ -79,7 +79,7 @@ def _content(
     content = read_schema(file, kind and kind.upper(), subjects_kind)
     links = {each.name: each for each in content.references}
     for name, target in parse_pairs(references, "--reference").items():
-        used, version = split_version(filled(target))
+        used, version = split_version(non_empty(target))
         found = registry.stored(referenced_subject(used, subject), version)
         links[name] = Link(name, used, found.version)
     return replace(content, references=tuple(links.values()))
@@ -140,7 +140,7 @@ def list_(
         "barnabas schemas show --id 7 -o json",
     )
 )
-@click.argument("subject", type=filled, required=False)
+@click.argument("subject", type=non_empty, required=False)
 @click.argument("version", default="latest")
 @click.option("--id", "schema_id", type=_VERSION, help="Show the schema that has this id.")
 @click.option("--deleted", is_flag=True, help="Also look at soft-deleted versions.")
@@ -192,7 +192,7 @@ def _number(version: str) -> int | None:
         "barnabas schemas register orders-value order.proto -r money.proto=money:2",
     )
 )
-@click.argument("subject", type=filled)
+@click.argument("subject", type=non_empty)
 @click.argument("file")
 @_file_options
 @_normalize_option
@@ -236,7 +236,7 @@ def register(
         "barnabas schemas check orders-value order.proto --must-exist -o json",
     )
 )
-@click.argument("subject", type=filled)
+@click.argument("subject", type=non_empty)
 @click.argument("file")
 @_file_options
 @_normalize_option
@@ -293,7 +293,7 @@ def check(
         "barnabas schemas diff orders-value --file order.avsc --exit-code",
     )
 )
-@click.argument("subject", type=filled)
+@click.argument("subject", type=non_empty)
 @click.argument("old", required=False)
 @click.argument("new", required=False)
 @click.option("--file", metavar="FILE", help="Compare this file with OLD, or with the latest.")
@@ -347,7 +347,7 @@ def diff(
         "barnabas schemas level --set backward_transitive",
     )
 )
-@click.argument("subject", type=filled, required=False)
+@click.argument("subject", type=non_empty, required=False)
 @click.option(
     "--set",
     "wanted",
@@ -372,7 +372,7 @@ def level(
         "barnabas schemas delete orders-value --permanent",
     )
 )
-@click.argument("subject", type=filled)
+@click.argument("subject", type=non_empty)
 @click.argument("version", required=False)
 @click.option(
     "--permanent",
@@ -421,7 +421,7 @@ def delete(
         "barnabas schemas export orders-value > orders.json",
     )
 )
-@click.argument("subjects", nargs=-1, type=filled, metavar="[SUBJECT]...")
+@click.argument("subjects", nargs=-1, type=non_empty, metavar="[SUBJECT]...")
 @click.option("--file", type=click.Path(dir_okay=False, path_type=Path), help="Default: stdout.")
 @_registry_options
 def export(

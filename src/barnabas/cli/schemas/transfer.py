@@ -195,7 +195,7 @@ def _missing(registry: RegistryAdmin, versions: list[Stored], subjects: list[str
     for each in versions:
         name = f"version {each.version} of {each.subject}"
         holder = registry.with_id(each.id, context_prefix(each.subject))
-        if holder is not None and _essence(holder) != _essence(each):
+        if holder is not None and _tokens(holder) != _tokens(each):
             raise Failure(f"The id {each.id} of {name} belongs to another schema here.", hint=hint)
         if each.version in stored[each.subject]:
             if (other := registry.stored(each.subject, each.version, deleted=True).id) != each.id:
@@ -206,7 +206,7 @@ def _missing(registry: RegistryAdmin, versions: list[Stored], subjects: list[str
     return missing
 
 
-def _essence(content: Content) -> list[str]:
+def _tokens(content: Content) -> list[str]:
     """Return a schema's type and tokens, for a comparison that ignores whitespace.
 
     Registries format the same schema differently. Whitespace inside a string is kept.

@@ -18,13 +18,13 @@ import click
 from barnabas.cli.admin.resets import Change, Reset, parse_reset, targets
 from barnabas.cli.common.client_settings import client_settings
 from barnabas.cli.common.exits import Exit, Failure, sentence
-from barnabas.cli.common.explain import explain, says
+from barnabas.cli.common.explain import explain, has_error_code
 from barnabas.cli.common.options import (
     BOOTSTRAP_SERVERS,
     bootstrap_option,
     examples,
-    filled,
     given_settings,
+    non_empty,
     output_option,
 )
 from barnabas.cli.common.output import counted, emit, note, table
@@ -60,7 +60,7 @@ def command() -> None:
         "barnabas streams run app.py --http 8080 -X processing.guarantee=exactly_once_v2",
     ),
 )
-@click.argument("program", type=filled)
+@click.argument("program", type=non_empty)
 @click.option("--application-id", metavar="ID", help="Instances with the same id share the work.")
 @click.option("--processes", type=click.IntRange(1), metavar="N", help="Use N cores.")
 @click.option("--state-dir", metavar="DIR", help="Where local state is kept.")
@@ -84,7 +84,7 @@ def run(program: str, bootstrap: str, **options: object) -> None:
         "barnabas streams check app.py", "barnabas streams check app.py -b prod:9092 -o json"
     ),
 )
-@click.argument("program", type=filled)
+@click.argument("program", type=non_empty)
 @click.option("--application-id", metavar="ID", help="The application to compare with.")
 @click.option(
     "--strict",
@@ -160,7 +160,7 @@ def _explained() -> Iterator[None]:
         "barnabas streams describe app.py", "barnabas streams describe app.py --mermaid"
     ),
 )
-@click.argument("program", type=filled)
+@click.argument("program", type=non_empty)
 @click.option("--mermaid", is_flag=True, help="Print a Mermaid flowchart instead of text.")
 def describe(program: str, mermaid: bool) -> None:
     """Print an application's topology. No cluster is needed. PROGRAM is the same as for `run`."""
@@ -196,7 +196,7 @@ class _Plan(NamedTuple):
         "barnabas streams reset shop --to -1h --input-topic orders --execute",
     ),
 )
-@click.argument("application_id", type=filled)
+@click.argument("application_id", type=non_empty)
 @click.option(
     "--to",
     metavar="PLACE",
@@ -271,7 +271,7 @@ async def _members(admin: Admin, application_id: str, *, force: bool) -> int:
     try:
         group = (await admin.describe_classic_groups([application_id]))[application_id]
     except AdminError as error:
-        if says(error, ErrorCode.GROUP_ID_NOT_FOUND):
+        if has_error_code(error, ErrorCode.GROUP_ID_NOT_FOUND):
             return 0
         raise
     if group.members and not force:

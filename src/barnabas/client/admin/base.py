@@ -9,7 +9,7 @@ from barnabas.client.errors import error_code
 from barnabas.security.operations import Operation
 from barnabas.wire.errors import ErrorCode, KafkaError
 
-_NOT_ASKED = -(1 << 31)
+_NOT_REQUESTED = -(1 << 31)
 
 
 class Area:
@@ -34,7 +34,7 @@ def check(code: int, message: str | None = None) -> None:
 
 def allowed(bits: int) -> frozenset[Operation] | None:
     """Decode a bit field of authorized operations (KIP-430). None if they were not requested."""
-    if bits == _NOT_ASKED:
+    if bits == _NOT_REQUESTED:
         return None
     return frozenset(each for each in Operation if bits >> each & 1)
 

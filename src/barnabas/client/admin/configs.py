@@ -287,7 +287,7 @@ async def _nodes(
     cluster: Cluster, items: list[ConfigResource], again: bool
 ) -> Routed[ConfigResource]:
     """Route a broker's configs and loggers to that broker, and other resources to any node."""
-    own = {each: int(each.name) for each in items if _is_a_brokers(each)}
+    own = {each: int(each.name) for each in items if _is_broker_resource(each)}
     if again or any(node not in cluster.metadata.nodes for node in own.values()):
         await cluster.refresh()
     routed: Routed[ConfigResource] = Routed()
@@ -300,7 +300,7 @@ async def _nodes(
     return routed
 
 
-def _is_a_brokers(resource: ConfigResource) -> bool:
+def _is_broker_resource(resource: ConfigResource) -> bool:
     kinds = (ResourceType.BROKER, ResourceType.BROKER_LOGGER)
     return resource.kind in kinds and resource.name.isascii() and resource.name.isdigit()
 

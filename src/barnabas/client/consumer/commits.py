@@ -43,13 +43,13 @@ from barnabas.client.consumer.subscription_state import (
     SubscriptionState,
 )
 from barnabas.client.errors import ClientError, broker_error
-from barnabas.client.membership.events import CommitAnswered
+from barnabas.client.membership.events import CommitResponseReceived
 from barnabas.client.metadata import COORDINATOR_MOVED
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
 
 Offsets = Mapping[TopicPartition, OffsetAndMetadata]
-_OUTSIDE = ("", -1)
+_NO_MEMBER = ("", -1)
 _FENCED = frozenset(
     {
         ErrorCode.UNKNOWN_MEMBER_ID,
@@ -145,10 +145,10 @@ class OffsetCommitter:
         Errors that a rebalance causes are raised as COORDINATOR_LOAD_IN_PROGRESS, so that
         `Cluster.retrying` tries again.
         """
-        member = _OUTSIDE if self.member is None else self.member.core.commits_as
-        if self.member is not None and member == _OUTSIDE:
+        member = _NO_MEMBER if self.member is None else self.member.core.commits_as
+        if self.member is not None and member == _NO_MEMBER:
             raise KafkaError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "not in the group right now")
-        instance = None if member == _OUTSIDE else self._instance_id
+        instance = None if member == _NO_MEMBER else self._instance_id
         codes = await self._coordinator.commit(wanted, member, instance)
         done = {name: wanted[name] for name, code in codes.items() if code == ErrorCode.NONE}
         self._subscriptions.committed(done)
@@ -182,7 +182,7 @@ class OffsetCommitter:
 
     def _notify(self, code: ErrorCode, generation: int) -> None:
         if self.member is not None:
-            self.member.feed(CommitAnswered(code, generation))
+            self.member.feed(CommitResponseReceived(code, generation))
 
     async def fetch(
         self, assignment: Sequence[AssignedPartition]
@@ -198,7 +198,7 @@ class OffsetCommitter:
             names = [assigned.name for assigned in assignment if assigned.token is not None]
             if not names:
                 return {}
-            member = _OUTSIDE if self.member is None else self.member.core.commits_as
+            member = _NO_MEMBER if self.member is None else self.member.core.commits_as
             try:
                 found = await self._coordinator.fetch(names, member)
             except KafkaError as error:
@@ -219,4 +219,4 @@ class OffsetCommitter:
         self, names: Iterable[TopicPartition]
     ) -> dict[TopicPartition, OffsetAndMetadata]:
         """Fetch the group's committed offsets, whether or not the partitions are assigned here."""
-        return await self._coordinator.fetch(names, _OUTSIDE)
+        return await self._coordinator.fetch(names, _NO_MEMBER)

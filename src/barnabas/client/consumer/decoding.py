@@ -41,7 +41,7 @@ class Decoder:
 
         Raises `SchemaLookupNeeded` if it would have to block, and `DeserializationError`.
         """
-        if _waits(self._key, "key", event.key, event) or _waits(
+        if _needs_registry(self._key, "key", event.key, event) or _needs_registry(
             self._value, "value", event.value, event
         ):
             raise SchemaLookupNeeded(self, event)
@@ -89,7 +89,9 @@ class _Coroutine(_Function):
         return await self._handler(given)
 
 
-def _waits(conversion: Conversion | None, part: Part, data: bytes | None, event: Event) -> bool:
+def _needs_registry(
+    conversion: Conversion | None, part: Part, data: bytes | None, event: Event
+) -> bool:
     if conversion is None or conversion.waits is None or data is None:
         return False
     return conversion.waits(data, Context(event.topic, part, event.headers))

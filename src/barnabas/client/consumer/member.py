@@ -25,7 +25,6 @@ from barnabas.client.errors import ClientError, error_code
 from barnabas.client.membership.classic import ClassicMember
 from barnabas.client.membership.consumer import ConsumerMember
 from barnabas.client.membership.events import (
-    Answered,
     Assign,
     CoordinatorFound,
     CoordinatorRefused,
@@ -39,6 +38,7 @@ from barnabas.client.membership.events import (
     Lose,
     Partitions,
     Released,
+    ResponseReceived,
     Revoke,
     Send,
     Tick,
@@ -215,7 +215,7 @@ class MemberShell(ABC, Generic[CoreT]):
                 self.feed(Failed(effect.token))
             else:
                 self._log_result(effect.request, error_code(getattr(response, "error_code", 0)))
-                self.feed(Answered(effect.token, response))
+                self.feed(ResponseReceived(effect.token, response))
 
         try:
             connection.send(

@@ -306,6 +306,6 @@ def offsets_of(header: BatchHeader, deltas: Sequence[int]) -> Sequence[int]:
     return range(base, base + count)
 
 
-def nothing(topic: str, partition: int) -> Batch:
+def empty_batch(topic: str, partition: int) -> Batch:
     """Return an empty batch."""
     return Batch(topic, partition, "", ListRecords((), Columns([], [], [], [], []), lambda _: []))

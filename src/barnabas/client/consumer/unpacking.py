@@ -11,7 +11,7 @@ from barnabas.records.batch import BatchHeader
 from barnabas.records.kernels import COMPILED
 from barnabas.records.kernels.decoding import check_records
 
-LAZY: Final = 8
+LAZY_MIN_RECORDS: Final = 8
 """A batch with at least this many records is only validated at first, and decoded on request."""
 _INT64: Final = range(-(1 << 63), 1 << 63)
 
@@ -32,7 +32,7 @@ def _records(header: BatchHeader, data: bytes, count: int) -> Records:
 
     Decoding on request takes one pass per column, which pays off only with the compiled kernels.
     """
-    if COMPILED and count >= LAZY and not header.log_append_time:
+    if COMPILED and count >= LAZY_MIN_RECORDS and not header.log_append_time:
         lowest, highest, in_order, _ = check_records(data, count)
         base = header.base_timestamp
         if in_order and base + lowest in _INT64 and base + highest in _INT64:

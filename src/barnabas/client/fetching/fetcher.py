@@ -66,7 +66,7 @@ SPARES_MS = 1_000
 """How long the buffers of large responses are kept for reuse."""
 EPOCHS_FROM = 12
 """The first Fetch version with `last_fetched_epoch`, by which a leader detects truncation."""
-Asked = dict[TopicPartition, int]
+FetchOffsets = dict[TopicPartition, int]
 """The partitions of one request, each with its fetch offset."""
 
 
@@ -177,7 +177,7 @@ class Fetcher:
 
     def pump(self) -> None:
         """Send a Fetch to every node that has none in flight, for the partitions that need data."""
-        by_node: dict[int, Asked] = {}
+        by_node: dict[int, FetchOffsets] = {}
         if self._next is not None:
             self._next.cancel()
             self._next = None
@@ -227,7 +227,7 @@ class Fetcher:
             self._cluster.retry_log.succeeded("Metadata")
         await self._clock.sleep(self._cluster.pause_ms(0))
 
-    async def _connect(self, node: int, asked: Asked) -> None:
+    async def _connect(self, node: int, asked: FetchOffsets) -> None:
         """Connect to a node, then call `pump` to build the request."""
         try:
             await self._cluster.connection(node)
@@ -243,18 +243,18 @@ class Fetcher:
             self._busy.discard(node)
             self.pump()
 
-    def _unreachable(self, node: int, asked: Asked, why: object) -> None:
+    def _unreachable(self, node: int, asked: FetchOffsets, why: object) -> None:
         self._cluster.retry_log.failed(_fetch_from(node), why)
         self._postpone(node, asked)
 
-    def _postpone(self, node: int, asked: Asked) -> None:
+    def _postpone(self, node: int, asked: FetchOffsets) -> None:
         self._busy.discard(node)
         pause = self._cluster.pause_ms(3)
         self.core.postpone(asked, self._clock.monotonic_ms() + pause)
         self.core.stale_topics.update(name[0] for name in asked)
         self._notify()
 
-    def _send(self, connection: Connection, node: int, asked: Asked) -> None:
+    def _send(self, connection: Connection, node: int, asked: FetchOffsets) -> None:
         wait = self._config.fetch_max_wait_ms
         if self.core.has_data:
             wait = min(wait, WAIT_WITH_DATA_MS)
@@ -272,7 +272,7 @@ class Fetcher:
             self._unreachable(node, asked, error)
 
     def _request(
-        self, connection: Connection, node: int, asked: Asked, max_wait_ms: int
+        self, connection: Connection, node: int, asked: FetchOffsets, max_wait_ms: int
     ) -> FetchRequest:
         config, metadata = self._config, self._cluster.metadata
         ids = {topic: metadata.topics[topic].id for topic, _ in asked if topic in metadata.topics}
@@ -314,7 +314,7 @@ class Fetcher:
         )
 
     def _answered(
-        self, node: int, asked: Asked, response: Message | None, error: Exception | None
+        self, node: int, asked: FetchOffsets, response: Message | None, error: Exception | None
     ) -> None:
         if self._spares and self._spares_end is None:
             self._spares_end = self._clock.call_later(SPARES_MS, self._free_spares)
@@ -348,7 +348,7 @@ class Fetcher:
             self._cluster.retry_log.succeeded(_fetch_from(node))
         self._notify()
 
-    def _check_leader(self, node: int, asked: Asked, had_records: bool) -> None:
+    def _check_leader(self, node: int, asked: FetchOffsets, had_records: bool) -> None:
         """Refresh the metadata from another node if this one has long returned no records.
 
         A leader that is cut off from its cluster looks idle, and may not know that it was replaced.
@@ -380,7 +380,7 @@ class Fetcher:
             for data in topic.partitions
         }
 
-    def _take(self, asked: Asked, results: Mapping[TopicPartition, PartitionData]) -> str:
+    def _take(self, asked: FetchOffsets, results: Mapping[TopicPartition, PartitionData]) -> str:
         """Pass each partition's result to the core. Returns a problem to log, or "" if none."""
         now, metadata = self._clock.monotonic_ms(), self._cluster.metadata
         problem = ""

@@ -55,7 +55,7 @@ async def list_offsets(
         try:
             missing = {name: at for name, at in wanted.items() if name not in found}
             for node, part in (await _by_leader(cluster, missing)).items():
-                await _ask(cluster, node, part, read_committed, found)
+                await _request_offsets(cluster, node, part, read_committed, found)
         except (KafkaError, ClientError):
             await cluster.refresh(sorted({name[0] for name in wanted}))
             raise
@@ -74,7 +74,7 @@ async def _by_leader(
     return by_node
 
 
-async def _ask(
+async def _request_offsets(
     cluster: Cluster,
     node: int,
     wanted: Mapping[TopicPartition, int],

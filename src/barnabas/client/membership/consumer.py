@@ -41,9 +41,8 @@ from collections.abc import Iterable
 from barnabas.client.errors import broker_error, error_code
 from barnabas.client.membership.classic import NO_PARTITIONS, Phase
 from barnabas.client.membership.events import (
-    Answered,
     Assign,
-    CommitAnswered,
+    CommitResponseReceived,
     CoordinatorFound,
     CoordinatorRefused,
     Describe,
@@ -57,6 +56,7 @@ from barnabas.client.membership.events import (
     Lose,
     Partitions,
     Released,
+    ResponseReceived,
     Revoke,
     Send,
     Subscribed,
@@ -160,7 +160,7 @@ class ConsumerMember:
                 self._due_ms = now
             case CoordinatorRefused(error):
                 self._fail(error)
-            case Answered(token, response):
+            case ResponseReceived(token, response):
                 if token == self._heartbeat:
                     self._heartbeat = 0
                     self._due_ms = now + self._interval_ms
@@ -171,7 +171,7 @@ class ConsumerMember:
                     self._heartbeat = 0
                     self._resend_all_fields()
                     self._lose_coordinator(now)
-            case CommitAnswered(code, _):
+            case CommitResponseReceived(code, _):
                 if code in COORDINATOR_MOVED:
                     self._lose_coordinator(now)
             case Topics(_, ids):

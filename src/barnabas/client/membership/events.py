@@ -5,7 +5,7 @@ reply to each of these effects with exactly one event:
 
 | effect            | reply                                              |
 |-------------------|----------------------------------------------------|
-| `Send`            | `Answered` or `Failed`, with the same token        |
+| `Send`            | `ResponseReceived` or `Failed`, with the same token        |
 | `FindCoordinator` | `CoordinatorFound` or `CoordinatorRefused`         |
 | `Describe`        | `Topics`                                           |
 | `Revoke`          | `Released`                                         |
@@ -49,7 +49,7 @@ class CoordinatorRefused:
 
 
 @dataclass(frozen=True, slots=True)
-class Answered:
+class ResponseReceived:
     """The response to the `Send` with this token."""
 
     token: int
@@ -64,7 +64,7 @@ class Failed:
 
 
 @dataclass(frozen=True, slots=True)
-class CommitAnswered:
+class CommitResponseReceived:
     """The coordinator's response to a commit that was sent in `generation`."""
 
     code: ErrorCode
@@ -123,9 +123,9 @@ Event: TypeAlias = (
     Subscribed
     | CoordinatorFound
     | CoordinatorRefused
-    | Answered
+    | ResponseReceived
     | Failed
-    | CommitAnswered
+    | CommitResponseReceived
     | Topics
     | Released
     | Tick

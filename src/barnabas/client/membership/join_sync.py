@@ -46,8 +46,7 @@ from enum import Enum
 
 from barnabas.client.errors import broker_error, error_code
 from barnabas.client.membership.events import (
-    Answered,
-    CommitAnswered,
+    CommitResponseReceived,
     CoordinatorFound,
     CoordinatorRefused,
     Effect,
@@ -58,6 +57,7 @@ from barnabas.client.membership.events import (
     GroupConfig,
     Leave,
     Rejoin,
+    ResponseReceived,
     Send,
 )
 from barnabas.client.membership.protocol import NO_GENERATION
@@ -203,11 +203,11 @@ class JoinSyncMember(ABC):
                 self._heartbeat_ms = now
             case CoordinatorRefused(error):
                 self._fail(error)
-            case Answered(token, response):
+            case ResponseReceived(token, response):
                 self._answered(token, response, now)
             case Failed(token):
                 self._unanswered(token, now)
-            case CommitAnswered(code, generation):
+            case CommitResponseReceived(code, generation):
                 self._commit(code, generation, now)
             case Rejoin(reason):
                 self._request_rejoin(reason)

@@ -35,7 +35,7 @@ async def dead_letter_topics(cluster: Cluster, warn: Callable[[str], None]) -> l
             return True
         try:
             async with slots, within(cluster.ports.clock, _PROBE_TIMEOUT_MS):
-                return await _begins_with_a_letter(cluster, name)
+                return await _begins_with_dead_letter(cluster, name)
         except (KafkaError, ClientError, TimeoutError) as error:
             if getattr(error, "code", None) != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 warn(f"{name} was not checked: {str(error) or 'no answer in time'}")
@@ -45,7 +45,7 @@ async def dead_letter_topics(cluster: Cluster, warn: Callable[[str], None]) -> l
     return [name for name, is_one in zip(names, found, strict=True) if is_one]
 
 
-async def _begins_with_a_letter(cluster: Cluster, topic: str) -> bool:
+async def _begins_with_dead_letter(cluster: Cluster, topic: str) -> bool:
     partitions = (await cluster.topic(topic)).partitions
     led = [number for number, each in partitions.items() if each.leader >= 0]
     names = [(topic, number) for number in sorted(led or partitions)]

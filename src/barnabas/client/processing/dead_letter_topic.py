@@ -26,7 +26,7 @@ from barnabas.wire.share_tags import REDRIVE_GROUP_PREFIX
 
 NAMES = re.compile(r"(?i).*[._-](dlq|dlt|dead[._-]?letters?)|(dlq|dead[._-]?letters?)([._-].*)?")
 """Matches the usual names of dead letter topics."""
-_OUTSIDE = ("", -1)
+_NO_MEMBER = ("", -1)
 FIELDS = (
     "topic", "partition", "offset", "group", "attempts", "exception", "message", "redrives",
 )  # fmt: skip
@@ -59,7 +59,7 @@ class DeadLetter(NamedTuple):
 Filter = Callable[[DeadLetter], bool]
 
 
-class Sent:
+class RedrivenOffsets:
     """The records of a dead letter topic that were sent back.
 
     `known` has each partition's committed offset, with the later offsets that were sent back.
@@ -105,7 +105,7 @@ class DeadLetterTopic:
         self._coordinator = Coordinator(cluster, REDRIVE_GROUP_PREFIX + topic)
         self._starts: dict[TopicPartition, int] = {}
         self._ends: dict[TopicPartition, int] = {}
-        self.sent = Sent({}, {})
+        self.sent = RedrivenOffsets({}, {})
 
     async def open(self, without: Container[int] = ()) -> DeadLetterTopic:
         """Look up the topic's start and end offsets, and which records were sent back.
@@ -119,11 +119,11 @@ class DeadLetterTopic:
         for at, into in ((EARLIEST, self._starts), (LATEST, self._ends)):
             found = await list_offsets(self._cluster, dict.fromkeys(names, at), read_committed=True)
             into.update({name: each.offset for name, each in found.items()})
-        committed = await self._coordinator.fetch(names, _OUTSIDE)
+        committed = await self._coordinator.fetch(names, _NO_MEMBER)
         known = {
             name[1]: (at.offset, decode(at.offset, at.metadata)) for name, at in committed.items()
         }
-        self.sent = Sent(known, {name[1]: start for name, start in self._starts.items()})
+        self.sent = RedrivenOffsets(known, {name[1]: start for name, start in self._starts.items()})
         return self
 
     @property
@@ -163,7 +163,7 @@ class DeadLetterTopic:
         offsets = self.sent.to_commit(self.topic)
 
         async def attempt() -> None:
-            codes = await self._coordinator.commit(offsets, _OUTSIDE, None)
+            codes = await self._coordinator.commit(offsets, _NO_MEMBER, None)
             for name, code in codes.items():
                 if code != ErrorCode.NONE:
                     raise broker_error(code, f"{name[0]}-{name[1]}", "Read")

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterator
 from typing import NamedTuple
 
 from barnabas.client.consumer.engine import Delivery, Engine
-from barnabas.client.consumer.records import Batch, Event, nothing
+from barnabas.client.consumer.records import Batch, Event, empty_batch
 from barnabas.client.consumer.subscription_state import AssignedPartition
 from barnabas.client.consumer.unpacking import decoded
 from barnabas.wire.partitions import TopicPartition
@@ -110,7 +110,7 @@ class PartitionQueues:
             if assigned.token is not token:
                 self._drop(name, queue)
                 continue
-            batch = decoded(fetched, self._limit) if fetched.visible else nothing(*name)
+            batch = decoded(fetched, self._limit) if fetched.visible else empty_batch(*name)
             assigned.leader_epoch = fetched.header.leader_epoch
             self._drop(name, queue)
             return _Open(assigned, token, batch, fetched.header.next_offset)

@@ -14,7 +14,7 @@ from barnabas.client.processing.dead_letters import has_record, redriven_headers
 from barnabas.client.producer.sender import Sender
 from barnabas.wire.errors import KafkaError
 
-ROUND = 500
+RECORDS_PER_COMMIT = 500
 """Progress is committed after this many records, which is the most that a crash repeats."""
 _MAX_RECORD_BYTES = 100 * 1024 * 1024
 Editor = Callable[[bytes | None], bytes | None]
@@ -103,7 +103,11 @@ async def redrive(
         async with Sender(cluster, config) as sender:
             clock = cluster.ports.clock
             began = clock.monotonic_ms()
-            size = ROUND if plan.rate is None else max(1, min(ROUND, int(plan.rate)))
+            size = (
+                RECORDS_PER_COMMIT
+                if plan.rate is None
+                else max(1, min(RECORDS_PER_COMMIT, int(plan.rate)))
+            )
             if plan.editor is not None:
                 size = 1  # send each edited record before the next is edited
             for first in range(0, len(moves), size):

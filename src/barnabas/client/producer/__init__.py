@@ -2,15 +2,15 @@
 
 A record passes through these modules, in this order:
 
-| api, blocking    the asyncio and the blocking `Producer`. The blocking one passes its records
-|                  to a thread (`blocking_engine`), and runs callbacks in another (`callbacks`).
-| encoding         applies the serializers. `validation`, `rows` and `columns` check arguments.
-| sender           drives the core on the event loop, with timers, connections and metadata
-| accumulator      appends the record to a batch (`batches`), in the partition that
-|                  `partitioner` chooses
-| core             decides which batches to send, numbers them, and retries or fails them
-| requests, calls  send the Produce requests, and report the responses to the core
-| deliveries       the results that the application awaits
+  api, blocking    the asyncio and the blocking `Producer`. The blocking one passes its records
+                   to a thread (`blocking_engine`), and runs callbacks in another (`callbacks`).
+  encoding         applies the serializers. `validation`, `rows` and `columns` check arguments.
+  sender           drives the core on the event loop, with timers, connections and metadata
+  accumulator      appends the record to a batch (`batches`), in the partition that
+                   `partitioner` chooses
+  core             decides which batches to send, numbers them, and retries or fails them
+  requests, calls  send the Produce requests, and report the responses to the core
+  deliveries       the results that the application awaits
 
 Transactions are divided in the same way. `transaction_core` is the state machine, and
 `transactions` sends the requests to the coordinator.

@@ -7,10 +7,10 @@ batch accepts any record, so a record that is larger than `batch.size` gets a ba
 
 A batch is open (`BatchState.OPEN`) until one of these events makes it `READY`:
 
-| event                                         method
-| the next record does not fit                  `close`
-| `linger.ms` has passed, or memory is full     `shut`, called by the core
-| the producer is flushed                       `close_all`
+  event                                         method
+  the next record does not fit                  `close`
+  `linger.ms` has passed, or memory is full     `shut`, called by the core
+  the producer is flushed                       `close_all`
 
 Invariants:
 
@@ -53,7 +53,7 @@ NEVER: Final = 1 << 62
 """A time in milliseconds that is never reached. It means that no timer is set."""
 
 
-class _Place:
+class _ScratchReceipt:
     """A `Receipt` for callers that pass none. It receives the record's batch and index."""
 
     index: int
@@ -173,7 +173,7 @@ class Accumulator:
 
         Raises `RecordTooLarge`, and `ValueError` for an unknown partition.
         """
-        place: Receipt = _Place() if receipt is None else receipt
+        place: Receipt = _ScratchReceipt() if receipt is None else receipt
         while not self.open.add(place, topic, partition, key, value, timestamp, headers, own_time):
             self._roll_batch(topic, partition, key, record_size(key, value, headers), now)
         batch: ProducerBatch = place.batch

@@ -10,7 +10,7 @@ from barnabas.client.errors import RecordTooLarge
 from barnabas.client.producer.accumulator import Accumulator
 from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.deliveries import Delivery
-from barnabas.records.kernels.sending import OWN_TIME, record_size
+from barnabas.records.kernels.sending import CALLER_TIMESTAMP_BYTES, record_size
 from barnabas.records.record import Headers
 
 
@@ -110,4 +110,4 @@ class AwaitingMetadata:
 
 
 def _size(record: PendingRecord) -> int:
-    return record_size(record.key, record.value, record.headers) + OWN_TIME
+    return record_size(record.key, record.value, record.headers) + CALLER_TIMESTAMP_BYTES

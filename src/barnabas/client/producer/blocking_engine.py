@@ -43,11 +43,11 @@ from barnabas.records.kernels.sending import Inbox
 from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 
-_TURN: Final = 500
+_ITEMS_PER_YIELD: Final = 500
 """How many queue items are handled before the event loop gets control back."""
-_RUN: Final = 16 if COMPILED else 1
-"""How many records count as one item of `_TURN` if they go straight into open batches."""
-_NAP_MS: Final = 1
+_RECORDS_PER_ITEM: Final = 16 if COMPILED else 1
+"""How many records count as one item of `_ITEMS_PER_YIELD` if they go straight into open batches."""
+_POLL_MS: Final = 1
 """The interval at which the queue is polled while records arrive quickly.
 
 Callers don't have to wake the engine's thread during that time.
@@ -395,13 +395,13 @@ class Engine:
     async def _feed(self) -> None:
         """Pass queued items to the sender, in order, waiting for buffer memory when necessary."""
         clock, last_ms = self._ports.clock, 0
-        may_nap = self._settings.producer.linger_ms > _NAP_MS
+        may_nap = self._settings.producer.linger_ms > _POLL_MS
         while True:
             records = await self._empty_queue()
             self.inbox.settle()
             now = clock.monotonic_ms()
-            if may_nap and records and now - last_ms <= 2 * _NAP_MS:
-                timer = clock.call_later(_NAP_MS, self._on_change.set)
+            if may_nap and records and now - last_ms <= 2 * _POLL_MS:
+                timer = clock.call_later(_POLL_MS, self._on_change.set)
                 try:
                     await self._on_change.wait()
                 finally:
@@ -422,8 +422,8 @@ class Engine:
         queue, count, record = self._queue, 0, False
         while queue:
             record = type(queue[0]) is tuple
-            if record and (moved := self._move_run((_TURN - count) * _RUN)):
-                count += -(-moved // _RUN)
+            if record and (moved := self._move_run((_ITEMS_PER_YIELD - count) * _RECORDS_PER_ITEM)):
+                count += -(-moved // _RECORDS_PER_ITEM)
             else:
                 item = queue.popleft()
                 try:
@@ -434,7 +434,7 @@ class Engine:
                 except Exception as error:
                     self._fail(item, error)
                 count += 1
-            if count >= _TURN:
+            if count >= _ITEMS_PER_YIELD:
                 count = 0
                 await self._ports.clock.sleep(0)
         return record

@@ -68,7 +68,7 @@ def identity_in(response: InitProducerIdResponse) -> Identity:
     return Identity(response.producer_id, response.producer_epoch)
 
 
-async def ask_identity(cluster: Cluster, timeout_ms: int) -> Identity:
+async def request_producer_id(cluster: Cluster, timeout_ms: int) -> Identity:
     """Request a producer id for a producer without transactions, retrying for `timeout_ms`.
 
     Raises `KafkaError` or `ClientError`.

@@ -23,8 +23,8 @@ from barnabas.client.producer.rows import (
 )
 from barnabas.client.producer.validation import HeaderColumn, header_column
 from barnabas.records.kernels.sending import (
+    CALLER_TIMESTAMP_BYTES,
     OVERHEAD_OF_LONG,
-    OWN_TIME,
     RowLists,
     headers_size,
     longest_between,
@@ -69,7 +69,9 @@ class ColumnRows:
         self._headers = None if tails is None else tails.whole()
         columns = [self._values] if self._keys is None else [self._values, self._keys]
         self._nbytes = sum(each.nbytes for each in columns)
-        bound = OVERHEAD_OF_LONG + OWN_TIME + sum(each.longest or 0 for each in columns)
+        bound = (
+            OVERHEAD_OF_LONG + CALLER_TIMESTAMP_BYTES + sum(each.longest or 0 for each in columns)
+        )
         if tails is not None:
             bound += max(map(headers_size, tails.different), default=0)
         if bound > max_request_size or any(each.longest is None for each in columns):

@@ -10,7 +10,7 @@ from barnabas.client.config import ProducerConfig
 from barnabas.client.producer.batches import BatchState, ProducerBatch
 from barnabas.ports import Clock, Executor
 
-PACKED_BYTES: Final = 32 * 1024
+MIN_THREADED_BYTES: Final = 32 * 1024
 """The smallest batch that is compressed in a thread.
 
 Compressing a smaller batch is faster than passing it to a thread.
@@ -40,7 +40,7 @@ class BackgroundCompression:
         codec, level = self._config.compression, self._config.compression_level
         for batch in closed:
             if (
-                batch.size >= PACKED_BYTES
+                batch.size >= MIN_THREADED_BYTES
                 and batch.state is BatchState.READY
                 and batch.data is None
             ):

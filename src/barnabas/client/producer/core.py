@@ -3,15 +3,15 @@
 It uses no socket and no clock. The rules follow KIP-98, KIP-480 and Kafka's own producer. A batch
 (`ProducerBatch.state`) moves as follows:
 
-| from       event                                             to
-| OPEN       it is full, has lingered, or is flushed           READY
-| READY      `drain` sends it, with the next sequence number   IN_FLIGHT
-| IN_FLIGHT  the broker acknowledges it                        DONE
-| IN_FLIGHT  a retriable error, a sequence error, no response  WAITING
-| IN_FLIGHT  any other error, or no retries or time are left   DONE, failed
-| IN_FLIGHT  it is too large, and has several records          CUT; its parts are WAITING
-| WAITING    its backoff is over, and `drain` sends it again   IN_FLIGHT
-| WAITING    the sequences restart, and it is in no log        READY
+  from       event                                             to
+  OPEN       it is full, has lingered, or is flushed           READY
+  READY      `drain` sends it, with the next sequence number   IN_FLIGHT
+  IN_FLIGHT  the broker acknowledges it                        DONE
+  IN_FLIGHT  a retriable error, a sequence error, no response  WAITING
+  IN_FLIGHT  any other error, or no retries or time are left   DONE, failed
+  IN_FLIGHT  it is too large, and has several records          CUT; its parts are WAITING
+  WAITING    its backoff is over, and `drain` sends it again   IN_FLIGHT
+  WAITING    the sequences restart, and it is in no log        READY
 
 A batch that is not in flight also fails when `delivery.timeout.ms` has passed.
 

@@ -21,7 +21,7 @@ from barnabas.records.kernels.hashing import fnv1a, murmur2
 
 MAX_REMEMBERED_KEYS: Final = 65_536
 _POSITIVE: Final = 0x7FFFFFFF
-_LOOKS_PER_ROUND: Final = 16
+_LOAD_READS_PER_CYCLE: Final = 16
 """Limits how often the partitions' queue lengths are read.
 
 They are read about this many times in `count` moves of the sticky partition, where `count` is the
@@ -192,7 +192,7 @@ class Partitioner:
         if self._load is not None:
             self._looked -= 1
             if self._looked < 0:
-                self._looked = self.count // _LOOKS_PER_ROUND
+                self._looked = self.count // _LOAD_READS_PER_CYCLE
                 self._look(*self._load())
         if self._sums:
             at = bisect_right(self._sums, self._below(self._sums[-1]))

@@ -25,7 +25,7 @@ from barnabas.client.metadata import TopicState
 from barnabas.client.producer.accumulator import NEVER
 from barnabas.client.producer.awaiting_metadata import AwaitingMetadata, PendingRecord
 from barnabas.client.producer.batches import ProducerBatch
-from barnabas.client.producer.calls import ask_identity
+from barnabas.client.producer.calls import request_producer_id
 from barnabas.client.producer.columns import ColumnRows
 from barnabas.client.producer.compression import BackgroundCompression
 from barnabas.client.producer.core import ProducerCore
@@ -506,7 +506,7 @@ class Sender:
     async def _fetch_identity(self) -> None:
         limit = self._config.delivery_timeout_ms
         try:
-            self._core.identified(*await ask_identity(self._cluster, limit))
+            self._core.identified(*await request_producer_id(self._cluster, limit))
         except (ClientError, KafkaError) as error:
             if isinstance(error, KafkaError) and not error.code.retriable:
                 raise

@@ -3,15 +3,15 @@
 It decides which calls are allowed and which batches may be sent. It does no I/O: `transactions.py`
 sends the requests. `TransactionCore.state` moves as follows:
 
-| from           event                                              to
-| NEW            `ready`: the producer has its id                   READY
-| READY          `begin`                                            OPEN
-| OPEN           `commit` or `abort`                                ENDING
-| OPEN           `failed`: a record or a request failed             FAILED
-| ENDING         `ready`: the commit or abort is complete           READY
-| ENDING         `failed` during a commit, or `interrupted`         FAILED
-| FAILED         `abort`, or `commit` again if `commit_timed_out`   ENDING
-| any            `failed` with a fatal error, such as fencing       DEAD
+  from           event                                              to
+  NEW            `ready`: the producer has its id                   READY
+  READY          `begin`                                            OPEN
+  OPEN           `commit` or `abort`                                ENDING
+  OPEN           `failed`: a record or a request failed             FAILED
+  ENDING         `ready`: the commit or abort is complete           READY
+  ENDING         `failed` during a commit, or `interrupted`         FAILED
+  FAILED         `abort`, or `commit` again if `commit_timed_out`   ENDING
+  any            `failed` with a fatal error, such as fencing       DEAD
 
 Invariants:
 

@@ -3,18 +3,18 @@
 `BUILT_IN` maps each connector's class names to its module. Each connector's main module explains
 how it keeps its position, and whether records can be lost or repeated.
 
-| file.py              Kafka's file source and sink; the simplest example to start with
-| tail*.py             the log tailer, which follows files through rotations
-| folder*.py           the source for CSV, JSON Lines and Parquet files in a folder
-| syslog*.py           the syslog source
-| mirror*.py           MirrorMaker 2
-| programs.py          runs the programs of singer.py and airbyte.py
-| object_*.py          the sinks for S3 and other stores, with stores.py and partitioners.py
-| warehouse.py         the base of the DuckDB, Iceberg and dlt sinks
-| opensearch/          the sink for OpenSearch and Elasticsearch
-| sql/                 the JDBC source and sink
-| exact/               converts values for the sinks that write tables, without silent changes
-| postgres/, mysql/    change capture, with their shared code in capture/
+  file.py              Kafka's file source and sink; the simplest example to start with
+  tail*.py             the log tailer, which follows files through rotations
+  folder*.py           the source for CSV, JSON Lines and Parquet files in a folder
+  syslog*.py           the syslog source
+  mirror*.py           MirrorMaker 2
+  programs.py          runs the programs of singer.py and airbyte.py
+  object_*.py          the sinks for S3 and other stores, with stores.py and partitioners.py
+  warehouse.py         the base of the DuckDB, Iceberg and dlt sinks
+  opensearch/          the sink for OpenSearch and Elasticsearch
+  sql/                 the JDBC source and sink
+  exact/               converts values for the sinks that write tables, without silent changes
+  postgres/, mysql/    change capture, with their shared code in capture/
 
 Several connectors have two forms of output, chosen by `output.form`. The "Java form" matches what
 the Java connector writes, and "Barnabas's form" is the native one.

@@ -25,7 +25,7 @@ from barnabas.connect.connectors.exact.tables import (
 from barnabas.connect.connectors.exact.types import Type
 from barnabas.connect.connectors.warehouse import (
     MissingRow,
-    Net,
+    NetChange,
     Transactions,
     columns_of,
     keys_of,
@@ -95,7 +95,7 @@ def _type(kind: Any) -> Type:
     return found.but(name=str(kind))
 
 
-def _spelled(kind: Type) -> str:
+def _sql_type(kind: Type) -> str:
     """Return the SQL type of a new column for values of `kind`."""
     if kind.kind == "integer":
         return next(name for name, bits in _BITS.items() if (kind.high or 0) < 2 ** (bits - 1))
@@ -105,10 +105,10 @@ def _spelled(kind: Type) -> str:
         return "TIMESTAMPTZ" if kind.zoned else "TIMESTAMP"
     names = {name.lower() for name, _ in kind.fields if name and "\0" not in name}
     if kind.fields and len(names) == len(kind.fields):
-        return f"STRUCT({', '.join(f'{quoted(n)} {_spelled(each)}' for n, each in kind.fields)})"
+        return f"STRUCT({', '.join(f'{quoted(n)} {_sql_type(each)}' for n, each in kind.fields)})"
     if kind.item is not None:
-        item = _spelled(kind.item)
-        return f"MAP({_spelled(kind.key)}, {item})" if kind.key else f"{item}[]"
+        item = _sql_type(kind.item)
+        return f"MAP({_sql_type(kind.key)}, {item})" if kind.key else f"{item}[]"
     return _CREATED.get(kind.kind, "VARCHAR")
 
 
@@ -228,7 +228,7 @@ class DuckDbTables(Transactions):
     def stored(self, kind: Type, *, key: bool) -> Type:
         """Return the type of the column that would be created for values of `kind`."""
         del key
-        return _type(self._db.sqltype(_spelled(kind)))
+        return _type(self._db.sqltype(_sql_type(kind)))
 
     def java_type(self, schema: Schema | None, value: Any, *, key: bool) -> Type | None:
         """Return None: there is no Java sink for DuckDB whose types would have to be matched."""
@@ -324,7 +324,7 @@ class DuckDbTables(Transactions):
         query = "SELECT lower(referenced_table) FROM duckdb_constraints()"
         return {row[0] for row in self._db.execute(query).fetchall()}
 
-    def _in_place(self, name: str, table: Table, net: Net, same: str) -> Net:
+    def _in_place(self, name: str, table: Table, net: NetChange, same: str) -> NetChange:
         """Turn the upserts of existing rows into updates.
 
         An upsert normally deletes the row and inserts it again. DuckDB refuses that for a row that
@@ -344,7 +344,7 @@ class DuckDbTables(Transactions):
             ],
         )
 
-    def _apply(self, name: str, net: Net) -> None:
+    def _apply(self, name: str, net: NetChange) -> None:
         table, target = self.describe(name), quoted(name)
         assert table is not None
         same = " AND ".join(

@@ -2,14 +2,14 @@
 
 Each file is one source partition. Its offset has these fields:
 
-| rows               how many rows have been read, including bad ones
-| sent               how many of them were passed to the worker as records
-| refused            how many were bad records, here or later in the worker
-| size, digest       the length and hash of the content that was read
-| modified, changed  the file's mtime and ctime, which show cheaply that it is unchanged
-| done               the file was read to its end, and looked finished
-| growing            the file was read to its last line end, and may still be written to
-| failed             the file was unreadable or had only bad rows; holds a digest of the config
+  rows               how many rows have been read, including bad ones
+  sent               how many of them were passed to the worker as records
+  refused            how many were bad records, here or later in the worker
+  size, digest       the length and hash of the content that was read
+  modified, changed  the file's mtime and ctime, which show cheaply that it is unchanged
+  done               the file was read to its end, and looked finished
+  growing            the file was read to its last line end, and may still be written to
+  failed             the file was unreadable or had only bad rows; holds a digest of the config
 
 When a file changes, the digest decides what happens. If the old content is still at the start of
 the file, reading continues after `rows`. Otherwise the file was replaced, and is read from its

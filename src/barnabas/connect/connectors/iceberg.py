@@ -29,7 +29,7 @@ from barnabas.connect.connectors.exact.adjustments import ADJUSTMENTS
 from barnabas.connect.connectors.exact.rows import RowRules
 from barnabas.connect.connectors.exact.tables import Evolution, Loader
 from barnabas.connect.connectors.iceberg_layout import Layout, id_columns, partitions_of
-from barnabas.connect.connectors.sql.failures import is_passing
+from barnabas.connect.connectors.sql.failures import is_transient
 from barnabas.connect.connectors.sql.parameters import attempts
 from barnabas.connect.connectors.sql.urls import DatabaseUrl, parse_url
 from barnabas.connect.connectors.stores import check_provider, local_path
@@ -70,15 +70,15 @@ _SECRETS: Final = (
     "client.secret-access-key",
     "client.credentials-provider.secret-access-key",
 )
-_PASSING: Final = {
+_TRANSIENT_ERRORS: Final = {
     *("CommitFailedException", "CommitStateUnknownException", "ServiceUnavailableError"),
     *("ServerError", "ConnectionError", "Timeout", "ValidationException"),
     "TableAlreadyExistsError",
 }
 
 
-_LASTING: Final = ("does not exist", "CERTIFICATE_VERIFY_FAILED")
-"""Phrases that mark an error as permanent, even if its class is in `_PASSING`."""
+_PERMANENT_PHRASES: Final = ("does not exist", "CERTIFICATE_VERIFY_FAILED")
+"""Phrases that mark an error as permanent, even if its class is in `_TRANSIENT_ERRORS`."""
 _JAVA_CLASSES: Final = {
     "catalog-impl": {
         "RESTCatalog": "rest",
@@ -201,7 +201,7 @@ def _catalog(config: Config, context: Context) -> Any:
         raise ConfigError(PREFIX + "uri", str(error)) from None
 
 
-def _is_javas(config: Config) -> bool:
+def _has_java_class_name(config: Config) -> bool:
     """Return whether `connector.class` is a name of the Java sink.
 
     The Java sink neither creates nor alters tables by default, so under its names this one doesn't
@@ -344,7 +344,8 @@ class IcebergSink(WarehouseSink):
 
     def __init__(self, config: Config, context: SinkContext) -> None:
         create, add = (
-            not _is_javas(config) if config[n] is None else config[n] for n in (_CREATE, _EVOLVE)
+            not _has_java_class_name(config) if config[n] is None else config[n]
+            for n in (_CREATE, _EVOLVE)
         )
         changed = {} if config[_INTERVAL] is None else {"linger.ms": config[_INTERVAL]}
         if config.java_form:
@@ -420,10 +421,10 @@ class IcebergSink(WarehouseSink):
         """
         names = {kind.__name__ for kind in type(error).__mro__}
         if "DBAPIError" in names:  # an error of a catalog in an SQL database
-            return is_passing(error)
-        if any(words in str(error) for words in _LASTING):
+            return is_transient(error)
+        if any(words in str(error) for words in _PERMANENT_PHRASES):
             return False
-        return bool(names & _PASSING) or super().is_transient(error)
+        return bool(names & _TRANSIENT_ERRORS) or super().is_transient(error)
 
     def start(self) -> None:
         """Open the catalog."""

@@ -27,7 +27,7 @@ from barnabas.connect.connectors.exact.values import MISFITS, converted
 from barnabas.connect.connectors.iceberg_layout import Layout, java_type_of
 from barnabas.connect.connectors.warehouse import (
     MissingRow,
-    Net,
+    NetChange,
     Transactions,
     columns_of,
     keys_of,
@@ -350,7 +350,7 @@ class IcebergTable(Transactions):
         arrays = [to_array(columns.get(f.name, absent), table.by_name[f.name].type) for f in fields]
         return pa.table(arrays, [each.name for each in fields]).cast(pa.schema(fields))
 
-    def _remove(self, transaction: Any, net: Net) -> list[Any]:
+    def _remove(self, transaction: Any, net: NetChange) -> list[Any]:
         """Remove the rows that `net` deletes, replaces or patches.
 
         Returns the patched rows with their new values, for the caller to append. Raises

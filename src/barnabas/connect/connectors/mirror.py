@@ -7,12 +7,12 @@ among the tasks. Task 0 also copies configs and ACLs at intervals.
 Position. The task uses no consumer group. Each partition's position is a Connect offset with these
 fields:
 
-| offset        the source offset of the last copied record, as in Java's MirrorMaker
-| cluster_id    the id of the source cluster
-| topic_id      the id of the source's topic
-| copy_id       the id of the copy
-| timestamp_ms  the timestamp of the last copied record
-| timestamp_of  the offset of that record; it differs from `offset` after a user's edit
+  offset        the source offset of the last copied record, as in Java's MirrorMaker
+  cluster_id    the id of the source cluster
+  topic_id      the id of the source's topic
+  copy_id       the id of the copy
+  timestamp_ms  the timestamp of the last copied record
+  timestamp_of  the offset of that record; it differs from `offset` after a user's edit
 
 Records are copied at least once, or exactly once if the worker stores offsets in transactions.
 

@@ -89,7 +89,7 @@ class Entry(NamedTuple):
     is_null: bool
 
 
-class Made(NamedTuple):
+class EncodedObjects(NamedTuple):
     """The encoded objects for one group of records: its first entry, and the contents by suffix."""
 
     first: Entry
@@ -127,14 +127,14 @@ class Encoder:
         self._types: dict[str, dict[str, Any]] = {}
         """The column types that this task has written, by the store key where they are saved."""
 
-    def objects(self, entries: list[Entry]) -> list[Made]:
+    def objects(self, entries: list[Entry]) -> list[EncodedObjects]:
         """Encode the entries in every format. A record that one format refuses is left out of all."""
         by_topic: dict[str, list[Entry]] = {}
         for entry in entries:
             by_topic.setdefault(entry.record.topic, []).append(entry)
         return [each for topic, some in by_topic.items() for each in self._objects(topic, some)]
 
-    def _objects(self, topic: str, entries: list[Entry]) -> list[Made]:
+    def _objects(self, topic: str, entries: list[Entry]) -> list[EncodedObjects]:
         tables: list[tuple[Parquet, Any, dict[int, int]]] = []
         for kind in self.tables:
             if entries:
@@ -154,7 +154,7 @@ class Encoder:
 
                 part = table if len(some) == len(rows) else table.take([rows[id(e)] for e in some])
                 contents[kind.suffix] = parquet_bytes(part, kind.codec, java=self._config.java_form)
-            made.append(Made(some[0], contents))
+            made.append(EncodedObjects(some[0], contents))
         return made
 
     def _table(self, kind: Parquet, topic: str, entries: list[Entry]) -> tuple[Any, list[Entry]]:

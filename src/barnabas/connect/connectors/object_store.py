@@ -34,11 +34,11 @@ from barnabas.connect.connectors import object_settings, partitioners
 from barnabas.connect.connectors.csv_types import time_zone
 from barnabas.connect.connectors.exact.adjustments import ADJUSTMENTS, Adjustments
 from barnabas.connect.connectors.object_formats import (
+    EncodedObjects,
     Encoder,
     Entry,
     Format,
     Lines,
-    Made,
     Parquet,
     header_list,
     json_line,
@@ -168,7 +168,7 @@ class ObjectStoreSink(Sink):
     ) -> bool:
         """Remove the offsets from the manifests, so that the consumer group's offsets apply."""
         config = cls.common(config)
-        store = _reached(config, context)
+        store = _connected_store(config, context)
         for name, _ in offsets:
             manifest, data = recover(store, key := _manifest_key(config, context, name))
             if data is not None:
@@ -193,7 +193,7 @@ class ObjectStoreSink(Sink):
         """
         del offsets
         try:
-            store = _reached(config := cls.common(config), context)
+            store = _connected_store(config := cls.common(config), context)
             for key in store.keys(_state_folder(config, context)):
                 if key.endswith(".offset"):
                     return Manifest.parse(key, store.read(key)).form
@@ -206,7 +206,10 @@ class ObjectStoreSink(Sink):
     def start(self) -> None:
         """Check that the store exists and is writable, and set up the encoders."""
         self._common = config = self.common(self.config)
-        self._store, state = _reached(config, self.context), _state_folder(config, self.context)
+        self._store, state = (
+            _connected_store(config, self.context),
+            _state_folder(config, self.context),
+        )
         self._store.check(f"{state}/check-{self.context.task_id}")
         self.adjustments = Adjustments(config[ADJUSTMENTS.name], self.context.log)
         self.json_value: Callable[[Schema | None, Any], Any] = lambda _schema, value: value
@@ -498,7 +501,7 @@ class ObjectStoreSink(Sink):
         del self._buffers[name]
         self.context.request_commit()
 
-    def _named(self, made: list[Made], generation: int) -> dict[str, bytes]:
+    def _named(self, made: list[EncodedObjects], generation: int) -> dict[str, bytes]:
         """Choose the objects' names, and return the contents to write by name.
 
         If a name is taken by different content, a number is added to it. An object that already
@@ -564,7 +567,7 @@ _JSON: Final[dict[str, Callable[[Record], bytes]]] = {
 }
 
 
-def _reached(config: Config, context: Context) -> Store:
+def _connected_store(config: Config, context: Context) -> Store:
     return open_store(config, context).reach(f"{_state_folder(config, context)}/check")
 
 

@@ -4,10 +4,10 @@ A "log" is a path that the globs match, such as `app.log`. It consists of the li
 and its rotated files. Each of these files has a "cursor", which is the position up to which it has
 been sent. The work is divided among four modules:
 
-| tail_files.py     lists the files, and assigns each rotated file to a log by its name
-| tail_cursor.py    a cursor, and how it recognises its file's content
-| tail_rotation.py  a "scan", which matches cursors to files after rotations
-| tail.py           reads from the cursors, and splits the bytes into records
+  tail_files.py     lists the files, and assigns each rotated file to a log by its name
+  tail_cursor.py    a cursor, and how it recognises its file's content
+  tail_rotation.py  a "scan", which matches cursors to files after rotations
+  tail.py           reads from the cursors, and splits the bytes into records
 
 A poll first scans, if `scan.interval.ms` has passed or an open file has lost its content. It then
 reads each log's files from the oldest to the live one. A cursor advances only over bytes that were
@@ -16,10 +16,10 @@ turned into records. An incomplete line is kept in memory, and is read again aft
 Every batch carries its log's offset, which holds all of that log's cursors. A rotation is therefore
 stored in one step, together with the records before it. There are three kinds of source partition:
 
-| {"log": PATH}              the cursors of one log
-| {"device": D, "inode": I}  a position in one file, as a user sets it; merged into its log's
-|                            offset at the next start, and then marked as imported
-| {"started": true}          the globs for which `start.position` has been applied
+  {"log": PATH}              the cursors of one log
+  {"device": D, "inode": I}  a position in one file, as a user sets it; merged into its log's
+                             offset at the next start, and then marked as imported
+  {"started": true}          the globs for which `start.position` has been applied
 
 A program may go on writing to a file after its rotation. A rotated file therefore stays open until
 it has been quiet for `rotate.wait.ms`.

@@ -60,7 +60,7 @@ def path_text(path: str) -> str:
     return os.fsencode(path).decode(errors="backslashreplace")
 
 
-def look_at(path: str, log: str, *, live: bool = False, matched: bool = False) -> Found | None:
+def stat_file(path: str, log: str, *, live: bool = False, matched: bool = False) -> Found | None:
     """Describe the file at `path`, or return None if there is no regular file."""
     try:
         status = os.stat(path)
@@ -159,7 +159,7 @@ class Finder:
         folder = os.path.dirname(file.path)
         for name, inode in self._listing(folder).items():
             if inode == file.id[1]:
-                return look_at(os.path.join(folder, name), file.log)
+                return stat_file(os.path.join(folder, name), file.log)
         return None
 
     def _listing(self, folder: str) -> dict[str, int]:
@@ -179,11 +179,11 @@ class Finder:
         }
         rotated = dict(self._rotated([*known, *matched.items()]))
         files = [
-            look_at(target, path, live=True, matched=True)
+            stat_file(target, path, live=True, matched=True)
             for path, target in matched.items()
             if path not in rotated
         ]
-        files += [look_at(path, log, matched=path in matched) for path, log in rotated.items()]
+        files += [stat_file(path, log, matched=path in matched) for path, log in rotated.items()]
         found: dict[FileId, Found] = {}
         for file in filter(None, files):
             found.setdefault(file.id, file)

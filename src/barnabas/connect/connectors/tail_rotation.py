@@ -19,13 +19,13 @@ A scan lists the files, and then takes these steps:
 
 The usual kinds of rotation have these effects:
 
-| rename         The cursor follows the inode. The new live file gets a new cursor.
-| copy           The new file repeats the start of the live file, which is its "origin".
-|                Its cursor is marked `copy`, and the file is not read.
-| then truncate  The live file no longer fits. Its cursor moves to the copy and finishes
-|                it, and the live file gets a new cursor.
-| compress       The old inode is gone. The cursor moves to the compressed file.
-| delete         An open file is read to its end. Otherwise its unread lines are lost.
+  rename         The cursor follows the inode. The new live file gets a new cursor.
+  copy           The new file repeats the start of the live file, which is its "origin".
+                 Its cursor is marked `copy`, and the file is not read.
+  then truncate  The live file no longer fits. Its cursor moves to the copy and finishes
+                 it, and the live file gets a new cursor.
+  compress       The old inode is gone. The cursor moves to the compressed file.
+  delete         An open file is read to its end. Otherwise its unread lines are lost.
 
 A log is "settled" when a scan has completed all steps for it, and only a settled log is read. If
 files move during a scan, a step raises `Moved` and the log stays unsettled until another attempt

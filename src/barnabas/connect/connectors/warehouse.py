@@ -202,7 +202,7 @@ class MissingRow(DataError):
     """A patch refers to a row that does not exist."""
 
 
-class Net(NamedTuple):
+class NetChange(NamedTuple):
     """The net effect of consecutive changes to one table. Apply its fields in their order here."""
 
     truncate: bool
@@ -214,7 +214,7 @@ class Net(NamedTuple):
     """Updates that set only some columns of a stored row. The row must exist."""
 
 
-def net_changes(changes: Sequence[Change]) -> Iterator[Net]:
+def net_changes(changes: Sequence[Change]) -> Iterator[NetChange]:
     """Reduce a table's changes to their net effects, in order.
 
     An upsert replaces its row, so only the last change for each key counts. A patch is merged into
@@ -222,7 +222,7 @@ def net_changes(changes: Sequence[Change]) -> Iterator[Net]:
     """
     for (truncate, key), run in groupby(changes, _group):
         if truncate or not key:
-            yield Net(truncate, (), [], [] if truncate else list(run), [])
+            yield NetChange(truncate, (), [], [] if truncate else list(run), [])
             continue
         last: dict[object, Change] = {}
         lacking: set[object] = set()
@@ -241,7 +241,7 @@ def net_changes(changes: Sequence[Change]) -> Iterator[Net]:
         removed = [change for change in last.values() if change.action != "patch"]
         rows = [change for change in removed if change.action != "delete"]
         patches = [change for change in last.values() if change.action == "patch"]
-        yield Net(False, key, removed, rows, patches)
+        yield NetChange(False, key, removed, rows, patches)
 
 
 def _group(change: Change) -> tuple[bool, tuple[str, ...]]:
@@ -266,7 +266,7 @@ def columns_of(changes: Sequence[Change]) -> Mapping[str, Sequence[object]]:
     return {name: [row.get(name) for row in rows] for name in names}
 
 
-def keys_of(net: Net, changes: Sequence[Change]) -> Mapping[str, Sequence[object]]:
+def keys_of(net: NetChange, changes: Sequence[Change]) -> Mapping[str, Sequence[object]]:
     """Return the changes' key values column by column."""
     return {name: [change.values[at] for change in changes] for at, name in enumerate(net.key)}
 

@@ -196,14 +196,14 @@ class _Describer:
             if schema.default is not None or schema.optional:
                 default = _Defaults()(schema)(None)
                 field["default"] = (
-                    default * 1000 if default and _is_fine(schema, self._style) else default
+                    default * 1000 if default and _writes_micros(schema, self._style) else default
                 )
             fields.append(field)
         space, _, simple = name.rpartition(".")
         return {"type": "record", "name": simple, "namespace": space, "fields": fields}
 
 
-def _is_fine(schema: Schema, style: AvroStyle) -> bool:
+def _writes_micros(schema: Schema, style: AvroStyle) -> bool:
     """Whether `schema` is a time or timestamp that this style writes with microseconds."""
     return style.micros and schema.name in (TIME_NAME, TIMESTAMP_NAME)
 
@@ -223,7 +223,7 @@ def _properties(schema: Schema, style: AvroStyle) -> dict[str, Any]:
             precision = style.min_precision
             made["connect.parameters"] = {**schema.parameters, _PRECISION: str(precision)}
         made |= {"logicalType": "decimal", "scale": scale, "precision": precision}
-    if _is_fine(schema, style):
+    if _writes_micros(schema, style):
         return {"type": "long", "logicalType": made["logicalType"].replace("millis", "micros")}
     if style.java and schema.default is not None:
         made["connect.default"] = _Defaults()(schema)(None)
@@ -299,7 +299,7 @@ class _Interpreter:
         return Schema.struct(fields, name=None if name.startswith(DEFAULT_NAME) else name)
 
 
-class _Limits(_Interpreter):
+class _WriteInterpreter(_Interpreter):
     """An `_Interpreter` for writing, whose schemas state the limits of the Avro types.
 
     A decimal's precision and scale, and whether a time has microseconds, are taken from the Avro
@@ -519,7 +519,7 @@ def avro_encoder(texts: Sequence[str], *, use_defaults: bool, cuts: bool) -> Enc
     The earlier schemas are those that it refers to. With `cuts`, a type that holds only
     milliseconds drops a time's microseconds instead of refusing the value.
     """
-    parsed, schema = _parse(texts, _Limits, AvroStyle())
+    parsed, schema = _parse(texts, _WriteInterpreter, AvroStyle())
     convert = _AvroWriter(use_defaults=use_defaults, cuts=cuts)(schema)
     write = require("fastavro", "avro").schemaless_writer
 

@@ -26,7 +26,7 @@ from barnabas.connect.converters.mapping import Convert, remember
 from barnabas.connect.errors import ConfigError, DataError
 from barnabas.connect.schema import Schema
 
-_FEW: Final = 4
+_SMALL_BATCH: Final = 4
 _HEAD: Final = b'{"schema":'
 _PAYLOAD: Final = b',"payload":'
 _FLOATS: Final = json.JSONDecoder()
@@ -134,7 +134,7 @@ class JsonConverter(Converter):
             convert = self._writer(schema)
             if schema.type == "string" and None not in values:
                 return [head + encode_basestring(convert(v)).encode() + tail for v in values]
-            if len(values) > _FEW and not self._writer.has_fractions(schema):
+            if len(values) > _SMALL_BATCH and not self._writer.has_fractions(schema):
                 with suppress(TypeError):  # msgspec refuses subclasses of str
                     return [head + msgspec.json.encode(convert(value)) + tail for value in values]
             return [head + dumps(convert(value)).encode() + tail for value in values]

@@ -1,7 +1,7 @@
 """The routes of Kafka Connect's REST API.
 
 A client may send a request to any worker. If only the leader, or the worker that runs a task, can
-handle it, the handler raises `Elsewhere` and the request is forwarded.
+handle it, the handler raises `ForwardRequired` and the request is forwarded.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from barnabas.connect.runtime import config_store, offset_operations
 from barnabas.connect.runtime.calls import in_thread
 from barnabas.connect.runtime.config_store import STARTED, Work
 from barnabas.connect.runtime.log_levels import LEVELS
-from barnabas.connect.runtime.operations import Elsewhere, Operations
+from barnabas.connect.runtime.operations import ForwardRequired, Operations
 from barnabas.connect.runtime.supervisor import connector_kind
 from barnabas.connect.runtime.worker import Worker
 from barnabas.metrics.prometheus import CONTENT_TYPE
@@ -181,7 +181,7 @@ class Api:
             await self._worker.ready.wait()
         try:
             result = await handler(call)
-        except Elsewhere as elsewhere:
+        except ForwardRequired as elsewhere:
             result = await self._forward(call, elsewhere.url)
         if isinstance(result, int):
             return Response(status_code=result)

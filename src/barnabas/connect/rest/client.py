@@ -13,7 +13,7 @@ from urllib.parse import quote, urlsplit
 
 from barnabas.connect.errors import ConnectError
 from barnabas.connect.runtime.calls import in_thread
-from barnabas.host.net.http import HttpAnswer, HttpFailed, HttpRequest, exchange
+from barnabas.host.net.http import HttpFailed, HttpRequest, HttpResponse, exchange
 
 if TYPE_CHECKING:
     from barnabas.connect.runtime.worker_config import WorkerConfig
@@ -52,7 +52,7 @@ def send(
     body: bytes | None,
     headers: Mapping[str, str],
     context: ssl.SSLContext | None = None,
-) -> HttpAnswer:
+) -> HttpResponse:
     """Send one request to the worker at `url`, and wait for the response. Raises `Unreachable`."""
     parts = urlsplit(url)
     secure, host = parts.scheme == "https", parts.hostname or ""
@@ -65,7 +65,7 @@ def send(
         raise Unreachable(500, f"the worker at {host}:{port} does not answer: {error}") from None
 
 
-def decoded(response: HttpAnswer) -> Any:
+def decoded(response: HttpResponse) -> Any:
     """Return the JSON body of a response. Raises `RestError` for an error status."""
     try:
         body = json.loads(response.body or b"null")
@@ -93,7 +93,7 @@ class Peers:
 
     async def request(
         self, url: str, method: str, target: str, body: bytes | None, headers: Mapping[str, str]
-    ) -> HttpAnswer:
+    ) -> HttpResponse:
         """Call `send` in a thread, with the worker's TLS settings."""
         context = self._context() if url.startswith("https") else None
         return await in_thread(partial(send, url, method, target, body, headers, context))

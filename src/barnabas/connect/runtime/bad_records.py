@@ -33,16 +33,16 @@ from barnabas.wire.errors import KafkaError
 
 PREFIX: Final = "__connect.errors."
 FIRST_RETRY_MS: Final = 300
-MAX_LETTER_BYTES: Final = 16 << 20
+MAX_DEAD_LETTER_BYTES: Final = 16 << 20
 _log = logging.getLogger("barnabas.connect")
 
 
-def is_passing(error: BaseException) -> bool:
+def is_transient_client_error(error: BaseException) -> bool:
     """Whether `error` is a transient error of a Kafka client, which a restart may fix."""
     if type(error) is ConnectError and error.__cause__ is not None:
-        return is_passing(error.__cause__)
+        return is_transient_client_error(error.__cause__)
     if isinstance(error, AdminError):
-        return all(map(is_passing, error.failures.values()))
+        return all(map(is_transient_client_error, error.failures.values()))
     if isinstance(error, KafkaError):
         return bool(error.code.retriable)
     return isinstance(error, ClientError) and not isinstance(error, RecordTooLarge)
@@ -222,12 +222,12 @@ class BadRecords:
         Both accept large records, because a dead letter is larger than the record that it holds.
         """
         factor = self._config["errors.deadletterqueue.topic.replication.factor"]
-        configs = {"max.message.bytes": str(MAX_LETTER_BYTES)}
+        configs = {"max.message.bytes": str(MAX_DEAD_LETTER_BYTES)}
         create_topic(self._spec.client_settings("admin"), topic, 1, factor, configs)
         settings = self._spec.client_settings("producer") | {
             "client.id": f"connector-dlq-producer-{self._spec.name}-{self._context.task_id}",
             "acks": "all",
-            "max.request.size": str(MAX_LETTER_BYTES),
+            "max.request.size": str(MAX_DEAD_LETTER_BYTES),
         }
         settings.pop("transactional.id", None)
         self._producer = Producer(settings)

@@ -1,7 +1,7 @@
 """The operations on connectors that the REST API offers.
 
 Their results are the bodies of Kafka Connect's responses. Only the leader changes connectors, so on
-any other worker those operations raise `Elsewhere`, and the REST API forwards the request.
+any other worker those operations raise `ForwardRequired`, and the REST API forwards the request.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from barnabas.connect.runtime.worker import Worker
 REBALANCE_SECONDS = 15
 
 
-class Elsewhere(Exception):
+class ForwardRequired(Exception):
     """The request must be forwarded to the worker at `url`.
 
     It is None while that worker is unknown.
@@ -39,7 +39,7 @@ def status_body(status: Status) -> dict[str, Any]:
 
 
 class Operations:
-    """The operations on one worker. The methods raise `RestError` and `Elsewhere`."""
+    """The operations on one worker. The methods raise `RestError` and `ForwardRequired`."""
 
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
@@ -92,18 +92,18 @@ class Operations:
         raise RestError(404, f"No status found for task {name}-{task}")
 
     async def settled(self) -> None:
-        """Wait until no rebalance is in progress. Raises `Elsewhere` if that takes too long."""
+        """Wait until no rebalance is in progress. Raises `ForwardRequired` if that takes too long."""
         try:
             async with asyncio.timeout(REBALANCE_SECONDS):
                 await self.worker.group.settled.wait()
         except TimeoutError:
-            raise Elsewhere(None) from None
+            raise ForwardRequired(None) from None
 
     async def require_leader(self) -> None:
-        """Wait for any rebalance to end. Raise `Elsewhere` unless this worker is the leader."""
+        """Wait for any rebalance to end. Raise `ForwardRequired` unless this worker is the leader."""
         await self.settled()
         if not self.worker.group.is_leader:
-            raise Elsewhere(self.worker.group.leader_url)
+            raise ForwardRequired(self.worker.group.leader_url)
 
     @asynccontextmanager
     async def _leading(self) -> AsyncIterator[None]:
@@ -162,7 +162,7 @@ class Operations:
             await self.worker.write([*tasks, config_store.target_record(name, target)])
 
     async def restart(self, work: Work) -> None:
-        """Restart a connector or a task. Raises `Elsewhere` if another worker runs it."""
+        """Restart a connector or a task. Raises `ForwardRequired` if another worker runs it."""
         await self.settled()
         worker = self.worker
         await worker.configs.read_to_end()
@@ -170,7 +170,7 @@ class Operations:
             raise RestError(404, f"Unknown task: {work.connector}-{work.task}")
         group = worker.group
         if work not in group.work():
-            raise Elsewhere(group.owner_url(work) if group.is_leader else group.leader_url)
+            raise ForwardRequired(group.owner_url(work) if group.is_leader else group.leader_url)
         await worker.supervisor.restart(work)
 
     async def restart_all(

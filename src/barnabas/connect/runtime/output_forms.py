@@ -27,7 +27,7 @@ it has run, but the form is unknown            barnabas, with a warning
 `record` stores the choice before the first task starts. Otherwise the connector's new offsets could
 later be mistaken for those of an earlier release. The form is also copied into each task config, so
 all tasks use the same one. If the evidence can't be read because of a transient error, the
-connector's start is retried (`Undecided`) rather than the form guessed.
+connector's start is retried (`FormUndecided`) rather than the form guessed.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ from barnabas.connect.config import BARNABAS, JAVA, OUTPUT_FORM
 from barnabas.connect.connector import SourceOffsets
 from barnabas.connect.errors import ConnectError, RetriableError
 from barnabas.connect.records import Record
-from barnabas.connect.runtime.bad_records import is_passing
+from barnabas.connect.runtime.bad_records import is_transient_client_error
 from barnabas.connect.runtime.calls import Caller, in_thread
 from barnabas.connect.runtime.connector_config import ConnectorSpec, form_of_task
 from barnabas.connect.runtime.logs import FileLog, to_json
@@ -59,7 +59,7 @@ _ASSUMED: Final = "assumed"
 _log = logging.getLogger("barnabas.connect")
 
 
-class Undecided(RetriableError):
+class FormUndecided(RetriableError):
     """The form can't be chosen yet, because the connector's history is temporarily unreadable.
 
     `spec` provides the `errors.restart.*` settings for the retry.
@@ -89,8 +89,8 @@ async def load(worker: Worker, raw: Mapping[str, str], *, validate: bool = False
         # Validation goes ahead. The connector's start repeats the lookup, and reports the error.
         if validate:
             form = BARNABAS
-        elif is_passing(error) or spec.cls.is_transient(error):
-            raise Undecided(spec, error) from error
+        elif is_transient_client_error(error) or spec.cls.is_transient(error):
+            raise FormUndecided(spec, error) from error
         else:
             raise
     return await in_thread(partial(worker.load, raw, validate=validate, form=form))

@@ -209,7 +209,7 @@ class Supervisor:
                 if configs != stored.tasks:
                     await self._put_task_configs(work.connector, configs)
             except Exception as error:
-                spec = error.spec if isinstance(error, output_forms.Undecided) else spec
+                spec = error.spec if isinstance(error, output_forms.FormUndecided) else spec
                 restart, text = backoff.after(error, spec), worker.config.secrets.describe(error)
                 if restart is None:
                     _log.error("Connector %s failed: %s", work.connector, text)

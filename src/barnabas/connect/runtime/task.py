@@ -45,7 +45,7 @@ from barnabas.connect.config import Config
 from barnabas.connect.connector import SourceOffsets
 from barnabas.connect.errors import RetriableError
 from barnabas.connect.logical import from_epoch_ms
-from barnabas.connect.runtime.bad_records import FIRST_RETRY_MS, is_passing
+from barnabas.connect.runtime.bad_records import FIRST_RETRY_MS, is_transient_client_error
 from barnabas.connect.runtime.connector_config import ConnectorSpec
 from barnabas.connect.runtime.counters import Counters
 from barnabas.host.clock import monotonic_ms, wall_ms
@@ -134,7 +134,7 @@ class Backoff:
         """
         if spec is None or (not has_run and _is_refused_login(error)):
             return None
-        if not (is_passing(error) or spec.cls.is_transient(error)):
+        if not (is_transient_client_error(error) or spec.cls.is_transient(error)):
             return None
         config: Config = spec.config
         if self._attempts == config["errors.restart.max.attempts"]:

@@ -46,7 +46,7 @@ from barnabas.metrics.prometheus import Metrics
 from barnabas.wire.errors import KafkaError
 
 HOUSEKEEPING_SECONDS: Final = 30
-_PATIENT: Final = {"delivery.timeout.ms": str(2**31 - 1)}
+_RETRY_FOREVER: Final = {"delivery.timeout.ms": str(2**31 - 1)}
 """Makes the worker's producer keep retrying, so that a long outage loses no status or offset."""
 _log = logging.getLogger("barnabas.connect")
 
@@ -71,7 +71,7 @@ class Worker:
         self.failed = asyncio.Event()
         self.failure: Exception | None = None
         self.admin = Admin(config.common_client())
-        self._producer: Producer[bytes, bytes] = Producer(config.common_client() | _PATIENT)
+        self._producer: Producer[bytes, bytes] = Producer(config.common_client() | _RETRY_FOREVER)
         self._leader_producer: Producer[bytes, bytes] | None = None
         self.leading = asyncio.Lock()
         """Held while the leader decides on a change and writes it."""

@@ -10,7 +10,7 @@ _KAFKA = "org.apache.kafka.connect.transforms"
 _CASTS = "barnabas.connect.transforms.casts"
 _FIELDS = "barnabas.connect.transforms.fields"
 _ROUTING = "barnabas.connect.transforms.routing"
-_SIDED = {
+_KEY_OR_VALUE = {
     "Cast": _CASTS,
     "ExtractField": _FIELDS,
     "Flatten": _FIELDS,
@@ -41,7 +41,7 @@ BUILT_IN = (
         Plugin(
             "transformation", f"{_KAFKA}.{name}${side}", module, name + side.replace("Value", "")
         )
-        for name, module in _SIDED.items()
+        for name, module in _KEY_OR_VALUE.items()
         for side in ("Key", "Value")
     ),
     *(Plugin("transformation", f"{_KAFKA}.{name}", where, name) for name, where in _WHOLE.items()),

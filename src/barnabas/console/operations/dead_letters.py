@@ -22,10 +22,10 @@ from barnabas.console.requests import Named, Operation, Search
 from barnabas.serialization.base import Context
 
 #: The most records that are listed, and the most that one request redrives.
-_LETTERS: Final = 200
-_REDRIVEN_AT_ONCE: Final = 10_000
+_MAX_LISTED: Final = 200
+_MAX_REDRIVEN: Final = 10_000
 #: Keys and values in the list are truncated to this many characters.
-_LETTER_BYTES: Final = 8_192
+_MAX_SHOWN_CHARS: Final = 8_192
 
 
 class Redrive(Named):
@@ -61,14 +61,16 @@ class DeadLetters:
 
     async def dead_letters(self, request: Named) -> object:
         """List the oldest dead-letter records of a topic that have not been redriven."""
-        plan = redrive.RedrivePlan((), None, None, None, _LETTERS + 1, again=False, execute=False)
+        plan = redrive.RedrivePlan(
+            (), None, None, None, _MAX_LISTED + 1, again=False, execute=False
+        )
         dlq, offline = await self._shelf(request.name)
         with closing(dlq):
             moves = (await redrive.redrive(self._monitor.client, dlq, plan)).moves
-        rows = (self._row(request.name, letter) for letter, _ in moves[:_LETTERS])
+        rows = (self._row(request.name, letter) for letter, _ in moves[:_MAX_LISTED])
         # Decoding may block on a request to the schema registry.
         letters = await asyncio.to_thread(list, rows)
-        return {"letters": letters, "more": len(moves) > _LETTERS, "offline": offline}
+        return {"letters": letters, "more": len(moves) > _MAX_LISTED, "offline": offline}
 
     def _row(self, topic: str, letter: DeadLetter) -> dict[str, object]:
         record, shown = letter.record, self._browser.shown
@@ -76,8 +78,8 @@ class DeadLetters:
             "partition": letter.partition,
             "offset": record.offset,
             "timestamp": record.timestamp,
-            "key": shown(record.key, Context(topic, "key", record.headers), _LETTER_BYTES),
-            "value": shown(record.value, Context(topic, "value", record.headers), _LETTER_BYTES),
+            "key": shown(record.key, Context(topic, "key", record.headers), _MAX_SHOWN_CHARS),
+            "value": shown(record.value, Context(topic, "value", record.headers), _MAX_SHOWN_CHARS),
             "reason": letter.reason._asdict(),
             "has_record": has_record(record),
         }
@@ -103,7 +105,7 @@ class DeadLetters:
             return has_origin and (request.records is None or place in request.records)
 
         plan = redrive.RedrivePlan(
-            [is_chosen], None, None, None, _REDRIVEN_AT_ONCE, again=False, execute=execute
+            [is_chosen], None, None, None, _MAX_REDRIVEN, again=False, execute=execute
         )
         with closing((await self._shelf(request.name))[0]) as dlq:
             return await redrive.redrive(self._monitor.client, dlq, plan)

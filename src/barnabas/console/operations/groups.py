@@ -18,7 +18,7 @@ from barnabas.console.records import Browser
 from barnabas.console.requests import Index, Named, Offset, Operation, Search
 
 #: The most entries in the list of records that a share group gave up on.
-_GIVEN_UP = 500
+_MAX_GIVEN_UP_LISTED = 500
 
 
 class PreviewReset(Named):
@@ -108,7 +108,7 @@ class Groups:
             "given_up": [
                 {"topic": n[0], "partition": n[1], **each._asdict()}
                 for each, n in nlargest(
-                    _GIVEN_UP, ((e, n) for n, at in shares.items() for e in at.given_up)
+                    _MAX_GIVEN_UP_LISTED, ((e, n) for n, at in shares.items() for e in at.given_up)
                 )
             ],
             "total": Lag.total(lags.values())._asdict(),

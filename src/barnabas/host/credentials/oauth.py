@@ -74,7 +74,7 @@ def access_token(settings: SaslSettings, now_ms: int) -> Token:
 
 def _new_token(settings: SaslSettings, now_ms: int) -> Token:
     value, end_ms, extensions = (
-        _call(settings) if settings.token_callback else _ask(settings, now_ms)
+        _call(settings) if settings.token_callback else _request_token(settings, now_ms)
     )
     end_ms = end_ms or _expiry_ms(value) or now_ms
     renew_ms = now_ms + int((end_ms - now_ms) * RENEW_AFTER)
@@ -117,7 +117,7 @@ def _call(settings: SaslSettings) -> tuple[str, int, Mapping[str, str]]:
     return parts[0], end_ms, (parts[3] if len(parts) > 3 else None) or {}
 
 
-def _ask(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, str]]:
+def _request_token(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mapping[str, str]]:
     """Get a token from the token URL. Returns the token, its expiry in ms and no extensions.
 
     An HTTP endpoint is sent the client credentials grant (RFC 6749, 4.4). For a `file:` URL, the

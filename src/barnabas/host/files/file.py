@@ -11,7 +11,7 @@ from typing import Final
 from barnabas.host.files.calls import pread, pwrite, pwritev, sync_data
 from barnabas.host.files.file_region import HostFileRegion
 from barnabas.host.files.optional_calls import REFUSED
-from barnabas.host.files.page_cache import is_warm, is_whole, whole_until
+from barnabas.host.files.page_cache import cached_until, is_fully_cached, is_warm
 from barnabas.ports import Buffer
 
 IOV_MAX: Final = 1024
@@ -24,13 +24,13 @@ A new 1 MiB bytearray costs 0.6 ms in page faults. Reuse cuts a `pread_nowait` o
 to 68 µs, and one of 64 KiB from 7.4 µs to 5.8 µs.
 """
 
-ASKED_BYTES: Final = 8192
+CACHE_CHECK_BYTES: Final = 8192
 """`pread_nowait` checks the page cache before a read of at least this size.
 
 Smaller reads are nearly always at the end of a log, which is cached.
 """
 
-SEEN_NS: Final = 20_000_000
+CACHE_CHECK_VALID_NS: Final = 20_000_000
 """How long a page-cache check stays valid, so that one check covers a dozen sequential reads."""
 
 _RWF_NOWAIT: int | None = getattr(os, "RWF_NOWAIT", None)
@@ -133,9 +133,9 @@ class HostFile:
         if _RWF_NOWAIT is None:
             size = self.size()
             n = min(n, size - position)
-            cached = n > 0 and is_whole(self._fd, n, position, size)
+            cached = n > 0 and is_fully_cached(self._fd, n, position, size)
             return self.pread(n, position) if cached else None
-        if n >= ASKED_BYTES and not is_warm(self._fd, n, position, self.size()):
+        if n >= CACHE_CHECK_BYTES and not is_warm(self._fd, n, position, self.size()):
             return None
         scratch = self._scratch.take()
         try:
@@ -159,7 +159,7 @@ class HostFile:
             (
                 first <= position
                 and position + n <= end
-                and perf_counter_ns() - self._seen_ns < SEEN_NS
+                and perf_counter_ns() - self._seen_ns < CACHE_CHECK_VALID_NS
             )
             or self._see(n, position)
         ):
@@ -177,13 +177,13 @@ class HostFile:
         """
         size = self.size()
         end = position + n
-        if end > size or not is_whole(self._fd, n, position, size):
+        if end > size or not is_fully_cached(self._fd, n, position, size):
             return False
         now_ns = perf_counter_ns()
         if position == self._seen[1] and now_ns >= self._look_on_ns:
-            until = whole_until(self._fd, end, size)
+            until = cached_until(self._fd, end, size)
             if until == end:
-                self._look_on_ns = now_ns + SEEN_NS
+                self._look_on_ns = now_ns + CACHE_CHECK_VALID_NS
             end = until
         self._seen = (position, end)
         self._seen_ns = now_ns

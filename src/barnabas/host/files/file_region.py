@@ -15,7 +15,7 @@ Each span holds a file descriptor, and one Fetch may cover hundreds of partition
 never use up the descriptors that the logs need.
 """
 
-_places = [None] * SPANS_MAX
+_free_slots = [None] * SPANS_MAX
 """The free slots for spans. Each open span takes one item out of this list.
 
 It needs no lock, because a list's `pop` and `append` are atomic.
@@ -24,7 +24,7 @@ It needs no lock, because a list's `pop` and `append` are atomic.
 
 def limit_spans(count: int) -> None:
     """Allow at most `count` spans to be open. Call it before any span is opened."""
-    _places[:] = [None] * count
+    _free_slots[:] = [None] * count
 
 
 class HostFileRegion:
@@ -41,19 +41,19 @@ class HostFileRegion:
         self._n = n
         self._position = position
         try:
-            _places.pop()
+            _free_slots.pop()
         except IndexError:
             raise OSError(errno.EMFILE, "too many spans are open") from None
         try:
             self._descriptor = os.dup(descriptor)
         except OSError:
-            _places.append(None)
+            _free_slots.append(None)
             raise
 
     def __del__(self) -> None:
         if self._descriptor >= 0:
             os.close(self._descriptor)
-            _places.append(None)
+            _free_slots.append(None)
 
     def __len__(self) -> int:
         return self._n

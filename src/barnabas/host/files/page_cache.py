@@ -54,7 +54,7 @@ def is_warm(fd: int, n: int, position: int, size: int) -> bool:
     )
 
 
-def is_whole(fd: int, n: int, position: int, size: int) -> bool:
+def is_fully_cached(fd: int, n: int, position: int, size: int) -> bool:
     """Like `is_warm`, but checks every page of the range. False if that is unknown."""
     end = position + n
     cached = _cached_pages(fd, n, position)
@@ -65,13 +65,13 @@ def is_whole(fd: int, n: int, position: int, size: int) -> bool:
     )
 
 
-def whole_until(fd: int, position: int, size: int) -> int:
-    """Look ahead from `position`, and return the end of the range in which `is_whole` holds.
+def cached_until(fd: int, position: int, size: int) -> int:
+    """Look ahead from `position`, and return the end of the range in which `is_fully_cached` holds.
 
     Returns `position` itself if any page that it checks is not cached, or if that is unknown.
     """
     end = min(position + 2 * AHEAD_BYTES, size)
-    if end <= position or not is_whole(fd, end - position, position, end):
+    if end <= position or not is_fully_cached(fd, end - position, position, end):
         return position
     return end if end == size else end - AHEAD_BYTES
 

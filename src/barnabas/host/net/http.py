@@ -37,7 +37,7 @@ class HttpRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class HttpAnswer:
+class HttpResponse:
     """The status and body of an HTTP response."""
 
     status: int
@@ -50,7 +50,7 @@ def exchange(
     timeout_ms: int,
     max_bytes: int,
     context: ssl.SSLContext | None = None,
-) -> HttpAnswer:
+) -> HttpResponse:
     """Send one request on a new connection, and read the whole response. Raises `HttpFailed`.
 
     `timeout_ms` limits the whole exchange, even if the peer keeps sending an occasional byte. There
@@ -86,7 +86,7 @@ def exchange(
         connection.close()
 
 
-def _exchange(connection: HTTPConnection, request: HttpRequest, max_bytes: int) -> HttpAnswer:
+def _exchange(connection: HTTPConnection, request: HttpRequest, max_bytes: int) -> HttpResponse:
     connection.request(request.method, request.target, request.body, dict(request.headers))
     with connection.getresponse() as response:
         body = response.read(max_bytes + 1)
@@ -94,7 +94,7 @@ def _exchange(connection: HTTPConnection, request: HttpRequest, max_bytes: int) 
             raise HttpFailed(f"the answer is longer than {max_bytes} bytes")
         if response.length:  # the part of Content-Length that did not arrive
             raise HttpFailed(f"the answer ended {response.length} bytes early")
-        return HttpAnswer(response.status, body)
+        return HttpResponse(response.status, body)
 
 
 def _trusting() -> ssl.SSLContext:

@@ -19,9 +19,9 @@ Callers must know the following, observed on uvloop 0.23 and on the asyncio of P
 Larger read buffers are faster. This is the bulk throughput over loopback, with both ends in one
 thread:
 
-| buffer    64 KiB      1 MiB       4 MiB
-| uvloop    1.0 GB/s    1.8 GB/s    1.9 GB/s
-| asyncio   0.37 GB/s   0.48 GB/s   0.59 GB/s
+  buffer    64 KiB      1 MiB       4 MiB
+  uvloop    1.0 GB/s    1.8 GB/s    1.9 GB/s
+  asyncio   0.37 GB/s   0.48 GB/s   0.59 GB/s
 
 A server with 150-byte requests and 46-byte responses is equally fast with and without these
 classes. On one connection it handles 39,000 requests/s one at a time, and 68,000 with five in

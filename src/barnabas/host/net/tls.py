@@ -3,16 +3,16 @@
 The event loop's own TLS support is not used. It reports a connection only after the handshake,
 which is too late for connection limits. It also takes 256 KiB for each connection.
 
-| socket ─► _incoming ─► OpenSSL ─► inner.buffer_updated
-| socket ◄─ _outgoing ◄─ OpenSSL ◄─ write, writelines
+  socket ─► _incoming ─► OpenSSL ─► inner.buffer_updated
+  socket ◄─ _outgoing ◄─ OpenSSL ◄─ write, writelines
 
 A `TlsStream` moves through four states, and never back:
 
-| state         fields                 entered when
-| new           `_tls` is None         the stream is created
-| handshaking   `_tls` is set          a client connects, or a server gets its first bytes
-| established   `_established`         the handshake completes
-| closed        `_closed`              `close`, `abort`, a TLS error or `connection_lost`
+  state         fields                 entered when
+  new           `_tls` is None         the stream is created
+  handshaking   `_tls` is set          a client connects, or a server gets its first bytes
+  established   `_established`         the handshake completes
+  closed        `_closed`              `close`, `abort`, a TLS error or `connection_lost`
 
 Any state can go straight to closed. A server checks its first byte before it leaves "new". If that
 byte does not begin a TLS handshake, it sends an alert and fails, with a message about plaintext.

@@ -33,7 +33,7 @@ _CLASSES: Final = {
     "UnauthenticatedError": errno.EACCES,
     "GenericError": errno.EIO,
 }
-_PASSING: Final = re.compile(
+_TEMPORARY_CODES: Final = re.compile(
     "<Code>(RequestTimeout|OperationAborted|SlowDown|IncompleteBody|ConditionalRequestConflict)<"
 )
 
@@ -54,7 +54,7 @@ def translated(error: Exception, where: str) -> OSError:
     """Convert an obstore error to an `OSError`, whose errno determines its subclass."""
     text, reason = " ".join(str(error).split()), summary(error)
     number = _CLASSES.get(type(error).__name__, errno.EINVAL)
-    if _PASSING.search(text):
+    if _TEMPORARY_CODES.search(text):
         number = errno.EIO
     elif number != errno.EIO:
         pass

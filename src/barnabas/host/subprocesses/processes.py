@@ -5,11 +5,11 @@ Arguments are sent in chunks, because a round trip to a process often costs more
 
 Each process (`_Worker`) is in one of these states:
 
-| starting   `ready` is false       it is loading the function
-| idle       `jobs` is empty        it can take a chunk
-| busy       `jobs` is not empty    it can take another chunk if calls are short
-| stalled    `is_stalled`           it has reported nothing between two checks
-| retiring   in `_retiring`         it has run `max_calls` calls, and exits normally
+  starting   `ready` is false       it is loading the function
+  idle       `jobs` is empty        it can take a chunk
+  busy       `jobs` is not empty    it can take another chunk if calls are short
+  stalled    `is_stalled`           it has reported nothing between two checks
+  retiring   in `_retiring`         it has run `max_calls` calls, and exits normally
 
 When a process stalls in a slow call, its calls that have not started are taken back and given to
 other processes.

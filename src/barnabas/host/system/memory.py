@@ -30,7 +30,7 @@ ms.
 OLD_PASSES: Final = 500
 """The number of middle collections between full ones, which scan all objects since `settle`."""
 
-MUCH: Final = 2_000_000
+BURST_OBJECTS: Final = 2_000_000
 """Replaces `YOUNG_OBJECTS` during a burst of short-lived objects (see `relax_gc`).
 
 It is more than the largest request creates. Scanning half a million objects would take 50 ms.
@@ -100,7 +100,7 @@ def keep() -> None:
 def relax_gc(begins: bool) -> None:
     """Put off collections when a burst of short-lived objects `begins`, or else resume them."""
     if _settled:
-        gc.set_threshold(MUCH if begins else YOUNG_OBJECTS, YOUNG_PASSES, OLD_PASSES)
+        gc.set_threshold(BURST_OBJECTS if begins else YOUNG_OBJECTS, YOUNG_PASSES, OLD_PASSES)
 
 
 def resize_clear(data: bytearray, size: int) -> None:

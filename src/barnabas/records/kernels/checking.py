@@ -44,7 +44,7 @@ _crc32c: Final = crc32c
 PASSES: Final = 0
 MUST_WALK: Final = -1
 """The header is valid, but the records have to be examined one by one ("walked")."""
-ODD_BYTES: Final = -2
+NOT_ONE_BATCH: Final = -2
 """The bytes are not exactly one batch of magic 2."""
 
 
@@ -106,7 +106,7 @@ def check_header(
 
     The batch has `size` bytes, and its header is at `at` in `data`. `covered` is the part that its
     CRC covers, and `version` is that of the Produce request. Returns `PASSES`, `MUST_WALK`,
-    `ODD_BYTES` or an error code.
+    `NOT_ONE_BATCH` or an error code.
 
     A header can disagree with its records despite a valid CRC. This check trusts the record count
     and the largest timestamp, and assumes that the offset deltas count up from 0. If
@@ -119,7 +119,7 @@ def check_header(
     """
     length = int(read_i32_be(data, at + layout.LENGTH_OFFSET))
     if data[at + layout.MAGIC_OFFSET] != MAGIC or length + LOG_OVERHEAD != size:
-        return ODD_BYTES
+        return NOT_ONE_BATCH
     attributes = int(read_i16_be(data, at + layout.ATTRIBUTES_OFFSET))
     codec = attributes & CODEC_MASK
     if codec == ZSTD and version < FIRST_ZSTD_PRODUCE_VERSION:

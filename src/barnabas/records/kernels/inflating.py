@@ -39,13 +39,13 @@ GZIP_STEP: Final = 256 * 1024
 """The most output bytes of one gzip step."""
 
 GROWN_BYTES: Final = 1024 * 1024
-"""When the output passes this size, its buffer jumps to `ROOM_BYTES`, or to the limit if less.
+"""When the output passes this size, its buffer jumps to `LARGE_BUFFER_BYTES`, or to the limit if less.
 
 Growing it step by step would copy megabytes repeatedly. That takes milliseconds, during which no
 other thread can run Python.
 """
 
-ROOM_BYTES: Final = 16 * 1024 * 1024
+LARGE_BUFFER_BYTES: Final = 16 * 1024 * 1024
 
 XERIAL_MAGIC: Final[bytes] = b"\x82SNAPPY\x00"
 XERIAL_HEADER_SIZE: Final = 16
@@ -96,7 +96,7 @@ class _Inflated:
         """Append `part`."""
         size = self.size + len(part)
         if self.size <= GROWN_BYTES < size:
-            wide = BytesIO(bytes(max(min(self.limit, ROOM_BYTES), size)))
+            wide = BytesIO(bytes(max(min(self.limit, LARGE_BUFFER_BYTES), size)))
             wide.write(self._out.getbuffer())
             self._out = wide
         self._out.write(part)

@@ -26,7 +26,7 @@ while the batch is less than a quarter of an hour old.
 LONG: Final = 8_000
 """From this size on, a record's length fields need more bytes, so `OVERHEAD_OF_LONG` applies."""
 OVERHEAD_OF_LONG: Final = 24
-OWN_TIME: Final = 7
+CALLER_TIMESTAMP_BYTES: Final = 7
 """The extra bytes that the timestamp delta may need if the caller supplies the timestamp."""
 
 
@@ -119,7 +119,7 @@ class RowLists:
         self.keys = keys
         self.timestamps = timestamps
         self.headers = headers
-        self.extra: i64 = 0 if isinstance(timestamps, int) else OWN_TIME
+        self.extra: i64 = 0 if isinstance(timestamps, int) else CALLER_TIMESTAMP_BYTES
 
     def size(self, row: i64) -> i64:
         """An upper bound on the size of the record in `row`."""
@@ -272,7 +272,7 @@ class OpenBatches:
         found = known.open.get(known.chooser.sticky if partition is None else partition)
         if found is None:
             return False
-        size = record_size(key, value, headers) + (OWN_TIME if own_time else 0)
+        size = record_size(key, value, headers) + (CALLER_TIMESTAMP_BYTES if own_time else 0)
         content = found.content
         if content.count and content.size + size > self.batch_size:
             return False

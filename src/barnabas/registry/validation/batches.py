@@ -29,7 +29,7 @@ Accepted: TypeAlias = Mapping[str, tuple[bytes, ...]]
 """The prefixes that are known to pass, for each part ("key", "value") that the topic checks."""
 
 _ID_BYTES: Final = {b"\x00": 5, b"\x01": 17}
-_RECORDS_AT_ONCE: Final = 256
+_RECORDS_PER_CHUNK: Final = 256
 _MAX_REASON_CHARS: Final = 300
 
 
@@ -102,7 +102,7 @@ def schema_ids(batch: CheckedBatch, parts: Sequence[str]) -> list[tuple[str, byt
     Each id or GUID includes its magic byte.
     """
     found: dict[tuple[str, bytes], None] = {}
-    for columns in iter_columns(*batch.records(), _RECORDS_AT_ONCE):
+    for columns in iter_columns(*batch.records(), _RECORDS_PER_CHUNK):
         for part in parts:
             items = columns.keys if part == "key" else columns.values
             for item, headers in zip(items, columns.headers, strict=True):
@@ -123,7 +123,7 @@ class Inspection:
     def __call__(self, _bench: object = None) -> Iterator[Findings]:
         """Yield the findings for a few records at a time. Stop after `MAX_RECORD_ERRORS` errors."""
         first = listed = 0
-        for columns in iter_columns(*self.batch.records(), _RECORDS_AT_ONCE):
+        for columns in iter_columns(*self.batch.records(), _RECORDS_PER_CHUNK):
             errors: list[tuple[int, str]] = []
             passed: set[tuple[str, bytes]] = set()
             rows = zip(columns.keys, columns.values, columns.headers, strict=True)

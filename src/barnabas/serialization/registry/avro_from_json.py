@@ -19,8 +19,8 @@ from barnabas.serialization.registry.from_json import (
     exact_float,
     from_base64,
     from_cell,
+    integer_cell,
     parse,
-    whole_cell,
 )
 from barnabas.serialization.registry.schemas import Schema
 
@@ -163,7 +163,7 @@ def _row(cells: dict[str, Any], types: dict[str, Any]) -> dict[str, Any]:
     for name, schema in types.items():
         branches = schema if isinstance(schema, list) else [schema]
         if name in row and all(type_of(each) in ("null", "int", "long") for each in branches):
-            row[name] = whole_cell(row[name])
+            row[name] = integer_cell(row[name])
     return row
 
 

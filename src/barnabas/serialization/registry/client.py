@@ -13,7 +13,7 @@ from barnabas.host.clock import monotonic_ms
 from barnabas.serialization.registry.requests import (
     Rest,
     authorization,
-    places,
+    parse_urls,
     read_id,
     read_rules,
     read_schema,
@@ -36,7 +36,7 @@ UNKNOWN_MS: Final = 60_000
 Without this cache, a producer that writes rubbish into a topic could make every reader query the
 registry endlessly.
 """
-MAX_SCHEMAS_IN_ONE: Final = 1_000
+MAX_REFERENCED_SCHEMAS: Final = 1_000
 """The most schemas that one schema may refer to, directly or indirectly."""
 MAX_DEPTH: Final = 50
 
@@ -96,7 +96,7 @@ class RegistryClient:
         if min(timeout_ms, max_response_bytes, max_cached) < 1:
             raise ValueError("timeout_ms, max_response_bytes and max_cached must be 1 or more")
         self._rest = Rest(
-            places(url),
+            parse_urls(url),
             authorization(basic_auth, bearer_token),
             timeout_ms=timeout_ms,
             retries=retries,
@@ -264,10 +264,10 @@ class RegistryClient:
             if reference.name in found:
                 continue
             deep = reference.name in above or len(above) >= MAX_DEPTH
-            if deep or len(found) >= MAX_SCHEMAS_IN_ONE:
+            if deep or len(found) >= MAX_REFERENCED_SCHEMAS:
                 raise RegistryError(
                     f"the references of a schema go in a circle, deeper than {MAX_DEPTH}, or to more "
-                    f"than {MAX_SCHEMAS_IN_ONE} others: see {reference.name!r}"
+                    f"than {MAX_REFERENCED_SCHEMAS} others: see {reference.name!r}"
                 )
             registered = self.version(reference.subject, reference.version, form)
             self._gather(registered.schema.references, form, found, (*above, reference.name))

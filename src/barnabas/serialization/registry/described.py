@@ -34,7 +34,7 @@ class _Cache(dict[tuple[int | str, str], P]):
         return parsed
 
 
-class Described(Generic[P]):
+class RegistrySerde(Generic[P]):
     """The base of a format whose records carry the id of a registered schema. Thread-safe.
 
     `P` is the subclass's type for a parsed schema.

@@ -151,7 +151,7 @@ def from_cell(text: str) -> object:
     return parse(word.encode()) if word in ("true", "false") or NUMBER.fullmatch(word) else text
 
 
-def whole_cell(value: object) -> object:
+def integer_cell(value: object) -> object:
     """Prepare a table cell for an integer field, by turning `1.0` or `1.00` into `1`.
 
     `1.000` is left unchanged, because it may mean a thousand.

@@ -22,8 +22,8 @@ from barnabas.serialization.registry.from_json import (
     exact_float,
     from_base64,
     from_cell,
+    integer_cell,
     parse,
-    whole_cell,
 )
 from barnabas.serialization.registry.schemas import Schema
 from barnabas.serialization.wire import message_indexes
@@ -118,7 +118,7 @@ class ProtobufEncoder:
         elif kind == field.CPPTYPE_ENUM:
             wanted, fits = f"a {field.enum_type.full_name}", _is_enum(value)
         else:
-            value = whole_cell(value) if self._cells else value
+            value = integer_cell(value) if self._cells else value
             wanted = "an integer"
             fits = type(value) in (str, int) and bool(_INTEGER.fullmatch(str(value)))
         if not fits:

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from barnabas.host.background import Latch
-from barnabas.host.net.http import HttpAnswer, HttpFailed, HttpRequest, exchange
+from barnabas.host.net.http import HttpFailed, HttpRequest, HttpResponse, exchange
 from barnabas.host.random_ import HostRandom
 from barnabas.serialization.registry.schemas import (
     AVRO,
@@ -46,16 +46,16 @@ class RegistryUrl(NamedTuple):
     user: str | None
 
 
-def places(url: str | Sequence[str]) -> tuple[RegistryUrl, ...]:
+def parse_urls(url: str | Sequence[str]) -> tuple[RegistryUrl, ...]:
     """Parse a list of registry URLs, or a string of them with commas. Raises `ValueError`."""
     texts = url.split(",") if isinstance(url, str) else list(url)
-    found = tuple(_place(text.strip()) for text in texts if text.strip())
+    found = tuple(_parse_url(text.strip()) for text in texts if text.strip())
     if not found:
         raise ValueError("the registry needs a URL such as http://localhost:8081")
     return found
 
 
-def _place(text: str) -> RegistryUrl:
+def _parse_url(text: str) -> RegistryUrl:
     """Parse one registry URL. Raises `ValueError`.
 
     The error never shows the URL, because a malformed one may have a password anywhere.
@@ -144,8 +144,10 @@ class Rest:
                         max_bytes=self._max_response_bytes,
                         context=self._context,
                     )
-                    found = _understood(self._redacted(answer, place), f"{method} {target}", read)
-                except (HttpFailed, _NoAnswer) as error:
+                    found = _decode_response(
+                        self._redacted(answer, place), f"{method} {target}", read
+                    )
+                except (HttpFailed, _UnusableResponse) as error:
                     met = f"{place.host}:{place.port}: {error}"
                     continue
                 self._first = index
@@ -168,7 +170,7 @@ class Rest:
             place.secure, place.host, place.port, method, place.path + target, headers, data
         )
 
-    def _redacted(self, answer: HttpAnswer, place: RegistryUrl) -> HttpAnswer:
+    def _redacted(self, answer: HttpResponse, place: RegistryUrl) -> HttpResponse:
         """Remove our credentials from the body of an error response, because some proxies echo
         them.
         """
@@ -185,18 +187,18 @@ class Rest:
         return replace(answer, body=body)
 
 
-class _NoAnswer(Exception):
+class _UnusableResponse(Exception):
     """The server gave no usable response, so try the next address or retry."""
 
 
-def _understood(answer: HttpAnswer, what: str, read: Callable[[Any], T]) -> T:
+def _decode_response(answer: HttpResponse, what: str, read: Callable[[Any], T]) -> T:
     if answer.status >= 500 or answer.status in _TRY_AGAIN:
-        raise _NoAnswer(f"status {answer.status}: {_said(answer.body)[1]}")
+        raise _UnusableResponse(f"status {answer.status}: {_error_details(answer.body)[1]}")
     if not 200 <= answer.status < 300:
-        code, message = _said(answer.body)
+        code, message = _error_details(answer.body)
         if answer.status == 404 and code // 100 != 404:
             # The registry's own codes are 40401 and up. This is a proxy, or a wrong path.
-            raise _NoAnswer(f"status 404, not from a schema registry: {message}")
+            raise _UnusableResponse(f"status 404, not from a schema registry: {message}")
         kind = SchemaNotFound if answer.status == 404 else RegistryError
         raise kind(
             f"the schema registry refuses {what}: {message} (status {answer.status}, code {code})",
@@ -206,13 +208,13 @@ def _understood(answer: HttpAnswer, what: str, read: Callable[[Any], T]) -> T:
     try:
         return read(json.loads(answer.body))
     except (ValueError, TypeError, KeyError, RecursionError) as error:
-        raise _NoAnswer(
+        raise _UnusableResponse(
             f"status {answer.status}, but not a registry's response "
             f"({type(error).__name__}: {error})"[:MAX_SHOWN_CHARS]
         ) from error
 
 
-def _said(body: bytes) -> tuple[int, str]:
+def _error_details(body: bytes) -> tuple[int, str]:
     """Return the error code and message in a response body. The code is 0 if it has none."""
     try:
         payload = json.loads(body)

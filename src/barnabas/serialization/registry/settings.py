@@ -15,7 +15,7 @@ from barnabas.security.registry_settings import PREFIX, URL
 from barnabas.security.settings import client_security, tls_settings
 from barnabas.serialization.registry.admin import RegistryAdmin
 from barnabas.serialization.registry.client import RegistryClient
-from barnabas.serialization.registry.requests import places
+from barnabas.serialization.registry.requests import parse_urls
 
 _MAX_RESPONSE_BYTES: Final = 64 << 20
 
@@ -51,8 +51,12 @@ def registry_of(
     if url is None:
         return None
     try:
-        addresses = places(url)
-        if url != own and own and not {a[:4] for a in addresses} <= {a[:4] for a in places(own)}:
+        addresses = parse_urls(url)
+        if (
+            url != own
+            and own
+            and not {a[:4] for a in addresses} <= {a[:4] for a in parse_urls(own)}
+        ):
             settings = {}
     except ValueError as error:
         raise ValueError(f"{URL}: {error}" if url == own else str(error)) from None

@@ -32,7 +32,7 @@ log = logging.getLogger("barnabas.server")
 
 #: The most creations that may be pending for all clients together. Clients that do not wait could
 #: otherwise ask faster than the controller can create.
-UNDER_WAY_MAX: Final = MAX_RECORDS_PER_USER_OPERATION
+MAX_PENDING_CREATIONS: Final = MAX_RECORDS_PER_USER_OPERATION
 
 #: At most `LINES` failed creations are logged in `LINES_MS`. The rest are counted in a later line.
 LINES: Final = 10
@@ -95,7 +95,7 @@ class AutoCreation:
         the last case the creation continues in the background.
         """
         config = self._node.config
-        if len(names) > UNDER_WAY_MAX:
+        if len(names) > MAX_PENDING_CREATIONS:
             self._refusals.report(len(names), names[0], "they are too many at once")
             return
         # As in Kafka, use this broker's settings if they are set. -1 selects the controller's.
@@ -113,7 +113,7 @@ class AutoCreation:
         """
         node, loop = self._node, asyncio.get_running_loop()
         wanted = [topic for topic in topics if topic.name not in self._under_way]
-        if len(wanted) + len(self._under_way) > UNDER_WAY_MAX and wanted:
+        if len(wanted) + len(self._under_way) > MAX_PENDING_CREATIONS and wanted:
             self._refuse(wanted, "they are too many at once")
             return False
         if wanted:

@@ -59,7 +59,7 @@ from barnabas.server.metadata.controller.registration import (
 from barnabas.server.metadata.controller.replica_directories import assign_replicas
 from barnabas.server.metadata.controller.restored import (
     Floors,
-    PutBack,
+    OldCopyReport,
     skip_ahead,
     skip_at_cold_start,
     skip_unknown,
@@ -275,7 +275,7 @@ class Controller:
                 request.broker_id,
             )
         if (lost := get_tag(request, PUT_BACK)) is not None:
-            put_back, below = PutBack.decode(lost), self._node.ports.random.below
+            put_back, below = OldCopyReport.decode(lost), self._node.ports.random.below
             await self._submit(lambda image: skip_unknown(image, put_back, is_alive, below))
 
     def _register(

@@ -45,7 +45,7 @@ from barnabas.server.controller.timeouts import (
 )
 from barnabas.server.datapath.state.lease import Instant, Lease
 from barnabas.server.metadata.controller.log_comparison import encode_log_ends
-from barnabas.server.metadata.controller.restored import PutBack
+from barnabas.server.metadata.controller.restored import OldCopyReport
 from barnabas.server.metadata.features import (
     CLEAN_RESTART,
     MV_CONTROLLER_REGISTRATION,
@@ -99,7 +99,7 @@ WARN_EVERY_MS: Final = 300_000
 DUPLICATE_SESSIONS: Final = 2
 #: The errors after which a registration is retried. KAFKA_STORAGE_ERROR is among them because a
 #: controller whose disk fails is about to be replaced.
-PASSING_REFUSALS: Final = (
+RETRIABLE_REFUSALS: Final = (
     ErrorCode.DUPLICATE_BROKER_REGISTRATION,
     ErrorCode.REQUEST_TIMED_OUT,
     ErrorCode.KAFKA_STORAGE_ERROR,
@@ -186,7 +186,7 @@ class Lifecycle:
         previous_epoch: int,
         floors: Floors | None = None,
         *,
-        put_back: PutBack | None = None,
+        put_back: OldCopyReport | None = None,
     ) -> None:
         """Register the broker, start its heartbeats, and wait until the local image shows it.
 
@@ -252,7 +252,7 @@ class Lifecycle:
             # Each new controller gives the former process a new session, so start the wait again.
             if refused_in != (epoch := self._store.controller.epoch):
                 give_up_ms, refused_in = clock.monotonic_ms() + patience_ms, epoch
-            if code not in PASSING_REFUSALS or clock.monotonic_ms() >= give_up_ms:
+            if code not in RETRIABLE_REFUSALS or clock.monotonic_ms() >= give_up_ms:
                 raise self._refusal(code)
             await clock.sleep(REGISTRATION_RETRY_MS)
 

@@ -25,10 +25,10 @@ from shlex import quote
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.controller.seen_metadata import (
+    can_detect_copies,
     note_seen,
     read_seen,
     rollback,
-    shows_copies,
 )
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import decode_partition_metadata, read_file
@@ -36,7 +36,7 @@ from barnabas.server.log.directory import BadDirectory
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.metadata.controller.restored import Floors
 from barnabas.server.scheduling.signal import Signal
-from barnabas.server.storage.folders import Fate, Folder, fate_of, pending_deletions
+from barnabas.server.storage.folders import Folder, FolderAction, folder_action, pending_deletions
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import Seen, generation
 from barnabas.wire.partitions import TopicPartition
@@ -63,7 +63,7 @@ TORN_COPY: Final = (
     "the metadata in this copy is older than its other files: %s. The node goes on without the changes of "
     "topics, configs, users and ACLs that were made while it was copied"
 )
-WAY_ON: Final = (
+RECOVERY_ADVICE: Final = (
     " Restore the latest metadata. If that is gone, stop all brokers, run `barnabas recover-metadata "
     "{}` and the same for any other broker, and start them (docs/recovery.md)."
 )
@@ -115,8 +115,8 @@ class MetadataGuard:
         config = self._node.config
         one = {*config.log_dirs} == {config.metadata_log_dir}
         if one and (config.zookeeper or "controller" in config.process_roles):
-            return WAY_ON.format(f"--data {quote(config.metadata_log_dir)}")
-        return WAY_ON.format("--config FILE` or `--env")
+            return RECOVERY_ADVICE.format(f"--data {quote(config.metadata_log_dir)}")
+        return RECOVERY_ADVICE.format("--config FILE` or `--env")
 
     async def check(self) -> None:
         """Check for a rollback of the metadata. Raises `BadDirectory` if the node must not start.
@@ -125,7 +125,7 @@ class MetadataGuard:
         """
         node, homes = self._node, self._logs.live
         files, renews = await node.executor.run(
-            lambda: ([read_seen(each) for each in homes], any(map(shows_copies, homes)))
+            lambda: ([read_seen(each) for each in homes], any(map(can_detect_copies, homes)))
         )
         self._rounds = 0 if renews else None
         found = [each for each in files if each is not None]
@@ -215,7 +215,7 @@ class MetadataGuard:
         partition = self._node.image.topics.partition(*key)
         return partition is not None and self._node.node_id in partition.replicas
 
-    async def fates(self) -> dict[TopicPartition, Fate]:
+    async def fates(self) -> dict[TopicPartition, FolderAction]:
         """Decide whether to keep, delete or set aside each partition folder, before any is opened."""
         node, homes = self._node, self._logs.homes
         # Repeat if a topic was deleted during the read, because another folder may now have its
@@ -229,7 +229,7 @@ class MetadataGuard:
         for key, topic_id in ids.items():
             if (home := homes.get(key)) is not None:
                 folder = Folder(*key, topic_id, key in home.high_watermarks)
-                fates[key] = fate_of(folder, node.node_id, image, pending.get(home.path))
+                fates[key] = folder_action(folder, node.node_id, image, pending.get(home.path))
         return fates
 
     def _topic_id(self, path: str) -> bytes | None:

@@ -88,7 +88,7 @@ def write_seen(directory: LogDirectory, seen: Seen) -> None:
     replace_file(disk, path, json.dumps(fields).encode() + b"\n")
 
 
-def shows_copies(directory: LogDirectory) -> bool:
+def can_detect_copies(directory: LogDirectory) -> bool:
     """Whether the directory's file system has the inode generations that `is_put_back` needs."""
     with suppress(OSError):
         return bool(directory.disk.inode_generation(f"{directory.path}/{META_PROPERTIES}"))

@@ -126,7 +126,7 @@ class ZooKeeperMode:
             bootstrap_records(), self._config.get_int("min.insync.replicas")
         )
         log.info("%s holds no cluster yet: creating one", self._tree.settings.address)
-        await metadata_log.found_cluster(
+        await metadata_log.create_cluster(
             self._tree,
             wanted or uuids.to_text(new_id(ports.random.bytes)),
             metadata_log.first_image(records, ports.clock.wall_ms()),

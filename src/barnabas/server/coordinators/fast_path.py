@@ -22,7 +22,11 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from barnabas.records.one_record import OneRecord
 from barnabas.security.operations import Operation, ResourceType
-from barnabas.server.coordinators.groups.fast_path import NEEDS_SLOW_PATH, KnownMember, KnownPlace
+from barnabas.server.coordinators.groups.fast_path import (
+    NEEDS_SLOW_PATH,
+    KnownMember,
+    KnownOffsetKey,
+)
 from barnabas.server.coordinators.groups.offsets.commit import refuse_commit
 from barnabas.server.coordinators.response_handles import RequestHandle
 from barnabas.server.replicas.append import append_one
@@ -200,7 +204,7 @@ class _KnownCommit(_Known):
 
     __slots__ = ("place", "record", "topic")
 
-    def __init__(self, known: _Known, topic: Topic, place: KnownPlace) -> None:
+    def __init__(self, known: _Known, topic: Topic, place: KnownOffsetKey) -> None:
         super().__init__(known.home, known.number, known.member, known.answer)
         self.topic = topic
         self.place = place
@@ -303,7 +307,7 @@ class Commits(_Base):
         if known is None:
             return
         shard = self._runtime.shard(known.number)
-        place = KnownPlace(message.group_id, topic.name, topic.id, index)
+        place = KnownOffsetKey(message.group_id, topic.name, topic.id, index)
         if shard is not None and shard.state.offsets.can_skip_admission(place.place):
             key = codec.encode(message, self._version)[: -self._tail]
             self._known.remember(self._table, key, _KnownCommit(known, topic, place))

@@ -15,7 +15,10 @@ from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS, partiti
 from barnabas.server.coordinators.core.effects import Effects, Now
 from barnabas.server.coordinators.fast_path import KnownRequests
 from barnabas.server.coordinators.groups.administration import deletion_bytes
-from barnabas.server.coordinators.groups.classic.issued_member_ids import Given, IssuedMemberIds
+from barnabas.server.coordinators.groups.classic.issued_member_ids import (
+    IssuedMemberId,
+    IssuedMemberIds,
+)
 from barnabas.server.coordinators.groups.classic.joining import JoiningMembers
 from barnabas.server.coordinators.groups.consumer.assignors import CLASS_NAMES
 from barnabas.server.coordinators.groups.consumer.group import Resolved
@@ -124,7 +127,7 @@ class GroupCoordinator:
         while surplus := self._joining.evict_one():
             self._evict_member(*surplus)
 
-    def _forget(self, given: Given) -> None:
+    def _forget(self, given: IssuedMemberId) -> None:
         number = self.runtime.partition_of(given.group_id)
         self.runtime.act(number, lambda shard, now: shard.forget_id(given, now))
 

@@ -55,7 +55,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar
 
 from barnabas.records.batch import read_header
-from barnabas.records.builder import NewRecord, build_batch, cuts
+from barnabas.records.builder import NewRecord, build_batch, split_points
 from barnabas.server.coordinators.core.effects import Effects, Now, Origin, Shard, Ticket, TimerKey
 from barnabas.server.coordinators.core.framing import AnyRecord, RecordTypes, encode_record
 from barnabas.server.coordinators.core.placement import partition_for
@@ -98,7 +98,7 @@ class Settings(NamedTuple):
 
 
 #: Stands in for the response of a fast-path ticket, which holds its encoded response itself.
-_KNOWN: Final = Message()
+_CACHED_RESPONSE: Final = Message()
 
 
 class _Pending(NamedTuple):
@@ -323,7 +323,7 @@ class CoordinatorRuntime(Generic[S]):
         if not effects.divisible:
             return self._append_batch(slot, effects, effects.records, rows)
         limit = hosted.log.config.max_message_bytes
-        for start, end in pairwise(cuts(rows, limit)):
+        for start, end in pairwise(split_points(rows, limit)):
             error = self._append_batch(slot, effects, effects.records[start:end], rows[start:end])
             if error:
                 return error
@@ -370,7 +370,9 @@ class CoordinatorRuntime(Generic[S]):
         hosted = slot.hosted
         assert hosted is not None
         deadline = now_ms + self._settings.write_timeout_ms
-        slot.pending.append(_Pending(hosted.log.end_offset, deadline, [(ticket, _KNOWN)], []))
+        slot.pending.append(
+            _Pending(hosted.log.end_offset, deadline, [(ticket, _CACHED_RESPONSE)], [])
+        )
 
     def _settle(
         self, slot: Slot[S], replies: list[tuple[Ticket, Message]], orders: list[object]
@@ -398,7 +400,7 @@ class CoordinatorRuntime(Generic[S]):
         for each in safe:
             replies += each.replies
         for ticket, response in replies:
-            if response is _KNOWN or len(replies) == 1:
+            if response is _CACHED_RESPONSE or len(replies) == 1:
                 ticket.answer(response)
             else:
                 self._node.scheduler.defer(partial(ticket.answer, response))

@@ -23,7 +23,7 @@ Name: TypeAlias = "tuple[int, TimerKey]"
 FIRED_AT_ONCE: Final = 200
 #: The most timers that are examined in one iteration of the event loop, which takes about 2 ms.
 #: Most turn out to have been postponed.
-LOOKED_AT_ONCE: Final = 2_000
+EXAMINED_AT_ONCE: Final = 2_000
 #: A distant deadline's bucket is rounded down to a multiple of this, so that many timers share one
 #: heap entry.
 COARSE_MS: Final = 1_024
@@ -129,7 +129,7 @@ class Timers:
     def _due(self, now: int) -> list[Name]:
         """Take the due timers out of their buckets and return them. Postponed ones get new buckets."""
         due: list[Name] = []
-        looks = LOOKED_AT_ONCE
+        looks = EXAMINED_AT_ONCE
         while looks and len(due) < FIRED_AT_ONCE and self._times and self._times[0] <= now:
             names = self._names[self._times[0]]
             if not names:

@@ -43,10 +43,10 @@ RETRY_LAST_MS: Final = 500
 
 #: Errors that mean that the partition has seen a newer producer epoch or coordinator epoch. This
 #: coordinator then stops trying to end the transaction.
-_OVERTAKEN: Final = (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_COORDINATOR_FENCED)
+_FENCED_ERRORS: Final = (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_COORDINATOR_FENCED)
 #: Results after which a partition needs no retry. Either it has the marker, or it can never take
 #: one and needs none.
-_NEEDLESS: Final = (
+_NO_RETRY_RESULTS: Final = (
     ErrorCode.NONE,
     ErrorCode.UNSUPPORTED_VERSION,
     ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT,
@@ -168,7 +168,7 @@ class TransactionCoordinator:
             results = await self._markers.deliver(marker, left)
             if runtime.shard(number) is not shard:
                 return
-            overtaken = [place for place, error in results.items() if error in _OVERTAKEN]
+            overtaken = [place for place, error in results.items() if error in _FENCED_ERRORS]
             if overtaken:
                 log.warning(
                     "%s: its transaction is given up: %s has seen a newer epoch",
@@ -176,7 +176,9 @@ class TransactionCoordinator:
                     f"{overtaken[0][0]}-{overtaken[0][1]}",
                 )
                 return
-            left = tuple(place for place, error in results.items() if error not in _NEEDLESS)
+            left = tuple(
+                place for place, error in results.items() if error not in _NO_RETRY_RESULTS
+            )
             if left:
                 await node.clock.sleep(backoff_ms(failures, RETRY_FIRST_MS, RETRY_LAST_MS))
                 failures += 1

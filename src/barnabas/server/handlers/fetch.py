@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING
 
 from barnabas.server.datapath.handlers.fetch import serve_fetch
 from barnabas.server.datapath.handlers.fetch_request import (
-    AT_ONCE,
+    MAX_ELEMENTS,
     WantedFetch,
     WantedPartition,
     read_fetch,
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Payload, Request
 
 #: The most elements that the generated codec decodes without yielding to the event loop.
-DECODED_AT_ONCE = AT_ONCE // 4
+DECODED_AT_ONCE = MAX_ELEMENTS // 4
 
 
 def handle(broker: Broker, request: Request) -> Payload | None:

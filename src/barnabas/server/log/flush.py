@@ -29,7 +29,7 @@ limits how much of the log recovery has to replay.
 """
 
 
-def settle_together(disk: Disk, some: Sequence[Flush]) -> None:
+def run_flushes(disk: Disk, some: Sequence[Flush]) -> None:
     """Carry out the flushes of several logs together. Blocks. Raises `OSError`.
 
     All file contents are synced together, then the files are renamed, and then the directories are
@@ -56,7 +56,7 @@ def settle_together(disk: Disk, some: Sequence[Flush]) -> None:
 class Flush:
     """The work that lets one log's recovery point advance to `offset`.
 
-    It is created on the event loop, which fixes what is to be written. `settle_together` does the
+    It is created on the event loop, which fixes what is to be written. `run_flushes` does the
     work on the executor, and `done` records the result in the log. `closing` is true at a clean
     stop.
     """

@@ -61,7 +61,7 @@ class TxnIndexCheck:
 
     def __init__(self, disk: Disk, segment: Segment, limit: int) -> None:
         data = read_file(disk, segment.file(names.TXN_INDEX), MAX_INDEX_BYTES) or b""
-        entries = txn_index.believable(data, segment.base_offset)
+        entries = txn_index.valid_entries(data, segment.base_offset)
         # The writer may be adding entries for batches from `limit` on.
         self._entries = deque(each for each in entries if each.last_offset < limit)
         self._wrong = False

@@ -63,7 +63,7 @@ REFUSED: Final = (
     "be missing. Run `touch {consent}` to start with what is left; other replicas, if there are any, "
     "supply the rest. Or put back whole copies of {files}."
 )
-AT_ONCE: Final = 16
+MAX_OPEN_FILES: Final = 16
 """The most segment files that a restore has open at the same time."""
 OFFSET_BYTES: Final = 8
 UNCHECKED_BYTES: Final = OVERHEAD + 4
@@ -220,10 +220,10 @@ def _restore_all(
         elif _last_base(disk, path) == base:
             # An older segment was synced at its roll, and may have been compacted since.
             found.append((f"{path}/{names.offset_name(base)}{names.LOG}", some))
-    for at in range(0, len(found), AT_ONCE):
+    for at in range(0, len(found), MAX_OPEN_FILES):
         with ExitStack() as stack:
             files: list[File] = []
-            for path, some in found[at : at + AT_ONCE]:
+            for path, some in found[at : at + MAX_OPEN_FILES]:
                 files.append(stack.enter_context(closing(disk.open(path))))
                 for entry in _joined(some):
                     if not _put_back(files[-1], entry):

@@ -24,7 +24,7 @@ from barnabas.server.datapath.log.access import Work
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.errors import StorageError
-from barnabas.server.log.flush import Flush, settle_together
+from barnabas.server.log.flush import Flush, run_flushes
 from barnabas.server.log.journal_restore import remove_journal
 from barnabas.server.log.manager import LogManager
 from barnabas.server.log.manifest import discard_manifest
@@ -46,7 +46,7 @@ That limits how much a start after a crash has to read, whatever the configured 
 FULL_RETENTION_MS: Final = 5_000
 """The interval of retention on a full volume."""
 
-SETTLED_AT_ONCE: Final = 16
+FLUSH_BATCH_LOGS: Final = 16
 """How many logs are flushed together, which opens up to 80 files.
 
 A low limit on open files reduces the number.
@@ -435,14 +435,14 @@ def _run(manager: LogManager, work: Iterable[Flush]) -> tuple[list[Flush], dict[
     settled: list[Flush] = []
     errors: dict[str, OSError] = {}
     by_directory: dict[str, list[Flush]] = {}
-    at_once = min(SETTLED_AT_ONCE, max(1, manager.pool.limit // 16))
+    at_once = min(FLUSH_BATCH_LOGS, max(1, manager.pool.limit // 16))
     for one in work:
         by_directory.setdefault(one.directory, []).append(one)
     for directory, theirs in by_directory.items():
         for at in range(0, len(theirs), at_once):
             some = theirs[at : at + at_once]
             try:
-                settle_together(manager.disk, some)
+                run_flushes(manager.disk, some)
             except OSError as error:
                 errors[directory] = error
                 break

@@ -183,7 +183,7 @@ class _Replay:
         path = segment.path + names.TXN_INDEX
         old = (read_file(disk, path, MAX_INDEX_BYTES) or b"") if segment.has_txns else b""
         limit = max(self._trusted, self._start)
-        kept = txn_index.believable(old, segment.base_offset)
+        kept = txn_index.valid_entries(old, segment.base_offset)
         kept = [txn for txn in kept if txn.last_offset < limit]
         last = kept[-1].last_offset if kept else -1
         entries = kept + [txn for txn in self._aborted if txn.last_offset > last]

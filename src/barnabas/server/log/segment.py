@@ -30,7 +30,7 @@ _FINGERPRINT: Final = Struct(">q9xI")
 WALK_CHUNK: Final = 4096
 """The size of each read in `walk`. Most walks end within one index interval."""
 
-Place = tuple[int, int, int, int, int]
+BatchLocation = tuple[int, int, int, int, int]
 """(position, base offset, last offset, size, max timestamp) of one batch in a file."""
 
 
@@ -161,7 +161,7 @@ def create_files(disk: Disk, segment: Segment) -> None:
         disk.open(segment.path + suffix, create=True).close()
 
 
-def walk(file: File, position: int, end: int, pread: Pread) -> Iterator[Place]:
+def walk(file: File, position: int, end: int, pread: Pread) -> Iterator[BatchLocation]:
     """Yield each batch from `position` up to `end`, reading only the headers.
 
     `position` must be the start of a batch. The walk stops before a batch that extends past `end`.
@@ -196,7 +196,7 @@ def walk(file: File, position: int, end: int, pread: Pread) -> Iterator[Place]:
 
 def locate(
     segment: Segment, log: File, index: File, offset: int, end: int, pread: Pread, floor: int = 0
-) -> Place | None:
+) -> BatchLocation | None:
     """Find the first batch whose last offset is at least `offset`, or return None.
 
     Only the file positions from `floor` to `end` are searched. Raises `LogDamaged` if the batches

@@ -14,10 +14,10 @@ from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.segment import UNKNOWN, Segment, whole
 
-#: `AT_ONCE` limits the segments in one executor job, which opens three files for each. `IN_ALL`
+#: `SEGMENTS_PER_JOB` limits the segments in one executor job, which opens three files for each. `SEGMENTS_PER_CALL`
 #: limits, roughly, the segments in one call of `learn_sizes`.
-AT_ONCE: Final = 256
-IN_ALL: Final = 4096
+SEGMENTS_PER_JOB: Final = 256
+SEGMENTS_PER_CALL: Final = 4096
 
 _Sizes = tuple[int, int, int]
 
@@ -25,24 +25,24 @@ _Sizes = tuple[int, int, int]
 async def learn_sizes(
     logs: Sequence[Log], disk: Disk, executor: Executor, turn: Callable[[], Awaitable[None]]
 ) -> None:
-    """Load the sizes of up to `IN_ALL` segments. Those that cannot be read stay unknown.
+    """Load the sizes of up to `SEGMENTS_PER_CALL` segments. Those that cannot be read stay unknown.
 
-    `turn` yields to the event loop, and is awaited after every `AT_ONCE` logs.
+    `turn` yields to the event loop, and is awaited after every `SEGMENTS_PER_JOB` logs.
     """
     learned = 0
-    for start in range(0, len(logs), AT_ONCE):
+    for start in range(0, len(logs), SEGMENTS_PER_JOB):
         unknown = [
             (log, segment)
-            for log in logs[start : start + AT_ONCE]
+            for log in logs[start : start + SEGMENTS_PER_JOB]
             if log.offline is None
             for segment in log.segments
             if segment.size == UNKNOWN
         ]
-        for at in range(0, len(unknown), AT_ONCE):
-            if learned >= IN_ALL:
+        for at in range(0, len(unknown), SEGMENTS_PER_JOB):
+            if learned >= SEGMENTS_PER_CALL:
                 return
-            learned += AT_ONCE
-            await _learn(unknown[at : at + AT_ONCE], disk, executor)
+            learned += SEGMENTS_PER_JOB
+            await _learn(unknown[at : at + SEGMENTS_PER_JOB], disk, executor)
         await turn()
 
 

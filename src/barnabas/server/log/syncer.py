@@ -48,10 +48,10 @@ from barnabas.server.log.errors import Exhausted, StorageError
 from barnabas.server.log.files import FilePool
 from barnabas.server.log.rounds import SyncPlan, sync_round
 
-GENTLE_BYTES: Final = 256 << 10
+BACKGROUND_SYNC_BYTES: Final = 256 << 10
 """Roughly how much `sync_all` syncs in one round while it is not urgent. A log is never split."""
 FILE_COST_BYTES: Final = 32 << 10
-"""The fixed cost of syncing one file, expressed in bytes so that it counts in `GENTLE_BYTES`."""
+"""The fixed cost of syncing one file, expressed in bytes so that it counts in `BACKGROUND_SYNC_BYTES`."""
 SLOW_NS: Final = 100_000_000
 
 OnFailure = Callable[[str, OSError], None]
@@ -116,7 +116,7 @@ class Syncer:
 
         def go_on() -> None:
             nonlocal waiting
-            budget = MAX_LONG if hurry() else GENTLE_BYTES
+            budget = MAX_LONG if hurry() else BACKGROUND_SYNC_BYTES
             while left and budget > 0:
                 log, offset = left.pop()
                 if log.offline is None and log.sync.synced_offset < offset:

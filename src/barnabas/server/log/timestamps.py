@@ -14,7 +14,7 @@ from barnabas.server.log import names, offset_index, time_index
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.scan import MAGIC_AT
-from barnabas.server.log.segment import UNKNOWN, Place, Segment, walk
+from barnabas.server.log.segment import UNKNOWN, BatchLocation, Segment, walk
 
 MAX_INFLATED: Final = 128 << 20
 """The limit on the decompressed size of a searched batch. A larger batch counts as unreadable."""
@@ -180,7 +180,9 @@ def _opened(disk: Disk, path: str) -> Iterator[File]:
         file.close()
 
 
-def _in_batch(data: bytes, place: Place, timestamp: int, start: int) -> TimestampOffset | None:
+def _in_batch(
+    data: bytes, place: BatchLocation, timestamp: int, start: int
+) -> TimestampOffset | None:
     """Find the record within one batch.
 
     If its records cannot be decoded, return its first offset, so that a reader skips nothing.

@@ -45,7 +45,7 @@ def sane(data: bytes, base: int) -> bool:
         return False
 
 
-def believable(data: bytes, base: int) -> list[AbortedTxn]:
+def valid_entries(data: bytes, base: int) -> list[AbortedTxn]:
     """The entries before the first invalid one: after a crash a file may end in zeros.
 
     A valid transaction is not empty, and ends after the previous one.

@@ -17,7 +17,7 @@ Pace: TypeAlias = Callable[[Steps[Any]], Awaitable[Any]]
 #: How many partitions or records one step handles, which takes up to 0.2 ms.
 STEP: Final = 16
 #: How many steps `paced` runs before its first pause. This is enough for a change of 64 records.
-AT_ONCE: Final = 24
+UNPAUSED_STEPS: Final = 24
 
 
 def collect(items: Iterable[T]) -> Steps[list[T]]:
@@ -41,10 +41,10 @@ def finish(steps: Steps[T]) -> T:
 
 
 async def paced(steps: Steps[T], pace: Pace | None) -> T:
-    """Run the first `AT_ONCE` steps immediately and the rest through `pace`. Returns their result."""
+    """Run the first `UNPAUSED_STEPS` steps immediately and the rest through `pace`. Returns their result."""
     value: T
     try:
-        for _ in range(AT_ONCE):
+        for _ in range(UNPAUSED_STEPS):
             next(steps)
     except StopIteration as done:
         value = done.value

@@ -31,7 +31,7 @@ TIER_EPOCHS: Final = 16_106
 would take `SEEN_METADATA` as proof of a restore.
 """
 PUT_BACK: Final = 16_107
-"""In BrokerRegistrationRequest: an encoded `PutBack`, which says that the broker's files may be an
+"""In BrokerRegistrationRequest: an encoded `OldCopyReport`, which says that the broker's files may be an
 old copy.
 """
 HANDOVER: Final = 16_120

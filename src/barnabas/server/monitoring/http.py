@@ -27,7 +27,7 @@ EXCESS_BYTES: Final = 64 * 1024
 CONNECTIONS: Final = 32
 #: The time limits for receiving a request's head, and for the rest of the connection.
 HEAD_MS: Final = 5_000
-LIFE_MS: Final = 30_000
+RESPONSE_MS: Final = 30_000
 
 _REQUEST_LINE: Final = re.compile(rb"([!-~]+) ([!-~]+) HTTP/1\.([01])")
 _HEADER: Final = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+):[^\x00\r\n]*")
@@ -210,7 +210,7 @@ class HttpConnection:
 
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = self._server.clock.call_later(LIFE_MS, self.abort)
+        self._timer = self._server.clock.call_later(RESPONSE_MS, self.abort)
         self._task = asyncio.get_running_loop().create_task(run())
 
     async def _answer(self, head: bytes) -> None:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from barnabas.server.node import Node
 
 #: The most out-of-sync replicas that a response lists by name.
-NAMED = 5
+MAX_LISTED_REPLICAS = 5
 
 
 class _Replica(NamedTuple):
@@ -90,7 +90,11 @@ def _out_of_sync(image: MetadataImage) -> Iterator[_Replica]:
 def _all_in_sync(name: str, behind: list[_Replica]) -> Check:
     if not behind:
         return Check(name, True, "none is behind")
-    named = ", ".join(f"{r.topic}-{r.partition} on broker {r.broker}" for r in behind[:NAMED])
+    named = ", ".join(
+        f"{r.topic}-{r.partition} on broker {r.broker}" for r in behind[:MAX_LISTED_REPLICAS]
+    )
     return Check(
-        name, False, f"{len(behind)} out of sync: {named}{', …' if behind[NAMED:] else ''}"
+        name,
+        False,
+        f"{len(behind)} out of sync: {named}{', …' if behind[MAX_LISTED_REPLICAS:] else ''}",
     )

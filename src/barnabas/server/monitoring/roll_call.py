@@ -50,7 +50,7 @@ async def roll_call(broker: Broker) -> Roll | None:
             if not isinstance(store := broker.metadata, MetadataLog):
                 await store.caught_up()
                 roll = Roll(set(), silent)
-                await asyncio.gather(*(_greet(broker, each, silent) for each in sorted(silent)))
+                await asyncio.gather(*(_ping(broker, each, silent) for each in sorted(silent)))
                 return roll
             first = await _describe(broker, store)
             while broker.image.provenance.offset < first.high_watermark - 1:
@@ -96,7 +96,7 @@ async def _describe(broker: Broker, store: MetadataLog) -> PartitionData:
     return (await broker.controller.retry(attempt, None)).topics[0].partitions[0]
 
 
-async def _greet(broker: Broker, other: int, silent: set[int]) -> None:
+async def _ping(broker: Broker, other: int, silent: set[int]) -> None:
     """Send a request to the broker `other`, and remove it from `silent` if it responds."""
     with suppress(ClientError, KafkaError):
         peer = broker.replication.peers.shared_peer(other, "clock")

@@ -11,7 +11,7 @@ from barnabas.server.quotas.keys import CLIENT_ID, USER, QuotaEntity
 #: Size of the lookup cache, which is cleared when full.
 REMEMBERED: Final = 10_000
 #: Client ids are truncated to this length, so ids with the same prefix share a limit.
-LONG: Final = 256
+MAX_CLIENT_ID_LENGTH: Final = 256
 
 
 class Limit(NamedTuple):
@@ -49,7 +49,7 @@ class Limits:
             return self._found[client]
         except KeyError:
             pass
-        if len(client_id) > LONG:
+        if len(client_id) > MAX_CLIENT_ID_LENGTH:
             return self._lookup(user, client_id)
         if len(self._found) >= REMEMBERED:
             self._found = {}
@@ -71,7 +71,7 @@ class Limits:
         clients with that id. A limit on both is shared by the clients that match in both. Limits on
         client ids do not apply to a client without an id.
         """
-        prefix = client_id[:LONG]
+        prefix = client_id[:MAX_CLIENT_ID_LENGTH]
         both, alone = (user, prefix), (user, "")
         order: list[tuple[QuotaEntity, tuple[str, str]]] = []
         for name in (user, None):

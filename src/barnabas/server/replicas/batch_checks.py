@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import read_header
-from barnabas.records.validate import WalkResult, check_produce, odd_bytes, walk
+from barnabas.records.validate import WalkResult, check_produce, framing_error, walk
 from barnabas.server.datapath.replicas.partition import HostedPartition, produce_rules
 from barnabas.server.replicas.append import Appended
 from barnabas.wire.errors import ErrorCode
@@ -37,7 +37,7 @@ INFLATED_BYTES: Final = 11 * 1024 * 1024
 INFLATED_LITTLE_BYTES: Final = 256 * 1024
 #: The CPU time that a client is charged (`cpu_throttle.py`) for a large batch that turns out to be
 #: invalid. It delays that client's next large batch by seconds.
-BOMB_NS: Final = 150_000_000
+INVALID_BATCH_PENALTY_NS: Final = 150_000_000
 #: The most records that are validated in one batch; walking a record takes about a microsecond. A
 #: batch with more gets MESSAGE_TOO_LARGE, which makes producers split it, unless `_header_suffices`
 #: accepts it.
@@ -109,7 +109,7 @@ async def check_off_loop(
                 lambda: walk(view, header, rules, now_ms, limit=most)
             )
         if walked.error_code:
-            appending.cpu_throttle.charge(connection, BOMB_NS)
+            appending.cpu_throttle.charge(connection, INVALID_BATCH_PENALTY_NS)
         if walked.error_code == ErrorCode.MESSAGE_TOO_LARGE and walked.message:
             if _header_suffices(appending, hosted, view, now_ms, version):
                 return
@@ -152,7 +152,7 @@ def _unreadable(error: ErrorCode, batch: memoryview) -> Appended:
 
     As in Kafka, a wrong checksum gets no error message.
     """
-    odd = odd_bytes(batch)
+    odd = framing_error(batch)
     corrupt = odd and error is ErrorCode.CORRUPT_MESSAGE
     return Appended(
         error,

@@ -92,7 +92,7 @@ class DirectoryAssignments:
         for topic in self._image().topics.by_id.values():
             for index, partition in topic.partitions.items():
                 key = (topic.name, index)
-                if self._node_id in partition.replicas and may_be_away(
+                if self._node_id in partition.replicas and may_be_in_offline_directory(
                     self._manager, self._node_id, key, partition
                 ):
                     yield key
@@ -191,7 +191,7 @@ class DirectoryAssignments:
         return report if image.features.version >= MV_DIRECTORY_ASSIGNMENT else {}
 
 
-def may_be_away(
+def may_be_in_offline_directory(
     manager: LogManager, node_id: int, key: TopicPartition, partition: Partition
 ) -> bool:
     """Whether a replica's files may be in a log directory that is offline or missing.

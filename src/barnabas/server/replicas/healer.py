@@ -39,7 +39,7 @@ FIRST_RETRY_MS: Final = 500
 LAST_RETRY_MS: Final = 8_000
 #: Offsets count as lost after this many consecutive attempts in which every replica responded and
 #: none had a copy. One attempt is too few, because a follower learns the high watermark late.
-PROOFS: Final = 3
+NO_COPY_ATTEMPTS: Final = 3
 
 NO_COPY: Final = (
     "%s-%d is damaged, and no replica has a good copy: %s. Readers get CORRUPT_MESSAGE there. Restore "
@@ -66,7 +66,7 @@ class Case:
     @property
     def no_copy(self) -> bool:
         """Whether the offsets count as lost on every replica, so that an operator has to act."""
-        return self.proofs >= PROOFS
+        return self.proofs >= NO_COPY_ATTEMPTS
 
 
 class Healer:
@@ -231,5 +231,5 @@ class Healer:
             log.warning(text, own.topic, own.partition, " or ".join(map(str, awaited)))
         case.awaited = awaited
         case.proofs = 0 if awaited else case.proofs + 1
-        if case.proofs == PROOFS:
+        if case.proofs == NO_COPY_ATTEMPTS:
             log.error(NO_COPY, own.topic, own.partition, own.damage[0])

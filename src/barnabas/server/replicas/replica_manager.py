@@ -67,10 +67,10 @@ from barnabas.server.metadata.image.partition import (
     directory_reserved,
 )
 from barnabas.server.replicas.digest import Digest, name_partitions
-from barnabas.server.replicas.directory_assignments import may_be_away
+from barnabas.server.replicas.directory_assignments import may_be_in_offline_directory
 from barnabas.server.replicas.partition_table import Partitions
 from barnabas.server.replicas.withdrawals import Withdrawals
-from barnabas.server.storage.folders import Fate, is_damaged_id
+from barnabas.server.storage.folders import FolderAction, is_damaged_id
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
 
@@ -97,7 +97,7 @@ RENAMES: Final = 16
 RENAMES_AT_STOP: Final = 2_048
 #: Startup and shutdown wait for the folders of at most this many new partitions. Each takes about a
 #: millisecond.
-AWAITED: Final = 256
+MAX_AWAITED_CREATIONS: Final = 256
 #: How many replicated partitions are opened concurrently. After a crash, opening includes recovery.
 OPENERS: Final = 3
 #: The delay before creating a partition is retried, after it failed for lack of a resource.
@@ -152,7 +152,7 @@ class ReplicaManager:
         """Partitions whose folders are still to be created, with their topic ids."""
         self._retiring: dict[tuple[str, int], asyncio.Future[None]] = {}
         """Partitions whose folders are still to be renamed, each with a future for the rename."""
-        self._leaving: OrderedDict[TopicPartition, Fate] = OrderedDict()
+        self._leaving: OrderedDict[TopicPartition, FolderAction] = OrderedDict()
         """The retiring partitions whose rename has not started.
 
         This is an `OrderedDict` because a plain dict gets slow when it is emptied from the front.
@@ -212,7 +212,7 @@ class ReplicaManager:
             return
         recorded = set(delta.topics.removed)
         for topic in delta.topics.deleted.values():
-            fate = Fate.DELETE if topic.id in recorded else Fate.SET_ASIDE
+            fate = FolderAction.DELETE if topic.id in recorded else FolderAction.SET_ASIDE
             for index in topic.partitions:
                 self.partitions.drop(topic.name, index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
                 self._retire(topic.name, index, fate)
@@ -253,7 +253,7 @@ class ReplicaManager:
 
         The node may have crashed before it created their files, or their directory may have been
         taken out of use. Nothing is created while a directory is offline, because the replicas may
-        be in it. If there are more than `AWAITED`, they are created in the background.
+        be in it. If there are more than `MAX_AWAITED_CREATIONS`, they are created in the background.
         """
         self._find_incomplete()
         if self._manager.any_offline:
@@ -266,7 +266,7 @@ class ReplicaManager:
                 "in no log directory, and starting empty: %s. That is normal on a new disk, and for topics created while this node was down",
                 name_partitions(self._new),
             )
-        many = len(self._new) > AWAITED
+        many = len(self._new) > MAX_AWAITED_CREATIONS
         self._work()
         if not many:
             await self.settled()
@@ -292,7 +292,7 @@ class ReplicaManager:
         self._renames, self._stopping = RENAMES_AT_STOP, True
         left = [
             key
-            for key in islice(self._new, AWAITED, None)
+            for key in islice(self._new, MAX_AWAITED_CREATIONS, None)
             if (partition := self._image.topics.partition(*key)) and self._assigned(partition)
         ]
         for key in left:
@@ -451,7 +451,7 @@ class ReplicaManager:
             return ErrorCode.NONE
         if key not in self._retiring and manager.any_offline:  # noqa: SIM102
             # The replica may be in the offline directory, so do not create an empty one.
-            if may_be_away(manager, self.config.node_id, key, partition):
+            if may_be_in_offline_directory(manager, self.config.node_id, key, partition):
                 return ErrorCode.KAFKA_STORAGE_ERROR
         return ErrorCode.NONE
 
@@ -744,14 +744,14 @@ class ReplicaManager:
 
     # -- removal ---------------------------------------------------------------------------------
 
-    def _retire(self, name: str, index: int, fate: Fate = Fate.DELETE) -> None:
-        """Queue the rename of a partition's folder. With `Fate.DELETE` it is then deleted."""
+    def _retire(self, name: str, index: int, fate: FolderAction = FolderAction.DELETE) -> None:
+        """Queue the rename of a partition's folder. With `FolderAction.DELETE` it is then deleted."""
         self._manager.withdrawn.discard((name, index))
         key = (name, index)
         if key in self._manager.homes and key not in self._leaving:
             self._retiring[key] = asyncio.get_running_loop().create_future()
             self._leaving[key] = fate
-            if fate is Fate.SET_ASIDE:
+            if fate is FolderAction.SET_ASIDE:
                 self.digest.add(logging.WARNING, STRAY, key)
             self._work()
 
@@ -770,7 +770,7 @@ class ReplicaManager:
                 future.set_result(None)
             self._job_done()
 
-        (self._manager.delete if fate is Fate.DELETE else self._manager.stray)(*key, done)
+        (self._manager.delete if fate is FolderAction.DELETE else self._manager.stray)(*key, done)
 
     def _make_anew(self, key: tuple[str, int]) -> None:
         """Queue the new partition, if any, that was waiting for the name of a retired one."""
@@ -792,13 +792,13 @@ class ReplicaManager:
         self._manager.stray(name, index, done)
         await future
 
-    async def clear_out(self, fates: Mapping[TopicPartition, Fate]) -> None:
+    async def clear_out(self, fates: Mapping[TopicPartition, FolderAction]) -> None:
         """At startup, delete or set aside the folders that are not replicas of this broker."""
-        if deleted := [key for key, fate in fates.items() if fate is Fate.DELETE]:
+        if deleted := [key for key, fate in fates.items() if fate is FolderAction.DELETE]:
             text = "removing what was deleted while this node was down: %s"
             log.info(text, name_partitions(deleted))
         for key, fate in fates.items():
-            if fate is not Fate.KEEP:
+            if fate is not FolderAction.KEEP:
                 self._retire(*key, fate)
         self.digest.flush()
         await self.settled()

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 PART_RECORDS: Final = 64
 
 #: How many copies of a duplicated item are kept. The controller needs two to detect the duplicate.
-ENOUGH: Final = 2
+DUPLICATE_COPIES: Final = 2
 
 Item = TypeVar("Item")
 Answer = TypeVar("Answer")
@@ -219,7 +219,7 @@ async def _cut(
             first[key] = item
             continue
         same, value = again.setdefault(key, [first[key]]), given(item)
-        if sum(given(each) == value for each in same) < ENOUGH:
+        if sum(given(each) == value for each in same) < DUPLICATE_COPIES:
             same.append(item)
     once = [first[key] async for key in slices.each(first) if key not in again]
     parts: list[Sequence[Item]] = []

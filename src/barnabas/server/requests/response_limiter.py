@@ -41,7 +41,7 @@ AT_ONCE: Final = 4 * SLICE
 KEPT_MS: Final = 5_000
 KEPT_BYTES: Final = 4 << 20
 #: The most client addresses for which a limiter remembers when it last served them.
-SERVED: Final = 1_000
+MAX_SERVED_ADDRESSES: Final = 1_000
 #: The number of the limiter that each API uses. All other APIs, such as administration, share
 #: limiter 0. This keeps Metadata from waiting behind offset lookups, which may need the disk, and
 #: keeps both from waiting behind administration.
@@ -75,7 +75,7 @@ class Body:
         self.holders = 0
 
 
-class Common(list[Buffer | Span]):
+class SharedPayload(list[Buffer | Span]):
     """A `Payload` whose body is shared with other clients."""
 
     __slots__ = ("body",)
@@ -181,7 +181,7 @@ class ResponseLimiter:
         self._recipients[responses] = None
 
     def _share(self, request: Request, body: Body) -> None:
-        request.respond(Common(request, body))
+        request.respond(SharedPayload(request, body))
         self._note_sent(request)
 
     def claim(self, request: Request) -> bool:
@@ -228,7 +228,7 @@ class ResponseLimiter:
             if _serves(body, asked) and not asked.granted.done():
                 asked.granted.set_result(False)
                 self._node.scheduler.defer(partial(self._share, asked.request, body))
-        return Common(request, body)
+        return SharedPayload(request, body)
 
     def end(self, request: Request) -> None:
         """Release the limiter, if this request holds it."""
@@ -317,7 +317,7 @@ class ResponseLimiter:
         address = chosen.request.connection.peer[0]
         self._served.pop(address, None)
         self._served[address] = self._count
-        if len(self._served) > SERVED:
+        if len(self._served) > MAX_SERVED_ADDRESSES:
             del self._served[next(iter(self._served))]
         chosen.granted.set_result(True)
 

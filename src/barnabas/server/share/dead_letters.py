@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.client.errors import ClientError, error_code
 from barnabas.records.batch import crc_valid
-from barnabas.records.builder import NewRecord, build_batch, cuts
+from barnabas.records.builder import NewRecord, build_batch, split_points
 from barnabas.records.errors import CorruptRecord, InflateLimit
 from barnabas.records.record import Record, read_records
 from barnabas.server.metadata.image.configs import TOPIC
@@ -51,7 +51,7 @@ HEADER_PREFIX: Final = "__dlq.errors."
 ENABLED: Final = "errors.deadletterqueue.group.enable"
 NAME_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 AUTO_CREATE: Final = "errors.deadletterqueue.auto.create.topics.enable"
-LETTERS_AT_ONCE: Final = 500
+DEAD_LETTERS_PER_WRITE: Final = 500
 READ_BYTES: Final = 256 * 1024
 TIMEOUT_MS: Final = 10_000
 REJECTED: Final = "Offset rejected by client."
@@ -107,7 +107,7 @@ class DeadLetterWriter:
         settings = partition.settings
         topic = await self._topic(settings.dead_letter_topic)
         waiting = (offset for first, last, _ in ranges for offset in range(first, last + 1))
-        offsets = list(islice(waiting, LETTERS_AT_ONCE))
+        offsets = list(islice(waiting, DEAD_LETTERS_PER_WRITE))
         records: dict[int, Record] = {}
         if settings.copy_record:
             offsets, records = await self._read(source, reader, offsets)
@@ -117,7 +117,7 @@ class DeadLetterWriter:
         limit = int(
             overrides.get("max.message.bytes") or self._node.config.get_int("message.max.bytes")
         )
-        count = cuts(letters, limit)[1]
+        count = split_points(letters, limit)[1]
         index = source.index % len(topic.partitions)
         error = await self._produce(topic, index, build_batch(letters[:count]))
         if error is ErrorCode.MESSAGE_TOO_LARGE:

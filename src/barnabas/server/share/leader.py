@@ -3,11 +3,11 @@
 `SharePartition` (`partition.py`, which also defines *worker* and *run*) only makes decisions. A
 `ShareLeader` does the I/O for it, and is in one of three states:
 
-| state   | fields               | it ends when
-| ------- | -------------------- | --------------------------------------------------------------
-| loading | `partition` is None  | the state has been read from the share coordinator
-| serving | `partition` is set   | it closes, or a session attaches while it is idle (a new load)
-| closed  | `error` is set       | never; the next fetch creates a new `ShareLeader`
+  state   | fields               | it ends when
+  ------- | -------------------- | --------------------------------------------------------------
+  loading | `partition` is None  | the state has been read from the share coordinator
+  serving | `partition` is set   | it closes, or a session attaches while it is idle (a new load)
+  closed  | `error` is set       | never; the next fetch creates a new `ShareLeader`
 
 It closes when this broker stops leading the partition, when the share coordinator fences it or
 fails permanently, or when it is idle and no session uses it. It is *idle* if no record is locked
@@ -90,7 +90,7 @@ LATEST_KEPT: Final = 1_000
 LOGGED_RANGES: Final = 200
 """The most ranges of offsets that one log line lists."""
 _ON_THE_WIRE: Final = {FAILED: RELEASE, POSTPONED: RELEASE, ALONE: RENEW}
-UNATTENDED_ATTEMPTS: Final = 100
+UNUSED_DEAD_LETTER_RETRIES: Final = 100
 """How many failed dead-letter writes close a share partition that no session uses.
 
 The writes resume at the group's next fetch. Without this limit they could go on for ever, because a
@@ -693,7 +693,7 @@ class ShareLeader:
                     text = "offset %d waits for its dead letter, and will stall the partition: %s"
                     self._warn(text, ranges[0].first, error)
                 unused = not self.sessions and self._is_idle(but_for_dead_letters=True)
-                if unused and failures >= UNATTENDED_ATTEMPTS:
+                if unused and failures >= UNUSED_DEAD_LETTER_RETRIES:
                     self.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 await node.published.wait(backoff_ms(failures, 100, 5_000, node.ports.random.below))
                 failures += 1

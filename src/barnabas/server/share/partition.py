@@ -3,16 +3,16 @@
 **States.** Consecutive offsets with the same state form a *run* (`runs.py`). A record that is
 ACKNOWLEDGED or ARCHIVED is *finished*, and is never delivered again.
 
-| from      | event                                             | to
-| --------- | ------------------------------------------------- | ----------------------------
-| AVAILABLE | a member acquires it                              | ACQUIRED
-| AVAILABLE | it is a marker, aborted, compacted or deleted     | ARCHIVED
-| ACQUIRED  | accepted                                          | ACKNOWLEDGED
-| ACQUIRED  | renewed                                           | ACQUIRED, with a new lock
-| ACQUIRED  | released or lost, and attempts are left           | AVAILABLE, perhaps delayed
-| ACQUIRED  | rejected, or released or lost on its last attempt | ARCHIVING
-| ACQUIRED  | the member reports a gap at its offset            | ARCHIVED
-| ARCHIVING | its dead-letter record is committed               | ARCHIVED
+  from      | event                                             | to
+  --------- | ------------------------------------------------- | ----------------------------
+  AVAILABLE | a member acquires it                              | ACQUIRED
+  AVAILABLE | it is a marker, aborted, compacted or deleted     | ARCHIVED
+  ACQUIRED  | accepted                                          | ACKNOWLEDGED
+  ACQUIRED  | renewed                                           | ACQUIRED, with a new lock
+  ACQUIRED  | released or lost, and attempts are left           | AVAILABLE, perhaps delayed
+  ACQUIRED  | rejected, or released or lost on its last attempt | ARCHIVING
+  ACQUIRED  | the member reports a gap at its offset            | ARCHIVED
+  ARCHIVING | its dead-letter record is committed               | ARCHIVED
 
 A group without a dead-letter topic skips ARCHIVING.
 
@@ -138,7 +138,7 @@ class Changes(NamedTuple):
     given_up: Sequence[GivenUp] = ()
 
 
-class _Trial(NamedTuple):
+class _SuspectAllowance(NamedTuple):
     """A worker's allowance of suspects: `free` more, among those with exactly `crashes` losses."""
 
     crashes: int
@@ -244,7 +244,7 @@ class SharePartition:
             return run.first if self._redelivery_capacity(run) > 0 else None
         return self.end if self.capacity() > 0 else None
 
-    def _trial(self, worker_id: str) -> _Trial:
+    def _trial(self, worker_id: str) -> _SuspectAllowance:
         """Work out which suspects a worker may get next, and how many.
 
         Suspects with the fewest losses go first, because they are the least likely to kill the
@@ -254,7 +254,7 @@ class SharePartition:
         held = sum(r.size for r in self.runs.acquired if r.owner == worker_id and _is_suspect(r))
         waiting = (r.crashes for r in self.runs.ready if _is_suspect(r) and self._is_ready(r))
         crashes = min(waiting)
-        return _Trial(crashes, 1 + self._cleared * (crashes < ALONE_CRASHES - 1) - held)
+        return _SuspectAllowance(crashes, 1 + self._cleared * (crashes < ALONE_CRASHES - 1) - held)
 
     def held_back(self, *, has_new: bool) -> HeldBack | None:
         """The reason why a worker gets no records although some are due, or None if none are due.
@@ -367,7 +367,7 @@ class SharePartition:
         # Halve the number of records with each further failure, so that a poison record is finally
         # delivered by itself.
         limit = self.settings.delivery_limit
-        halvings = run.attempts - _suspect_from(limit) + 1
+        halvings = run.attempts - _halve_from_attempt(limit) + 1
         if halvings <= 0:
             return 0
         return 1 if run.attempts >= limit - 1 else max(1, wanted >> halvings)
@@ -622,7 +622,7 @@ def _excuse(run: Run) -> None:
         run.excused += 1
 
 
-def _suspect_from(delivery_limit: int) -> int:
+def _halve_from_attempt(delivery_limit: int) -> int:
     """The attempt count from which an ordinary client gets a run's records in smaller portions."""
     return max(2, (delivery_limit + 1) // 2)
 

@@ -4,12 +4,12 @@ A *share session* is one member's context on one broker: the partitions that it 
 epoch that orders its requests. Sessions exist only in memory, and are identified by group id and
 member id.
 
-| event                            | call     | effect
-| -------------------------------- | -------- | -------------------------------------------------
-| ShareFetch with epoch 0, `OPEN`  | `open`   | a new session, which expects epoch 1
-| a request with the next epoch    | `resume` | the expected epoch rises by one
-| a request with epoch -1, `CLOSE` | `close`  | the member's records are released without a delay
-| the connection is lost           | `close`  | they are released with the group's delay, if any
+  event                            | call     | effect
+  -------------------------------- | -------- | -------------------------------------------------
+  ShareFetch with epoch 0, `OPEN`  | `open`   | a new session, which expects epoch 1
+  a request with the next epoch    | `resume` | the expected epoch rises by one
+  a request with epoch -1, `CLOSE` | `close`  | the member's records are released without a delay
+  the connection is lost           | `close`  | they are released with the group's delay, if any
 
 A request with any other epoch gets INVALID_SHARE_SESSION_EPOCH, and one without a session gets
 SHARE_SESSION_NOT_FOUND. The client must then open a new session.

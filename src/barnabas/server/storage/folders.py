@@ -38,7 +38,7 @@ class Folder(NamedTuple):
     served: bool
 
 
-class Fate(enum.Enum):
+class FolderAction(enum.Enum):
     """What a start does with a `Folder`."""
 
     KEEP = enum.auto()
@@ -46,25 +46,25 @@ class Fate(enum.Enum):
     SET_ASIDE = enum.auto()
 
 
-def fate_of(
+def folder_action(
     folder: Folder, broker_id: int, image: MetadataImage, pending: Container[bytes] | None
-) -> Fate:
+) -> FolderAction:
     """Decide what to do with a folder. Only a recorded deletion or reassignment deletes it.
 
     `pending` is the result of `pending_deletions`. It is None if the metadata is not known to
     continue the history that this disk has seen, and then nothing is deleted.
     """
     if pending is not None and folder.topic_id is not None and folder.topic_id in pending:
-        return Fate.DELETE
+        return FolderAction.DELETE
     topic = image.topics.by_name.get(folder.topic)
     if topic is None or folder.partition not in topic.partitions:
-        return Fate.SET_ASIDE
+        return FolderAction.SET_ASIDE
     stored = folder.topic_id or topic.id
     if broker_id in topic.partitions[folder.partition].replicas:
         ours = stored == topic.id or is_damaged_id(stored, topic.id, image.topics.by_id)
-        return Fate.KEEP if ours else Fate.SET_ASIDE
+        return FolderAction.KEEP if ours else FolderAction.SET_ASIDE
     moved = pending is not None and folder.served and folder.topic_id == topic.id
-    return Fate.DELETE if moved else Fate.SET_ASIDE
+    return FolderAction.DELETE if moved else FolderAction.SET_ASIDE
 
 
 def is_damaged_id(stored: bytes, topic_id: bytes, existing: Container[bytes]) -> bool:

@@ -169,7 +169,7 @@ def format_node(
                 plan = plan._replace(cluster_id=meta.cluster_id)
         cluster_id = plan.cluster_id or uuids.to_text(new_id(random.bytes))
         for directory in directories:
-            _look(directory, config, cluster_id, ignore_formatted)
+            _check_formattable(directory, config, cluster_id, ignore_formatted)
         for directory in directories:
             holds_metadata = directory.path == config.metadata_log_dir
             before = directory.meta is not None
@@ -189,7 +189,7 @@ def format_node(
             directory.unlock()
 
 
-def _look(
+def _check_formattable(
     directory: LogDirectory, config: BrokerConfig, cluster_id: str, ignore_formatted: bool
 ) -> None:
     """Raise `BadDirectory` unless the directory may be formatted, or may be skipped."""

@@ -76,7 +76,7 @@ class MovedVoter(NamedTuple):
     former: str = ""
 
 
-class Owned(NamedTuple):
+class OwnershipRecord(NamedTuple):
     """The content of `barnabas.place`.
 
     Attributes:
@@ -101,19 +101,19 @@ class Owned(NamedTuple):
     put_back: bool = False
     rollbacks: tuple[Departure, ...] = ()
 
-    def adopted(self) -> Owned:
+    def adopted(self) -> OwnershipRecord:
         """The state after `barnabas adopt`: the copy replaces its original, but may be older."""
         return self._replace(place=None, borrowed=False, copy_id="", put_back=True)
 
 
-def read_owned(disk: Disk, directory: str) -> Owned:
-    """Read `barnabas.place`. A missing or damaged file gives an empty `Owned`.
+def read_owned(disk: Disk, directory: str) -> OwnershipRecord:
+    """Read `barnabas.place`. A missing or damaged file gives an empty `OwnershipRecord`.
 
     Blocks. Raises `OSError`.
     """
     try:
         stored = json.loads(read_file(disk, f"{directory}/{FILE}", MAX_BYTES) or b"")
-        return Owned(
+        return OwnershipRecord(
             stored["place"] and NodeLocation(*stored["place"]),
             str(stored["store"]),
             stored["borrowed"] is True,
@@ -124,10 +124,10 @@ def read_owned(disk: Disk, directory: str) -> Owned:
             msgspec.convert(stored.get("rollbacks", ()), tuple[Departure, ...]),
         )
     except (LogDamaged, ValueError, KeyError, TypeError, msgspec.DecodeError):
-        return Owned()
+        return OwnershipRecord()
 
 
-def write_owned(disk: Disk, directory: str, owned: Owned) -> None:
+def write_owned(disk: Disk, directory: str, owned: OwnershipRecord) -> None:
     """Write `barnabas.place` durably. Blocks. Raises `OSError`."""
     text = json.dumps(owned._asdict(), default=msgspec.to_builtins)
     replace_file(disk, f"{directory}/{FILE}", text.encode() + b"\n")
@@ -153,7 +153,7 @@ class Ownership:
         self._home = home
         self._hostname = hostname
         self.path = home.path
-        self.owned = self._written = Owned()
+        self.owned = self._written = OwnershipRecord()
         #: On the first start of a copy, a phrase that says how it was recognised. Otherwise None.
         self.sign: str | None = None
 

@@ -2,14 +2,14 @@
 
 Under the cluster id, the store has these keys:
 
-|     topics/<topic id>.json                   a `TopicMarker`
-|     seen/<broker id>                         a broker's position in the metadata (`marks.py`)
-|     brokers/<broker id>_<process>            a `Heartbeat` (`presence.py`)
-|     <topic id>/<partition>/
-|         <stem>.log, .index, .producers       the data of a remote segment
-|         <stem>_<max timestamp>.json          its description, which is written last
-|         <leader epoch>.leader                an empty marker that each new leader writes
-|         <offset>.start                       an empty marker of the log start, before deletions
+      topics/<topic id>.json                   a `TopicMarker`
+      seen/<broker id>                         a broker's position in the metadata (`marks.py`)
+      brokers/<broker id>_<process>            a `Heartbeat` (`presence.py`)
+      <topic id>/<partition>/
+          <stem>.log, .index, .producers       the data of a remote segment
+          <stem>_<max timestamp>.json          its description, which is written last
+          <leader epoch>.leader                an empty marker that each new leader writes
+          <offset>.start                       an empty marker of the log start, before deletions
 
 A *stem* has the segment's base and end offsets, the leader epoch of its records, the leader epoch
 at the time of the upload, and a random part.

@@ -57,7 +57,7 @@ ADOPT: Final = "; to use it anyway, run `barnabas adopt store --data {}` and res
 NOT_SHARED: Final = "most brokers have left no mark there. barnabas.remote.url must be the same place on all brokers"
 
 
-class NotOurs(OSError):
+class StoreNotOwned(OSError):
     """The store is not known to belong to this cluster, so nothing is written or deleted there."""
 
 
@@ -176,7 +176,7 @@ class Marks:
     async def check(self) -> None:
         """Check that the store is this cluster's, and update this broker's mark in it.
 
-        Raises `NotOurs` and `OSError`.
+        Raises `StoreNotOwned` and `OSError`.
         """
         async with self._lock:
             ownership, node = self._ownership, self._node
@@ -184,7 +184,7 @@ class Marks:
             why = BORROWED if self._borrowed else "" if known else UNMARKED
             self.refusal = why and why + ADOPT.format(quote(ownership.path))
             if why:
-                raise NotOurs(self.refusal)
+                raise StoreNotOwned(self.refusal)
             ownership.owned = ownership.owned._replace(borrowed=False)
             if ownership.owned.takes_store:
                 await self._adopt()
@@ -214,7 +214,7 @@ class Marks:
         brokers = node.image.cluster.brokers.values()
         running = {each.id for each in brokers if each.active and REPORTS_LOG_ENDS in each.features}
         if 2 * len(running & {node.node_id, *self._brokers}) < len(running):
-            raise NotOurs(NOT_SHARED)
+            raise StoreNotOwned(NOT_SHARED)
 
     @property
     def _borrowed(self) -> bool:

@@ -42,7 +42,9 @@ def first_at(store: ObjectStore, spans: Sequence[Span], timestamp: int) -> Times
     return None
 
 
-def first_newest(store: ObjectStore, spans: Sequence[Span], least: int) -> TimestampOffset | None:
+def first_with_max_timestamp(
+    store: ObjectStore, spans: Sequence[Span], least: int
+) -> TimestampOffset | None:
     """Find the first record with the largest timestamp. Returns None if that is below `least`."""
     largest = -1
     for span in sorted(spans, key=newest, reverse=True):

@@ -40,7 +40,7 @@ from barnabas.server.tiers.cleanup import Cleanup
 from barnabas.server.tiers.copier import Copier
 from barnabas.server.tiers.disk_forecast import DiskForecast
 from barnabas.server.tiers.lanes import Lanes
-from barnabas.server.tiers.marks import Marks, NotOurs
+from barnabas.server.tiers.marks import Marks, StoreNotOwned
 from barnabas.server.tiers.new_replica import read_remote_part
 from barnabas.server.tiers.presence import Presence
 from barnabas.server.tiers.reader import LOADS, RemoteReader
@@ -184,7 +184,9 @@ class TieredStorage:
             offset = span.end
         if not spans:
             return None
-        job = partial(search.first_newest if largest else search.first_at, self._store, spans)
+        job = partial(
+            search.first_with_max_timestamp if largest else search.first_at, self._store, spans
+        )
         return await self._within(timeout_ms, self._read_lanes.run(partial(job, timestamp)))
 
     async def _within(self, timeout_ms: int, work: Awaitable[T]) -> T:
@@ -382,7 +384,7 @@ class TieredStorage:
             return
         if tiered:
             # A store that is not ours gets no marker, but is still listed and read.
-            with suppress(NotOurs):
+            with suppress(StoreNotOwned):
                 await self._copier.claim(remote)
         awaits_copy = follows and len(log.bases) > 1 and remote.copied_until < log.bases[1]
         if (

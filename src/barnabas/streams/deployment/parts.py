@@ -114,7 +114,7 @@ def writers(sub: SubTopology, store: str) -> list[ProcessorNode]:
     return [n for n in users if n is first or n.meaning.role == first.meaning.role != ""]
 
 
-def own_sources(nodes: Iterable[Node]) -> list[SourceNode]:
+def local_sources(nodes: Iterable[Node]) -> list[SourceNode]:
     """Return the sources upstream of these nodes, within their own sub-topology."""
     before = ancestors(nodes, lambda node: isinstance(node, SinkNode))
     return [node for node in before if isinstance(node, SourceNode)]
@@ -160,7 +160,7 @@ def _store(plan: TopologyPlan, sub: SubTopology, name: str, config: TaskConfig) 
         windows=_windows(first.meaning.windows),
         key_serde=_serde(spec.key, config.default_key_serde),
         value_serde=_serde(spec.value, config.default_value_serde),
-        repartitioned=all(map(by_murmur2, own_sources(nodes))),
+        repartitioned=all(map(by_murmur2, local_sources(nodes))),
         holds_rows=role.startswith(("table", "view"))
         or (role == "buffer" and "subscription" in name.lower()),
         persistent=spec.persistent,
@@ -180,7 +180,7 @@ def parts_of(plan: TopologyPlan, config: TaskConfig) -> list[Part]:
         for name in sub.stores:
             nodes: list[Node] = [*writers(sub, name)]
             parts.append(_connected(_store(plan, sub, name, config), nodes, sinks, config))
-            before[plan.stored_name(name)] = {source.writer for source in own_sources(nodes)}
+            before[plan.stored_name(name)] = {source.writer for source in local_sources(nodes)}
     for sink in all_sinks:
         if sink.internal:
             part = Part(

@@ -16,7 +16,7 @@ class WouldRepeat(Exception):
     """Resuming could add records to state that already has them. The message gives a remedy."""
 
 
-def is_own(committed: OffsetAndMetadata | None) -> bool:
+def committed_by_task(committed: OffsetAndMetadata | None) -> bool:
     """Whether a task committed this offset. Offsets that a tool has set have no metadata."""
     return committed is not None and bool(committed.metadata)
 

@@ -33,7 +33,7 @@ from barnabas.streams.deployment.parts import (
     table_filters,
     table_sources,
 )
-from barnabas.streams.deployment.positions import WouldRepeat, is_own, resume
+from barnabas.streams.deployment.positions import WouldRepeat, committed_by_task, resume
 from barnabas.streams.deployment.renaming import with_deployed_names
 from barnabas.streams.deployment.verdict import (
     Comparison,
@@ -78,7 +78,9 @@ async def resumed_offsets(
     found = {name: at for name, at in offsets.items() if at is not None}
     same = {topic for topic, record in manifest.topics.items() if record.id == ids.get(topic)}
     trusted = set() if manifest.restored else same
-    doubtful = [name for name, at in offsets.items() if name[0] not in trusted or not is_own(at)]
+    doubtful = [
+        name for name, at in offsets.items() if name[0] not in trusted or not committed_by_task(at)
+    ]
     if not doubtful or not manifest.home:
         return found
     positions = await ManifestTopic(access).positions(manifest.epoch)
@@ -204,7 +206,9 @@ class Survey:
             manifest = replace(manifest, home=home, restored=True, topics=topics)
         lost, used = self._lost(manifest), {part.topic for part in manifest.parts if part.topic}
         self.lacks_topics = bool(lost)
-        was_reset = lost and lost == used and not any(map(is_own, self._committed.values()))
+        was_reset = (
+            lost and lost == used and not any(map(committed_by_task, self._committed.values()))
+        )
         return None if was_reset else manifest
 
     async def _assumed(self) -> Manifest:
@@ -260,9 +264,9 @@ class Survey:
         filled = {topic for (topic, _), log in self.bounds.items() if topic in logs and log.stop}
         consumed: Counter[str] = Counter()
         for (topic, number), at in self._offsets.items():
-            if is_own(at) and at.offset > deployed.start(topic, number):
+            if committed_by_task(at) and at.offset > deployed.start(topic, number):
                 consumed[topic] += at.offset
-        resumed = {topic for (topic, _), at in self._offsets.items() if is_own(at)}
+        resumed = {topic for (topic, _), at in self._offsets.items() if committed_by_task(at)}
         filled |= await self._unread(changed)
         return Facts(
             existing,
@@ -368,7 +372,7 @@ class Survey:
         """
         consumer = self._access.settings.main.consumer
         names = sorted(self._partitions([topic]))
-        if any(is_own(self._offsets.get(name)) for name in names):
+        if any(committed_by_task(self._offsets.get(name)) for name in names):
             return ()
         policy = source.offset_reset or consumer.auto_offset_reset
         if is_table and source.offset_reset is None and policy != "none":

@@ -14,7 +14,7 @@ from barnabas.streams.topology.names import check_function
 
 Function: TypeAlias = Callable[..., Any]
 
-NEVER_RUN: Final = frozenset({CoroutineType, AsyncGeneratorType})
+UNAWAITED_TYPES: Final = frozenset({CoroutineType, AsyncGeneratorType})
 """The result types of async functions that do nothing until awaited. A future is not one."""
 _MUTATORS: Final = frozenset(
     {"add", "append", "discard", "extend", "insert", "remove", "sort", "subtract", "update"}
@@ -66,7 +66,7 @@ def refuse_coroutine(what: str, result: Any, remedy: str = "") -> NoReturn:
 
 def finished(what: str, result: Any) -> Any:
     """Return the result of a user's function, or raise `ProgramError` if it is a coroutine."""
-    if type(result) in NEVER_RUN:
+    if type(result) in UNAWAITED_TYPES:
         refuse_coroutine(what, result)
     return result
 
@@ -77,7 +77,7 @@ def plain(what: str, function: Function, parameters: str) -> Function:
 
     def call(*arguments: Any) -> Any:
         result = function(*arguments)
-        if type(result) in NEVER_RUN:
+        if type(result) in UNAWAITED_TYPES:
             refuse_coroutine(what, result)
         return result
 

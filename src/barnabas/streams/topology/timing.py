@@ -33,7 +33,7 @@ from barnabas.streams.topology.graph import (
 )
 from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 
-_OWN_TABLE: Final = (
+_SELF_FED_TABLE_ERROR: Final = (
     "{join} looks up a table that its own stream fills through a repartition topic. The stream "
     "cannot wait for those rows, so a backlog would miss them. Call .repartition() on the stream "
     "just before the join. To join with whatever rows have arrived, set max.task.idle.ms=-1."
@@ -106,7 +106,7 @@ class Timing:
         """Raise `TopologyError` for a join whose stream cannot wait for its table."""
         for node, stream, rows in self._lookups:
             if rows not in self.waits[stream] and not node.holds:
-                raise TopologyError(_OWN_TABLE.format(join=node.name))
+                raise TopologyError(_SELF_FED_TABLE_ERROR.format(join=node.name))
 
     def topic(self, node: SourceNode | SinkNode) -> str:
         """Return a repartition topic's full name, or an input's first topic or pattern."""

@@ -37,9 +37,9 @@ def check_commits(facts: Facts) -> list[Violation]:
     """Find commits that went back, were lost, or came from a partition's former owner."""
     commits, pending = _commits(facts), _pending(facts)
     return [
-        *_back(commits, pending),
-        *_taken_over(facts, commits, pending),
-        *_put_out(facts, commits),
+        *_check_monotonic(commits, pending),
+        *_check_resumed(facts, commits, pending),
+        *_check_fenced(facts, commits),
     ]
 
 
@@ -81,7 +81,7 @@ def _ends(facts: Facts) -> dict[str, int]:
     return {event.transaction: event.at for event in facts.events if isinstance(event, Ended)}
 
 
-def _back(
+def _check_monotonic(
     commits: dict[tuple[str, NamedPartition], list[_Commit]], pending: Pending
 ) -> list[Violation]:
     """Check that no commit has a lower offset than one that was acknowledged before it began."""
@@ -100,7 +100,7 @@ def _back(
     return found
 
 
-def _taken_over(
+def _check_resumed(
     facts: Facts, commits: dict[tuple[str, NamedPartition], list[_Commit]], pending: Pending
 ) -> list[Violation]:
     """Check that a new owner does not start below the offset committed before its assignment."""
@@ -125,7 +125,7 @@ def _taken_over(
     return found
 
 
-def _put_out(
+def _check_fenced(
     facts: Facts, commits: dict[tuple[str, NamedPartition], list[_Commit]]
 ) -> list[Violation]:
     """Check that no member commits a partition that is already assigned to another member."""

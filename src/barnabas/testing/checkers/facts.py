@@ -25,7 +25,7 @@ class Item(NamedTuple):
     value: str
 
 
-class Spot(NamedTuple):
+class RecordLocation(NamedTuple):
     """The partition and offset of a record."""
 
     place: NamedPartition
@@ -51,7 +51,7 @@ class Facts:
         self.acked: dict[Item, Acked] = {}
         self.failed: set[Item] = set()
         self.reads: list[Consumed] = []
-        self.spots: dict[Item, set[Spot]] = {}
+        self.spots: dict[Item, set[RecordLocation]] = {}
         """Every partition and offset at which each record was acknowledged or read."""
         self.members: dict[str, list[Item]] = {}
         """The records that each transaction sent."""
@@ -71,7 +71,7 @@ class Facts:
             case Acked():
                 item = Item(event.topic, event.value)
                 self.acked[item] = event
-                spot = Spot(NamedPartition(event.topic, event.partition), event.offset)
+                spot = RecordLocation(NamedPartition(event.topic, event.partition), event.offset)
                 self.spots.setdefault(item, set()).add(spot)
             case Failed():
                 self.failed.add(Item(event.topic, event.value))
@@ -86,7 +86,7 @@ class Facts:
                 place = NamedPartition(event.topic, event.partition)
                 for offset, value in event.records:
                     item = Item(event.topic, value)
-                    self.spots.setdefault(item, set()).add(Spot(place, offset))
+                    self.spots.setdefault(item, set()).add(RecordLocation(place, offset))
 
     def fate(self, transaction: str) -> Fate:
         """How a transaction ended, as far as its client knows."""

@@ -48,7 +48,7 @@ class Leaders:
 
     def seat(self, node_id: int) -> Broker:
         """Return the view of the broker that the handlers of the node `node_id` use."""
-        return cast(Broker, _Seat(self._node.broker, self, node_id))
+        return cast(Broker, _NodeView(self._node.broker, self, node_id))
 
     def seat_handlers(self, context: ListenerContext) -> None:
         """Replace an existing listener's handlers with those of the first of the two nodes."""
@@ -154,7 +154,7 @@ class Leaders:
         )
 
 
-class _Seat(View):
+class _NodeView(View):
     """The `Broker` that one of the two nodes' handlers see. It refuses the other's partitions."""
 
     def __init__(self, broker: Broker, leaders: Leaders, node_id: int) -> None:

@@ -71,7 +71,7 @@ BLOCK_BYTES = 512
 
 A file that may not grow can still fill its last block, so a failing write may be partial.
 """
-ENDLESS = 1 << 40
+UNLIMITED_BYTES = 1 << 40
 """The size that `usage` reports for a disk without a `capacity`."""
 
 
@@ -294,7 +294,7 @@ class SimDisk:
     def usage(self, path: str) -> tuple[int, int]:
         """Return the total and the usable bytes of the volume."""
         self._existing(path)
-        total = ENDLESS if self.capacity is None else self.capacity
+        total = UNLIMITED_BYTES if self.capacity is None else self.capacity
         return (total, max(0, total - self.model.used_bytes()))
 
     def free_inodes(self, path: str) -> int:

@@ -58,7 +58,7 @@ def no_outside(now_us: Callable[[], int]) -> Iterator[None]:
         (owner, name, refusal(f"{owner.__name__}.{name}")) for owner, name in _REFUSED
     ]
     replaced += [
-        (owner, name, _but_to_imports(getattr(owner, name), f"{owner.__name__}.{name}"))
+        (owner, name, _refuse_outside_imports(getattr(owner, name), f"{owner.__name__}.{name}"))
         for owner, name in _FILES
     ]
     replaced += [
@@ -97,7 +97,7 @@ def _on_thread(
     return call
 
 
-def _but_to_imports(real: Callable[..., Any], name: str) -> Callable[..., Any]:
+def _refuse_outside_imports(real: Callable[..., Any], name: str) -> Callable[..., Any]:
     refuse = refusal(name)
 
     def call(*arguments: Any, **options: Any) -> Any:

@@ -24,7 +24,7 @@ PATIENCE_S = 10.0
 """Real seconds to wait for idleness before `NeverAtRest` is raised."""
 HANDLER_S = 1.0
 """Real seconds to wait for application code, such as a rebalance listener, before moving on."""
-LOOK_S = 0.05
+POLL_S = 0.05
 
 
 class NeverAtRest(TimeoutError):
@@ -98,7 +98,7 @@ class Advance:
             if not turned:
                 return
             rests = {at_rest(clock): clock for clock in turned}
-            done, _ = await asyncio.wait(rests, timeout=LOOK_S)
+            done, _ = await asyncio.wait(rests, timeout=POLL_S)
             for rest in done:
                 self._settled[rests[rest]] = rest.result()
             if loop.time() - began > PATIENCE_S:

@@ -17,13 +17,13 @@ from itertools import count
 from threading import Lock
 
 MS_NS = 1_000_000
-TURNS = 16
+IDLE_ITERATIONS = 16
 """How many iterations an event loop must run without activity before it counts as idle.
 
 Activity is whatever `LoopClock.changes` counts. Tasks that only wake each other cause none, but
 such a chain is shorter than this.
 """
-FORGET = 64
+MAX_CANCELLED_TIMERS = 64
 """A clock purges cancelled timers once it has more than this many, and they are the majority."""
 
 
@@ -198,7 +198,7 @@ class LoopClock:
     def cancelled(self) -> None:
         """Count a cancelled timer, and purge the cancelled ones if there are many."""
         self._cancelled += 1
-        if self._cancelled > FORGET and self._cancelled * 2 > len(self._heap):
+        if self._cancelled > MAX_CANCELLED_TIMERS and self._cancelled * 2 > len(self._heap):
             with self._time.lock:
                 self._heap = [each for each in self._heap if not each[2].cancelled]
                 heapify(self._heap)
@@ -240,15 +240,15 @@ class LoopClock:
         return True
 
     def when_at_rest(self, callback: Callable[[int], object]) -> bool:
-        """Call `callback(changes)` on the event loop after `TURNS` iterations without activity.
+        """Call `callback(changes)` on the event loop after `IDLE_ITERATIONS` iterations without activity.
 
         Returns False if the event loop is closed.
         """
-        return self.from_outside(lambda: self._turn(TURNS, self.changes, callback))
+        return self.from_outside(lambda: self._turn(IDLE_ITERATIONS, self.changes, callback))
 
     def _turn(self, left: int, seen: int, callback: Callable[[int], object]) -> None:
         if self.changes != seen:
-            left, seen = TURNS, self.changes
+            left, seen = IDLE_ITERATIONS, self.changes
         if left:
             self.loop.call_soon(self._turn, left - 1, seen, callback)
         else:

@@ -65,10 +65,10 @@ class Ledger:
     @property
     def busy(self) -> bool:
         """Whether bytes, a connect or a close are in flight."""
-        return any(_on_its_way(ends) for ends in list(self._connections.values()))
+        return any(_is_in_flight(ends) for ends in list(self._connections.values()))
 
 
-def _on_its_way(ends: dict[bool, _End]) -> bool:
+def _is_in_flight(ends: dict[bool, _End]) -> bool:
     client, node = ends.get(False), ends.get(True)
     if client is None:  # the client is not on the virtual clock
         return False

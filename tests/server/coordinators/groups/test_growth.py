@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from barnabas.server.coordinators.groups.classic.issued_member_ids import Given, IssuedMemberIds
+from barnabas.server.coordinators.groups.classic.issued_member_ids import (
+    IssuedMemberId,
+    IssuedMemberIds,
+)
 from barnabas.server.coordinators.groups.classic.timers import SessionTimer
 from barnabas.server.coordinators.groups.restart import AT_ONCE
-from barnabas.server.coordinators.groups.shard import GROUP_BYTES, NEW_NAMES_MAX
+from barnabas.server.coordinators.groups.shard import GROUP_BYTES, NEW_GROUPS_BYTES_MAX
 from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.groups.committing import commit
 from tests.server.coordinators.groups.harness import Harness
@@ -15,8 +18,8 @@ def test_an_id_that_was_given_out_long_ago_is_forgotten_unless_it_is_used() -> N
     d = Harness()
     used, unused = (d.join().response.member_id for _ in range(2))
     d.join(used)
-    d.run(lambda _: d.shard.forget_id(Given("g", used), d.now))
-    d.run(lambda _: d.shard.forget_id(Given("g", unused), d.now))
+    d.run(lambda _: d.shard.forget_id(IssuedMemberId("g", used), d.now))
+    d.run(lambda _: d.shard.forget_id(IssuedMemberId("g", unused), d.now))
     assert list(d.group().members) == [used]
     assert d.group().pending_ids == {}
     assert d.join(unused).response.error_code == ErrorCode.UNKNOWN_MEMBER_ID
@@ -34,12 +37,12 @@ def test_the_oldest_issued_ids_are_evicted() -> None:
 def test_many_empty_groups_trigger_an_early_expiry() -> None:
     d = Harness()
     commit(d, 1, group="kept")
-    for number in range(NEW_NAMES_MAX // GROUP_BYTES):
+    for number in range(NEW_GROUPS_BYTES_MAX // GROUP_BYTES):
         group = f"g{number}"
         member_id = d.join(group=group).response.member_id
         if number:
             d.leave((member_id, None), group=group)
-    assert len(d.shard.state.groups) > NEW_NAMES_MAX // GROUP_BYTES
+    assert len(d.shard.state.groups) > NEW_GROUPS_BYTES_MAX // GROUP_BYTES
     d.advance(1)
     assert set(d.shard.state.groups) == {"kept", "g0"}, "one has offsets, to one somebody comes"
 

@@ -34,7 +34,7 @@ def run(work):
 
 
 async def new_writer(tree):
-    await log.found_cluster(tree, "id", log.first_image(bootstrap_records(), 0), "x")
+    await log.create_cluster(tree, "id", log.first_image(bootstrap_records(), 0), "x")
     return log.LogWriter(tree, 0, 0, await log.read_head(tree))
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from struct import Struct
 
-from barnabas.cli.log.dump.items import Damage, Item, message_fields, moment, text
+from barnabas.cli.log.dump.items import Damage, Item, message_fields, text, timestamp_text
 from barnabas.records.batch import (
     CRC_OFFSET,
     HEADER_SIZE,
@@ -162,7 +162,7 @@ def batch_item(position: int, header: BatchHeader, good: bool) -> Item:
         "leader_epoch": header.leader_epoch,
         "codec": Codec(codec).name.lower() if codec <= Codec.ZSTD else codec,
         "timestamp_type": "LogAppendTime" if header.log_append_time else "CreateTime",
-        "max_timestamp": moment(header.max_timestamp),
+        "max_timestamp": timestamp_text(header.max_timestamp),
         "crc": f"{header.crc:#010x}",
         "crc_valid": good,
     }
@@ -176,7 +176,7 @@ def batch_item(position: int, header: BatchHeader, good: bool) -> Item:
     if header.is_control:
         item["control"] = True
     if header.has_delete_horizon:
-        item["delete_horizon"] = moment(header.base_timestamp)
+        item["delete_horizon"] = timestamp_text(header.base_timestamp)
     return item
 
 
@@ -185,7 +185,7 @@ def _record_item(position: int, header: BatchHeader, record: Record, options: Lo
         "kind": "record",
         "position": position,
         "offset": record.offset,
-        "timestamp": moment(record.timestamp),
+        "timestamp": timestamp_text(record.timestamp),
     }
     if header.is_control:
         return item | {"kind": "control"} | _control(record)
@@ -229,7 +229,7 @@ def _legacy(view: memoryview, position: int, size: int, options: LogOptions) -> 
                         "kind": "record",
                         "position": position,
                         "offset": record.offset,
-                        "timestamp": moment(record.timestamp),
+                        "timestamp": timestamp_text(record.timestamp),
                         "key": text(record.key),
                         "value": text(record.value),
                     }
@@ -244,6 +244,6 @@ def _legacy_item(position: int, message: LegacyMessage, good: bool) -> Item:
         "size": message.size,
         "magic": message.magic,
         "offset": message.offset,
-        "timestamp": moment(message.timestamp),
+        "timestamp": timestamp_text(message.timestamp),
         "crc_valid": good,
     }

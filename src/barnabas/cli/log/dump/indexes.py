@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from struct import Struct
 
 from barnabas.cli.log.dump.batches import check_frame
-from barnabas.cli.log.dump.items import Damage, Item, moment
+from barnabas.cli.log.dump.items import Damage, Item, timestamp_text
 from barnabas.records.batch import MAGIC, MAGIC_OFFSET, read_header
 
 _OFFSET = Struct(">ii")
@@ -97,7 +97,7 @@ def dump_time_index(view: memoryview, base: int, log: LogMap | None) -> Iterator
         yield {
             "kind": "time",
             "position": position,
-            "timestamp": moment(timestamp),
+            "timestamp": timestamp_text(timestamp),
             "offset": offset,
         }
         if timestamp < before[0]:

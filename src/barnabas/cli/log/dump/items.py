@@ -36,7 +36,7 @@ def text(value: Buffer | None) -> object:
         return {"base64": b64encode(raw).decode("ascii")}
 
 
-def moment(timestamp: int) -> object:
+def timestamp_text(timestamp: int) -> object:
     """Format a timestamp (ms) as ISO 8601 in UTC. One that is negative or too large stays a number."""
     if timestamp < 0:
         return timestamp

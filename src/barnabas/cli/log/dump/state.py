@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from struct import Struct
 
-from barnabas.cli.log.dump.items import Damage, Item, moment
+from barnabas.cli.log.dump.items import Damage, Item, timestamp_text
 from barnabas.properties import load
 from barnabas.records.checksum import crc32c
 from barnabas.server.config.values import ConfigError
@@ -37,7 +37,7 @@ def dump_producer_snapshot(view: memoryview) -> Iterator[Item]:
         fields = _PRODUCER.unpack_from(view, position)
         item: Item = {"kind": "producer", "position": position}
         item |= zip(_PRODUCER_FIELDS, fields, strict=True)
-        yield item | {"timestamp": moment(fields[5])}
+        yield item | {"timestamp": timestamp_text(fields[5])}
 
 
 def dump_journal(view: memoryview) -> Iterator[Item]:

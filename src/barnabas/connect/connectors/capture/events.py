@@ -29,11 +29,11 @@ _KEEPS_NULLS: Final = (
     "value.converter.replace.null.with.default",
     "value.converter.ignore.default.for.nullables",
 )
-_PLACES: Final = (
+_SNAPSHOT_MARKERS: Final = (
     "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"
 )
-PLACE: Final = Schema(
-    "string", True, "false", "io.debezium.data.Enum", 1, parameters={"allowed": _PLACES}
+SNAPSHOT_MARKER_SCHEMA: Final = Schema(
+    "string", True, "false", "io.debezium.data.Enum", 1, parameters={"allowed": _SNAPSHOT_MARKERS}
 )
 """The schema of `source.snapshot` in Java's form: an event's position within a snapshot."""
 TRANSACTION: Final = Schema.struct(

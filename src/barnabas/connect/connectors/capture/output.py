@@ -21,7 +21,7 @@ from barnabas.connect.errors import DataError, MismatchError
 from barnabas.connect.patterns import topic_name
 from barnabas.connect.records import Headers, Record
 
-Facts: TypeAlias = Callable[[Table, int, str], dict[str, Any]]
+MakeEnvelopeFields: TypeAlias = Callable[[Table, int, str], dict[str, Any]]
 """Builds an envelope's `source` and timestamps. The arguments are the table, the time in
 microseconds and the value of `source.snapshot`.
 """
@@ -99,7 +99,7 @@ class Output:
         return [event]
 
 
-def obey_signal(context: Context, jobs: Jobs, cells: Cells, tables: Tables) -> None:
+def handle_signal(context: Context, jobs: Jobs, cells: Cells, tables: Tables) -> None:
     """Carry out a signal and log the outcome. `cells` has its id, type and data, in order."""
     name, kind, data = [*cells, None, None, None][:3]
     try:

@@ -32,7 +32,7 @@ from uuid import UUID
 
 from barnabas.connect.connectors.capture.kinds import Cells
 from barnabas.connect.connectors.mysql.binary_json import json_text
-from barnabas.connect.connectors.mysql.columns import INTEGERS, OWN_BINARIES, Column, quoted
+from barnabas.connect.connectors.mysql.columns import INTEGERS, MARIADB_BINARY_TYPES, Column, quoted
 from barnabas.connect.connectors.mysql.decimals import decimal_reader
 
 Reader: TypeAlias = Callable[[bytes, int], tuple[Any, int]]
@@ -75,7 +75,7 @@ def _day(year: int, month: int, day: int) -> int | str | None:
         return f"{year:04}-{month:02}-{day:02}" if year or month or day else None
 
 
-def _moment(day: int | str | None, micros: int) -> int | str | None:
+def _datetime_cell(day: int | str | None, micros: int) -> int | str | None:
     if isinstance(day, int):
         return day * _DAY_US + micros
     return "0000-00-00 with a time" if day is None and micros else day
@@ -129,7 +129,7 @@ def _temporal(column: Column) -> Reader:
 
     def datetime(number: int) -> int | str | None:
         day = number >> (bits + 17) & 0x3FFFFF
-        return _moment(_day(*divmod(day >> 5, 13), day & 31), clock(number, 31))
+        return _datetime_cell(_day(*divmod(day >> 5, 13), day & 31), clock(number, 31))
 
     def timestamp(number: int) -> int | None:
         return (number >> bits) * 1_000_000 + (number & fraction) * unit or None
@@ -164,7 +164,7 @@ def log_reader(column: Column, width: int, decode: Decode, *, compressed: bool =
     family, labels, size = (
         column.family,
         column.labels,
-        OWN_BINARIES.get(column.family, column.size),
+        MARIADB_BINARY_TYPES.get(column.family, column.size),
     )
     if family in (*INTEGERS, "float", "double"):
         return _number(column)
@@ -172,7 +172,7 @@ def log_reader(column: Column, width: int, decode: Decode, *, compressed: bool =
         return _temporal(column)
     if family == "decimal":
         return decimal_reader(size, column.scale)
-    if family == "binary" or family in OWN_BINARIES:  # the log omits trailing zero bytes
+    if family == "binary" or family in MARIADB_BINARY_TYPES:  # the log omits trailing zero bytes
         show = _AS_TEXT.get(family, bytes)
         return _sized(width, lambda data: show(data.ljust(size, b"\0")))
     fixed = {
@@ -234,7 +234,9 @@ _FROM_TEXT: Final[dict[str, Callable[[bytes], Any]]] = {
     **dict.fromkeys((*INTEGERS, "year"), int),
     **dict.fromkeys(("float", "double"), float),
     **dict.fromkeys(("bytes", "binary", "geometry", "point", "vector"), bytes),
-    **dict.fromkeys(("datetime", "timestamp"), lambda t: _moment(_date(t[:10]), _clock(t[11:]))),
+    **dict.fromkeys(
+        ("datetime", "timestamp"), lambda t: _datetime_cell(_date(t[:10]), _clock(t[11:]))
+    ),
     "decimal": lambda text: Decimal(text.decode()),
     "bit": int.from_bytes,
     "date": _date,

@@ -12,13 +12,13 @@ from barnabas.connect.connectors.capture.events import Table, times
 from barnabas.connect.connectors.capture.jobs import Jobs
 from barnabas.connect.connectors.capture.kinds import Cells
 from barnabas.connect.connectors.capture.notices import Notices
-from barnabas.connect.connectors.capture.output import Output, obey_signal
+from barnabas.connect.connectors.capture.output import Output, handle_signal
 from barnabas.connect.connectors.capture.selection import Selection
 from barnabas.connect.connectors.mysql import binlog
 from barnabas.connect.connectors.mysql.binlog import MALFORMED, OPERATIONS, Event
 from barnabas.connect.connectors.mysql.cells import read_rows
 from barnabas.connect.connectors.mysql.columns import Name, TableInfo
-from barnabas.connect.connectors.mysql.connection import WAY_OUT
+from barnabas.connect.connectors.mysql.connection import NEW_SNAPSHOT_ADVICE
 from barnabas.connect.connectors.mysql.history import History, read_statement
 from barnabas.connect.connectors.mysql.incremental import IncrementalReader
 from barnabas.connect.connectors.mysql.position import BinlogProgress
@@ -38,7 +38,9 @@ def undecodable(file: str, event: Event, error: Exception) -> ConnectError:
 
     The event may contain rows, so the task must fail instead of skipping it.
     """
-    return ConnectError(f"the event at {file}:{event[3]} can't be decoded: {error}. {WAY_OUT}")
+    return ConnectError(
+        f"the event at {file}:{event[3]} can't be decoded: {error}. {NEW_SNAPSHOT_ADVICE}"
+    )
 
 
 class Changes:
@@ -116,7 +118,7 @@ class Changes:
 
     def signal(self, cells: Cells) -> None:
         """Carry out a signal from the signal table or the signal topic."""
-        obey_signal(self._context, self._jobs, cells, self._server.captured())
+        handle_signal(self._context, self._jobs, cells, self._server.captured())
 
     def records(self, transaction: Transaction) -> Iterator[list[Record]]:
         """Yield the records of a transaction, one list for each of its log events.
@@ -234,7 +236,7 @@ class Changes:
             what = captured[0].full_name if captured else "captured tables"
             raise ConnectError(
                 f"the statement at {place} may change {what}, and was logged without its rows; all "
-                f"sessions need binlog_format=ROW. {WAY_OUT}"
+                f"sessions need binlog_format=ROW. {NEW_SNAPSHOT_ADVICE}"
             )
         if self._server.is_users(statement.tables[0].database):
             self._warn(

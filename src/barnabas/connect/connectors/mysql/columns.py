@@ -16,7 +16,7 @@ from barnabas.connect.connectors.mysql.binlog import packed_integer
 
 INTEGERS: Final = {"tinyint": 1, "smallint": 2, "mediumint": 3, "int": 4, "bigint": 8}
 """The integer types, with their sizes in bytes."""
-OWN_BINARIES: Final = {"uuid": 16, "inet6": 16, "inet4": 4}
+MARIADB_BINARY_TYPES: Final = {"uuid": 16, "inet6": 16, "inet4": 4}
 """MariaDB's own types that appear as BINARY in a table map, with their sizes in bytes."""
 _SHAPES: Final = ("geometry", "linestring", "polygon", "geomcollection", "geometrycollection")
 _BY_NAME: Final = {
@@ -131,7 +131,7 @@ class Column(NamedTuple):
     def storage(self) -> tuple[str, int, int]:
         """The family, size and scale, reduced to what a table map without column names shows."""
         family = {"point": "geometry"}.get(self.family, self.family)
-        if family in ("text", "bytes", "binary", *OWN_BINARIES):
+        if family in ("text", "bytes", "binary", *MARIADB_BINARY_TYPES):
             return "text", 0, 0
         return family, self.size, self.scale
 
@@ -310,7 +310,7 @@ def completed(columns: Sequence[Column], known: Sequence[Column]) -> list[Column
     result = []
     for column in columns:
         now = by_name.get(column.name, column)
-        if column.family == "binary" and OWN_BINARIES.get(now.family) == column.size:
+        if column.family == "binary" and MARIADB_BINARY_TYPES.get(now.family) == column.size:
             result.append(column._replace(family=now.family, size=0, declared=now.declared))
         elif (now.family, *now[3:6]) == (column.family, *column[3:6]):
             result.append(column._replace(declared=now.declared))

@@ -31,7 +31,7 @@ from barnabas.security.errors import SecurityConfigError
 from barnabas.security.settings import TlsSettings
 
 pymysql: Any = require("pymysql", "mysql")
-WAY_OUT: Final = (
+NEW_SNAPSHOT_ADVICE: Final = (
     "To take a new snapshot, reset the connector's offsets; rows that were deleted meanwhile get no "
     "event."
 )
@@ -308,7 +308,9 @@ class Dump(Connection):
             # The server also synthesises these events, so they may or may not have a checksum.
             trailer = 4 * is_intact
         elif trailer and not is_intact:
-            raise ConnectError(f"the event at {self.file}:{self.pos} is damaged. {WAY_OUT}")
+            raise ConnectError(
+                f"the event at {self.file}:{self.pos} is damaged. {NEW_SNAPSHOT_ADVICE}"
+            )
         body = data[20 : len(data) - trailer]
         if code == binlog.ROTATE:
             self.file, self.pos, self.created = (

@@ -13,7 +13,7 @@ from barnabas.connect.connector import Context
 from barnabas.connect.connectors.mysql import binlog
 from barnabas.connect.connectors.mysql.binlog import BinlogPosition, Event
 from barnabas.connect.connectors.mysql.columns import Name
-from barnabas.connect.connectors.mysql.connection import WAY_OUT, Dump
+from barnabas.connect.connectors.mysql.connection import NEW_SNAPSHOT_ADVICE, Dump
 from barnabas.connect.connectors.mysql.gtids import Gtids
 from barnabas.connect.connectors.mysql.server import Server
 from barnabas.connect.connectors.mysql.statements import Statement, statement_of
@@ -73,7 +73,7 @@ class History:
                 if xid in assembler.prepared:
                     return assembler.prepared.pop(xid)
         raise ConnectError(
-            f"an XA transaction commits at {commit}, and the server has purged its rows. {WAY_OUT}"
+            f"an XA transaction commits at {commit}, and the server has purged its rows. {NEW_SNAPSHOT_ADVICE}"
         )
 
     def is_altered_after(self, name: Name, place: BinlogPosition) -> bool:

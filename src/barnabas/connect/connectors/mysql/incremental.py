@@ -29,7 +29,7 @@ from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
 from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import Cells
-from barnabas.connect.connectors.capture.output import Facts, read_events
+from barnabas.connect.connectors.capture.output import MakeEnvelopeFields, read_events
 from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.cells import selected, text_reader
 from barnabas.connect.connectors.mysql.columns import INTEGERS, Column, Name, TableInfo, quoted
@@ -116,7 +116,7 @@ class IncrementalReader:
         server: Server,
         jobs: Jobs,
         types: Types,
-        facts_of: Facts,
+        facts_of: MakeEnvelopeFields,
     ) -> None:
         self._size: int = config["incremental.snapshot.chunk.size"]
         self._context, self._server, self._jobs = context, server, jobs

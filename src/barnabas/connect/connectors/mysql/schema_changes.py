@@ -10,7 +10,7 @@ from barnabas.connect.connectors.capture.notices import struct_named
 from barnabas.connect.connectors.capture.selection import Selection
 from barnabas.connect.connectors.mysql.columns import Column, Name, TableInfo, quoted
 from barnabas.connect.connectors.mysql.connection import pymysql
-from barnabas.connect.connectors.mysql.server import NO_RIGHT, Server
+from barnabas.connect.connectors.mysql.server import ACCESS_DENIED_CODES, Server
 from barnabas.connect.connectors.mysql.statements import Statement
 from barnabas.connect.connectors.mysql.types import source_type
 from barnabas.connect.patterns import topic_name
@@ -213,7 +213,7 @@ class SchemaChanges:
                 try:
                     ((_, ddl, *_),) = server.rows(f"SHOW CREATE TABLE {name.oid}")
                 except pymysql.Error as error:
-                    if error.args[0] not in (*NO_RIGHT, 1146):
+                    if error.args[0] not in (*ACCESS_DENIED_CODES, 1146):
                         raise
                     warn(f"The definition of {name.full_name} is not sent: {error.args[-1]}")
                 else:

@@ -29,7 +29,7 @@ _SERVER_ERRORS: Final = range(1000, 2000)
 """The error codes for a statement that the server refused. Client errors, such as a lost
 connection, start at 2000.
 """
-NO_RIGHT: Final = (1044, 1045, 1142, 1143, 1227)
+ACCESS_DENIED_CODES: Final = (1044, 1045, 1142, 1143, 1227)
 _REQUIRED: Final = {
     "binlog_format": "ROW",
     "binlog_row_image": "FULL",
@@ -190,7 +190,7 @@ class Server(Connection):
         try:
             self._log_status()
         except pymysql.Error as error:
-            if error.args[0] not in NO_RIGHT:
+            if error.args[0] not in ACCESS_DENIED_CODES:
                 raise
             raise self.lacks_rights() from None
         if relays == "OFF" and self._is_replica(replica_status):
@@ -208,7 +208,7 @@ class Server(Connection):
         try:
             return bool(self.rows(query))
         except pymysql.Error as error:
-            if error.args[0] not in NO_RIGHT:
+            if error.args[0] not in ACCESS_DENIED_CODES:
                 raise
             return bool(self.rows("SELECT @@gtid_slave_pos")[0][0]) if self.is_mariadb else False
 

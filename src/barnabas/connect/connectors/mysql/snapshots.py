@@ -21,12 +21,12 @@ from typing import Final
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
-from barnabas.connect.connectors.capture.output import Facts, marked, read_events
+from barnabas.connect.connectors.capture.output import MakeEnvelopeFields, marked, read_events
 from barnabas.connect.connectors.capture.selection import OVERRIDES, Selection, select_overrides
 from barnabas.connect.connectors.mysql.cells import selected, text_reader
 from barnabas.connect.connectors.mysql.columns import Name, TableInfo
 from barnabas.connect.connectors.mysql.connection import Connection, pymysql
-from barnabas.connect.connectors.mysql.server import NO_RIGHT, Server, Status
+from barnabas.connect.connectors.mysql.server import ACCESS_DENIED_CODES, Server, Status
 from barnabas.connect.connectors.mysql.types import Types
 from barnabas.connect.errors import ConnectError, Unavailable
 from barnabas.connect.records import Record
@@ -103,7 +103,7 @@ class Snapshot:
             try:
                 connection.rows(statement)
             except pymysql.Error as error:
-                if error.args[0] not in NO_RIGHT:
+                if error.args[0] not in ACCESS_DENIED_CODES:
                     raise
             else:
                 return
@@ -112,7 +112,7 @@ class Snapshot:
             f"{self._server.grant('RELOAD, LOCK TABLES')}; or set snapshot.locking.mode=none"
         )
 
-    def batches(self, types: Types, facts_of: Facts) -> Iterator[list[Record]]:
+    def batches(self, types: Types, facts_of: MakeEnvelopeFields) -> Iterator[list[Record]]:
         """Yield the events of all rows, a batch at a time."""
         began_us = wall_ms() * 1000
 

@@ -47,7 +47,7 @@ from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.connectors.mysql.binlog import MALFORMED, BinlogPosition
 from barnabas.connect.connectors.mysql.changes import Changes, undecodable
 from barnabas.connect.connectors.mysql.connection import (
-    WAY_OUT,
+    NEW_SNAPSHOT_ADVICE,
     Dump,
     LogGone,
     explain,
@@ -57,7 +57,7 @@ from barnabas.connect.connectors.mysql.connection import (
 )
 from barnabas.connect.connectors.mysql.gtids import Gtids, parse_gtids
 from barnabas.connect.connectors.mysql.position import BinlogProgress, ServerBinlog, mismatch
-from barnabas.connect.connectors.mysql.server import NO_RIGHT, Server, Status
+from barnabas.connect.connectors.mysql.server import ACCESS_DENIED_CODES, Server, Status
 from barnabas.connect.connectors.mysql.settings import (
     CONVERTER_KEYS,
     REFUSED,
@@ -68,7 +68,7 @@ from barnabas.connect.connectors.mysql.settings import (
 from barnabas.connect.connectors.mysql.snapshots import Snapshot, snapshot_query
 from barnabas.connect.connectors.mysql.transactions import Assembler, Transaction
 from barnabas.connect.errors import ConnectError, Unavailable
-from barnabas.connect.patterns import check_own_topics
+from barnabas.connect.patterns import check_distinct_topics
 from barnabas.connect.records import Position, Record
 from barnabas.host.clock import monotonic_ms, wall_ms
 
@@ -160,7 +160,7 @@ class MySqlSource(CaptureSource):
         try:
             self._changes.history.created(self._server.status().place)
         except pymysql.Error as error:
-            if error.args[0] in NO_RIGHT:
+            if error.args[0] in ACCESS_DENIED_CODES:
                 raise self._server.lacks_rights() from None
             raise
 
@@ -172,7 +172,7 @@ class MySqlSource(CaptureSource):
         if stored and (reason := self._mismatch(stored)):
             if not due and mode != "when_needed":
                 raise ConnectError(
-                    f"{reason}. {WAY_OUT} snapshot.mode=when_needed does that by itself."
+                    f"{reason}. {NEW_SNAPSHOT_ADVICE} snapshot.mode=when_needed does that by itself."
                 )
             self.context.log.warning(
                 "Starting over: %s. Rows that were deleted meanwhile get no event.", reason
@@ -250,7 +250,7 @@ class MySqlSource(CaptureSource):
         """
         server, log, config = self._server, self.context.log, self.config
         names, columns = server.captured(), {}
-        check_own_topics((each.oid, table_topic(config, *each)) for each in names)
+        check_distinct_topics((each.oid, table_topic(config, *each)) for each in names)
         server.check_tables(names)
         for info in filter(None, map(server.describe, names)):
             table = self._changes.types.table(info)
@@ -307,7 +307,7 @@ class MySqlSource(CaptureSource):
                 if isinstance(refusal := explain(error), LogGone):
                     if self._mode == "when_needed" and self._mismatch(self._position()):
                         raise Unavailable(str(refusal)) from None
-                    raise ConnectError(f"{refusal}. {WAY_OUT}") from None
+                    raise ConnectError(f"{refusal}. {NEW_SNAPSHOT_ADVICE}") from None
                 raise
 
     def _start_streaming(self) -> Dump:

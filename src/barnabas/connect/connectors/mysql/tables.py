@@ -24,13 +24,13 @@ from barnabas.connect.connectors.mysql.columns import (
     mapped_name,
     parse_table_map,
 )
-from barnabas.connect.connectors.mysql.connection import WAY_OUT
+from barnabas.connect.connectors.mysql.connection import NEW_SNAPSHOT_ADVICE
 from barnabas.connect.connectors.mysql.history import History
 from barnabas.connect.connectors.mysql.server import Server
 from barnabas.connect.connectors.mysql.statements import Statement
 from barnabas.connect.connectors.mysql.types import Types
 from barnabas.connect.errors import ConnectError
-from barnabas.connect.patterns import check_own_topics
+from barnabas.connect.patterns import check_distinct_topics
 
 _HASH_COLUMN: Final = re.compile(r"DB_ROW_HASH_\d+")
 """The name of a hidden column that MariaDB appends for each unique index on long values."""
@@ -96,7 +96,7 @@ class Tables:
         server.check_unversioned(name)
         if name not in self._earlier:
             topics = ((each, table_topic(self._config, *each)) for each in (*self._earlier, name))
-            check_own_topics((each.oid, topic) for each, topic in topics)
+            check_distinct_topics((each.oid, topic) for each, topic in topics)
         found, now = (
             parse_table_map(body, server.charsets, mariadb=server.is_mariadb),
             server.describe(name),
@@ -165,7 +165,7 @@ class Tables:
             raise ConnectError(
                 f"the rows of {name.full_name} at {place} were logged without "
                 "binlog_row_metadata=FULL, and the table has been altered since, so their columns "
-                f"are not known. {WAY_OUT}"
+                f"are not known. {NEW_SNAPSHOT_ADVICE}"
             )
         for column in (each for each in now.columns if "?" in "".join(each.labels)):
             self._warn(

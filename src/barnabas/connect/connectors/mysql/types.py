@@ -12,7 +12,13 @@ from typing import Any, Final
 
 from barnabas.connect import logical
 from barnabas.connect.config import Config
-from barnabas.connect.connectors.capture.events import PLACE, Key, Shape, SourceColumn, Table
+from barnabas.connect.connectors.capture.events import (
+    SNAPSHOT_MARKER_SCHEMA,
+    Key,
+    Shape,
+    SourceColumn,
+    Table,
+)
 from barnabas.connect.connectors.capture.kinds import GEOMETRY, POINT, Kind, named
 from barnabas.connect.connectors.capture.selection import Selection, chosen_key
 from barnabas.connect.connectors.mysql.cells import text_reader
@@ -38,7 +44,7 @@ def source_schema(connector: str) -> Schema:
     fields = {
         **dict.fromkeys(("version", "connector", "name"), Schema.STRING),
         "ts_ms": Schema.INT64,
-        "snapshot": PLACE,
+        "snapshot": SNAPSHOT_MARKER_SCHEMA,
         "db": Schema.STRING,
         "sequence": text,
         "ts_us": number,

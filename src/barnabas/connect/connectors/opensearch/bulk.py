@@ -14,9 +14,15 @@ from barnabas.connect.errors import ConnectError
 
 _PATH: Final = "/_bulk?filter_path=items.*.status,items.*.error"
 _TOO_LARGE: Final = 413
-_OF_A_DOCUMENT: Final = ("pars", "mapp", "x_content", "illegal_argument", "action_request_valid")
+_DOCUMENT_ERROR_TYPES: Final = (
+    "pars",
+    "mapp",
+    "x_content",
+    "illegal_argument",
+    "action_request_valid",
+)
 """Substrings of the error types that a single bad document can cause."""
-_OF_THE_TARGET: Final = ("no write index", "op_type of create", "pipeline with id")
+_INDEX_ERROR_PHRASES: Final = ("no write index", "op_type of create", "pipeline with id")
 """Phrases that mark an error as a problem of the index, even if its type is one of the above.
 
 Such an error affects every document, so skipping the failed ones would lose them all.
@@ -44,9 +50,9 @@ class Refused:
 
 def is_malformed(refusal: Refusal) -> bool:
     """Return whether an error is the document's fault, so that other documents can be written."""
-    if refusal.status != 400 or any(text in refusal.reason for text in _OF_THE_TARGET):
+    if refusal.status != 400 or any(text in refusal.reason for text in _INDEX_ERROR_PHRASES):
         return refusal.status == _TOO_LARGE
-    return any(part in refusal.type for part in _OF_A_DOCUMENT)
+    return any(part in refusal.type for part in _DOCUMENT_ERROR_TYPES)
 
 
 def send(client: Client, writes: Sequence[Write]) -> list[Refused] | None:
@@ -85,7 +91,7 @@ def to_repeat(writes: Sequence[Write], failed: Sequence[Refused]) -> set[int]:
     These are the writes that failed transiently, and all later writes to the same documents.
     Without the later ones, the retry would put an old update on top of a newer one.
     """
-    places = {each.at for each in failed if _may_pass(each)}
+    places = {each.at for each in failed if _is_retriable(each)}
     documents = set()
     for at, write in enumerate(writes if places else ()):
         if write.id is not None and (at in places or (write.index, write.id) in documents):
@@ -94,7 +100,7 @@ def to_repeat(writes: Sequence[Write], failed: Sequence[Refused]) -> set[int]:
     return places
 
 
-def _may_pass(refused: Refused) -> bool:
+def _is_retriable(refused: Refused) -> bool:
     """Return whether a retry may succeed. A 409 for an update only means a concurrent write."""
     refusal = refused.refusal
     return refusal.passes or (refusal.status == 409 and refused.write.action == "update")

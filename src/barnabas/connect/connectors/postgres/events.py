@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.capture.events import (
-    PLACE,
+    SNAPSHOT_MARKER_SCHEMA,
     TRANSACTION,
     Key,
     Shape,
@@ -46,7 +46,9 @@ _SOURCE: Final = Schema.struct(
     name="io.debezium.connector.postgresql.Source",
     version=1,
 )
-_JAVA_SOURCE: Final = _SOURCE.with_fields((_SOURCE.by_name | {"snapshot": PLACE}).items())
+_JAVA_SOURCE: Final = _SOURCE.with_fields(
+    (_SOURCE.by_name | {"snapshot": SNAPSHOT_MARKER_SCHEMA}).items()
+)
 _MESSAGE_KEY: Final = struct_named("postgresql.MessageKey", prefix=_TEXT)
 
 

@@ -52,7 +52,7 @@ def _refusal(blocked: Sequence[Blocked], cause: str) -> str:
     )
 
 
-def _is_own_list(all_tables: bool, comment: str | None) -> bool:
+def _is_created_with_table_list(all_tables: bool, comment: str | None) -> bool:
     """Whether a publication was created by Barnabas with a table list, not FOR ALL TABLES."""
     return not all_tables and (comment or "").startswith(_SIGNATURE)
 
@@ -75,7 +75,9 @@ class Publication:
             self.name,
         )
         self.exists = bool(found)
-        self._mode = self._chosen_mode(is_own_list=bool(found) and _is_own_list(*found[0][::2]))
+        self._mode = self._chosen_mode(
+            is_own_list=bool(found) and _is_created_with_table_list(*found[0][::2])
+        )
         self._warned: set[Blocked] = set()
         self._waiting: list[TableInfo] = []
         """The tables that can't be added yet, because publishing them would block their writes.

@@ -16,7 +16,7 @@ from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
 from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import Cells
-from barnabas.connect.connectors.capture.output import Facts, marked, read_events
+from barnabas.connect.connectors.capture.output import MakeEnvelopeFields, marked, read_events
 from barnabas.connect.connectors.capture.selection import OVERRIDES, select_overrides
 from barnabas.connect.connectors.postgres.catalog import Catalog, Published
 from barnabas.connect.connectors.postgres.connection import TABLE_IS_CHANGING, explain, psycopg2
@@ -70,7 +70,7 @@ def read_snapshot(
     tables: Sequence[TableInfo],
     exported: str | None,
     config: Config,
-    facts_of: Facts,
+    facts_of: MakeEnvelopeFields,
 ) -> Iterator[list[Record]]:
     """Yield the events of the initial snapshot, a batch at a time.
 
@@ -152,7 +152,12 @@ class IncrementalReader:
     """
 
     def __init__(
-        self, config: Config, context: Context, catalog: Catalog, jobs: Jobs, facts_of: Facts
+        self,
+        config: Config,
+        context: Context,
+        catalog: Catalog,
+        jobs: Jobs,
+        facts_of: MakeEnvelopeFields,
     ) -> None:
         self._size: int = config["incremental.snapshot.chunk.size"]
         self._context, self._catalog, self._jobs, self._facts_of = context, catalog, jobs, facts_of

@@ -51,7 +51,7 @@ from barnabas.connect.connectors.capture.jobs import (
 from barnabas.connect.connectors.capture.kinds import UNCHANGED, Cells
 from barnabas.connect.connectors.capture.large_offsets import PART, LargeField, is_packed
 from barnabas.connect.connectors.capture.notices import Notices
-from barnabas.connect.connectors.capture.output import Output, obey_signal
+from barnabas.connect.connectors.capture.output import Output, handle_signal
 from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
 from barnabas.connect.connectors.capture.signal_topic import SignalTopic, consumer_settings
@@ -97,7 +97,7 @@ from barnabas.connect.connectors.postgres.snapshots import (
 from barnabas.connect.connectors.postgres.tables import TableInfo, literal, quoted
 from barnabas.connect.connectors.postgres.upgrades import after_upgrade
 from barnabas.connect.errors import ConnectError, DataError, Unavailable
-from barnabas.connect.patterns import check_own_topics
+from barnabas.connect.patterns import check_distinct_topics
 from barnabas.connect.records import Position, Record
 from barnabas.host.clock import monotonic_ms, wall_ms
 
@@ -110,7 +110,7 @@ _MESSAGES_IN_LOG: Final = 140000
 _NO_ROWS: Final = ("no_data", "never", "schema_only")
 _LARGE_FIELDS: Final = ("tables", "incremental", "counts")
 """The offset fields that grow with the number of tables, and may exceed a record's size."""
-_WAY_OUT: Final = (
+_NEW_SNAPSHOT_ADVICE: Final = (
     "To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets."
 )
 
@@ -361,7 +361,7 @@ class PostgresSource(CaptureSource):
         `slot.drop.on.stop`.
         """
         if not (snapshot_due or self._mode == "when_needed" or self.config["slot.drop.on.stop"]):
-            raise ConnectError(f"{reason}. {_WAY_OUT}")
+            raise ConnectError(f"{reason}. {_NEW_SNAPSHOT_ADVICE}")
         self.context.log.warning(
             "Starting over: %s. Rows that were deleted meanwhile get no event.", reason
         )
@@ -388,7 +388,7 @@ class PostgresSource(CaptureSource):
 
     def _describe(self, published: Sequence[Published]) -> list[TableInfo]:
         wanted = [each for each in published if self._selection.captures(each.schema, each.name)]
-        check_own_topics(
+        check_distinct_topics(
             (quoted(t.schema, t.name), table_topic(self.config, t.schema, t.name)) for t in wanted
         )
         return self._catalog.describe(wanted)
@@ -788,4 +788,4 @@ class PostgresSource(CaptureSource):
 
     def _signal(self, cells: Cells) -> None:
         self._review()
-        obey_signal(self.context, self._jobs, cells, self._captured.values())
+        handle_signal(self.context, self._jobs, cells, self._captured.values())

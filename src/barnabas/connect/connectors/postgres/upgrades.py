@@ -32,7 +32,7 @@ _FIRST_RECORDS_WITH_CHECKSUMS: Final = 0x800
 some catalog pages. `pg_upgrade` turns full page images off, so each page takes 48 bytes. For any
 later connection, each takes 8 kB.
 """
-_SLOT_PLACE: Final = """
+_SLOT_POSITION_QUERY: Final = """
     SELECT mod(restart_lsn - '0/0', setting::int)
         - 56 * (SELECT count(*) FROM pg_replication_slots WHERE restart_lsn < own.restart_lsn),
         current_setting('data_checksums') = 'on' AND current_setting('full_page_writes') = 'on'
@@ -67,7 +67,7 @@ def after_upgrade(
     tables = catalog.describe([each for each in catalog.published() if each.oid in known])
     if slot.confirmed < stored["lsn_commit"] or not any(known[t.oid].is_of(t) for t in tables):
         return stored
-    ((place, logs_pages),) = catalog.rows(_SLOT_PLACE, origin.slot)
+    ((place, logs_pages),) = catalog.rows(_SLOT_POSITION_QUERY, origin.slot)
     limit = _FIRST_RECORDS_WITH_CHECKSUMS if logs_pages else _FIRST_RECORDS
     kept = catalog.version >= _KEEPS_SLOTS and place is not None and place < limit
     if not trust_slot and (not kept or "lsn_tx" in stored):

@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 
 from barnabas.connect.config import Config, Refused, Setting
 from barnabas.connect.connector import Context
-from barnabas.connect.connectors.sql.failures import explain, is_passing, is_refused_login
+from barnabas.connect.connectors.sql.failures import explain, is_refused_login, is_transient
 from barnabas.connect.connectors.sql.parameters import (
     NAMES,
     attempts,
@@ -148,7 +148,7 @@ def _first_connection(
             return connect(options)
         except kind as error:
             errors.append(error)
-    raise next(filter(is_passing, errors), errors[0])
+    raise next(filter(is_transient, errors), errors[0])
 
 
 def _earlier_login(config: Config, url: DatabaseUrl) -> dict[str, Any] | None:

@@ -21,7 +21,7 @@ _POSTGRES_PASSING: Final = (
     "25006",  # read-only: a standby, or a primary during a switchover
 )
 """The SQLSTATE codes, and prefixes of codes, of PostgreSQL's transient errors."""
-_POSTGRES_LASTING: Final = re.compile(
+_POSTGRES_PERMANENT: Final = re.compile(
     "authentication failed|does not exist|no password supplied|pg_hba.conf|permission denied"
     "|must be superuser|not permitted to log in|certificate|private key|does not support SSL"
     "|invalid |no such (database|user)|unsupported startup parameter|SSL required"
@@ -54,7 +54,7 @@ def reason(error: Any) -> str:
     return str(getattr(error, "orig", None) or error).strip().partition("\n")[0]
 
 
-def is_passing(error: Any) -> bool:
+def is_transient(error: Any) -> bool:
     """Return whether an error is transient. It may be a driver's, or SQLAlchemy's wrapper of one."""
     if getattr(error, "connection_invalidated", False):
         return True
@@ -64,7 +64,7 @@ def is_passing(error: Any) -> bool:
         if error.pgcode:
             return str(error.pgcode).startswith(_POSTGRES_PASSING)
         is_connection = kind in ("OperationalError", "InterfaceError", "DatabaseError")
-        return is_connection and not _POSTGRES_LASTING.search(text)
+        return is_connection and not _POSTGRES_PERMANENT.search(text)
     if driver == "pymysql":
         code = error.args[0] if error.args else None
         if code == _MYSQL_OPTION_PREVENTS:
@@ -82,6 +82,6 @@ def is_refused_login(error: Exception) -> bool:
 
 def explain(error: Exception) -> ConnectError:
     """Translate an error to `Unavailable`, which restarts the task, or to a fatal `ConnectError`."""
-    if is_passing(error):
+    if is_transient(error):
         return Unavailable(f"the database is not available: {reason(error)}")
     return ConnectError(f"the database refuses: {reason(error)}")

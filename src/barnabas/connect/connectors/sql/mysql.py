@@ -13,7 +13,7 @@ from barnabas.connect.connectors.exact.tables import OURS, Column, cannot_widen
 from barnabas.connect.connectors.exact.types import Type
 from barnabas.connect.connectors.exact.values import MISFITS, converted
 from barnabas.connect.connectors.sql.dialect import Cursor, Dialect, TableName, Traits, Violation
-from barnabas.connect.connectors.sql.failures import is_passing
+from barnabas.connect.connectors.sql.failures import is_transient
 from barnabas.connect.errors import DataError, require
 from barnabas.connect.temporal import Timestamp
 
@@ -284,7 +284,7 @@ class MySql(Dialect):
         """Blame the row for any server error that is neither transient nor in `_NOT_THE_ROW`."""
         code = error.args[0] if error.args else None
         is_client = not isinstance(code, int) or 2000 <= code < 3000
-        return not (is_client or is_passing(error) or code in _NOT_THE_ROW)
+        return not (is_client or is_transient(error) or code in _NOT_THE_ROW)
 
     def query_columns(self, query: str) -> list[Column]:
         """Return a query's columns, found by running it with LIMIT 0."""

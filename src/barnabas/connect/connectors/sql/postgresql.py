@@ -12,7 +12,7 @@ from barnabas.connect.connectors.exact import types
 from barnabas.connect.connectors.exact.tables import OURS, Column
 from barnabas.connect.connectors.exact.types import Type
 from barnabas.connect.connectors.sql.dialect import Cursor, Dialect, TableName, Traits, Violation
-from barnabas.connect.connectors.sql.failures import is_passing
+from barnabas.connect.connectors.sql.failures import is_transient
 from barnabas.connect.errors import ConnectError, require
 from barnabas.connect.temporal import DAY_US, Date, Time, Timestamp
 
@@ -287,7 +287,7 @@ class PostgreSql(Dialect):
             return False
         if origin.source_function in ("exec_stmt_raise", "ExecWithCheckOptions"):
             return not code.startswith("40")
-        return not (is_passing(error) or code.startswith((*_NOT_THE_ROW, "42501")))
+        return not (is_transient(error) or code.startswith((*_NOT_THE_ROW, "42501")))
 
     def query_columns(self, query: str) -> list[Column]:
         """Return a query's columns, found by running it with LIMIT 0."""

@@ -3,10 +3,10 @@
 Rows are read in the order of the mode's columns, and the position is their value in the last row
 sent. Each query selects the rows after it:
 
-| incrementing            number > last number
-| timestamp               timestamp > last timestamp
-| timestamp+incrementing  a later timestamp, or the same one with a higher number
-| bulk                    all rows; there is no position
+  incrementing            number > last number
+  timestamp               timestamp > last timestamp
+  timestamp+incrementing  a later timestamp, or the same one with a higher number
+  bulk                    all rows; there is no position
 
 Three rules keep rows from being skipped:
 

@@ -42,7 +42,7 @@ from barnabas.connect.connectors.sql.database import (
     address_of,
 )
 from barnabas.connect.connectors.sql.dialect import Dialect, TableName, name_parts
-from barnabas.connect.connectors.sql.failures import is_passing, reason
+from barnabas.connect.connectors.sql.failures import is_transient, reason
 from barnabas.connect.connectors.sql.java_tables import Vendor
 from barnabas.connect.connectors.sql.parameters import unused_parameters
 from barnabas.connect.connectors.sql.sqlite import Sqlite
@@ -559,7 +559,7 @@ def _suspend_foreign_keys(db: Dialect) -> None:
         try:
             db.suspend_foreign_keys()
         except db.error as error:
-            if is_passing(error):
+            if is_transient(error):
                 raise
             raise ConnectError(
                 f"foreign.keys.check=false: {reason(error)}. Run GRANT SET ON PARAMETER "

@@ -45,7 +45,7 @@ from barnabas.connect.connectors.sql.querier import (
     column_mapping,
 )
 from barnabas.connect.errors import ConfigError, ConnectError
-from barnabas.connect.patterns import check_own_topics, compile_pattern, topic_name
+from barnabas.connect.patterns import check_distinct_topics, compile_pattern, topic_name
 from barnabas.connect.records import Batch
 
 _MODES: Final = ("bulk", "incrementing", "timestamp", "timestamp+incrementing")
@@ -457,5 +457,7 @@ def _chosen_tables(config: Config, context: Context) -> list[str | TableName]:
         raise ConnectError(
             f"no table of the schema {catalog.schema} matches; it has {len(own)} tables"
         )
-    check_own_topics((str(each), config["topic.prefix"] + each.name) for each in sorted(chosen))
+    check_distinct_topics(
+        (str(each), config["topic.prefix"] + each.name) for each in sorted(chosen)
+    )
     return [table.name if table.schema == catalog.schema else table for table in sorted(chosen)]

@@ -28,7 +28,7 @@ from barnabas.connect.connectors.exact.tables import (
 from barnabas.connect.connectors.exact.types import Type
 from barnabas.connect.connectors.exact.values import MISFITS, converter
 from barnabas.connect.connectors.sql.dialect import Dialect, TableName, Traits
-from barnabas.connect.connectors.sql.failures import is_passing, reason
+from barnabas.connect.connectors.sql.failures import is_transient, reason
 from barnabas.connect.connectors.sql.java_tables import Vendor, java_column
 from barnabas.connect.errors import ConnectError, DataError, MismatchError
 from barnabas.connect.schema import Schema
@@ -123,7 +123,7 @@ class Writer:
             with db.transaction():
                 last = db.query(query, *name)[0][0]
         except db.error as error:
-            if is_passing(error):
+            if is_transient(error):
                 raise
             return None
         return None if last is None else int(last)
@@ -168,7 +168,7 @@ class Writer:
                 db.lock(name)
                 self._alter(name, alteration)
         except db.error as error:
-            if is_passing(error):
+            if is_transient(error):
                 raise
             if not db.is_about_row(error):
                 raise ConnectError(

@@ -1,7 +1,7 @@
 """The shard's part of the fast path for classic members' repeated heartbeats and offset commits.
 
 A consumer sends the same Heartbeat throughout a generation, and commits that differ only in the
-offset. `KnownMember` and `KnownPlace` cache the parsed fields that stay the same. The member is
+offset. `KnownMember` and `KnownOffsetKey` cache the parsed fields that stay the same. The member is
 checked again on each use, by the same rules as in the packages `classic` and `offsets`, which
 handle every other case. `coordinators/fast_path.py` has the cache, and says how much time it saves.
 """
@@ -60,7 +60,7 @@ class KnownMember:
         return NEEDS_SLOW_PATH
 
 
-class KnownPlace:
+class KnownOffsetKey:
     """The group, topic and partition of a repeated commit, with its record's constant bytes.
 
     The commit must have no metadata and no expiry time.

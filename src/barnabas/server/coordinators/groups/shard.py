@@ -16,7 +16,10 @@ from barnabas.server.coordinators.groups import administration
 from barnabas.server.coordinators.groups.classic import membership, rebalance
 from barnabas.server.coordinators.groups.classic.generation import GenerationRecord
 from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState
-from barnabas.server.coordinators.groups.classic.issued_member_ids import Given, IssuedMemberIds
+from barnabas.server.coordinators.groups.classic.issued_member_ids import (
+    IssuedMemberId,
+    IssuedMemberIds,
+)
 from barnabas.server.coordinators.groups.classic.join import check_session, join_group
 from barnabas.server.coordinators.groups.classic.joining import JoiningMembers
 from barnabas.server.coordinators.groups.classic.member import ClassicMember
@@ -38,7 +41,7 @@ from barnabas.server.coordinators.groups.extensions import ExtensionGroup, Exten
 from barnabas.server.coordinators.groups.offsets import commit, fetch
 from barnabas.server.coordinators.groups.offsets.bulk import BulkOffsets
 from barnabas.server.coordinators.groups.offsets.expiry import ScanPosition, expire
-from barnabas.server.coordinators.groups.offsets.table import Committed, Place, committed_by
+from barnabas.server.coordinators.groups.offsets.table import Committed, OffsetKey, committed_by
 from barnabas.server.coordinators.groups.offsets.tombstones import AT_ONCE as LEFT_AT_ONCE
 from barnabas.server.coordinators.groups.offsets.tombstones import OffsetTombstones
 from barnabas.server.coordinators.groups.records.consumer_group_metadata_key import (
@@ -79,7 +82,7 @@ EXPIRY: Final = "expiry"
 RESTART: Final = "restart"
 """The key of the timer that runs the next step of restarting sessions after a load."""
 
-NEW_NAMES_MAX: Final = 1 << 18
+NEW_GROUPS_BYTES_MAX: Final = 1 << 18
 """An expiry scan starts early if the groups created since the last one exceed this many bytes."""
 GROUP_BYTES: Final = 2_000
 """The estimated memory of a group, without its id."""
@@ -135,7 +138,7 @@ class GroupShard:
         self.state.weigh(request.group_id)
         return self._count_new_group(request.group_id, effects, now) if is_new else effects
 
-    def forget_id(self, given: Given, now: Now) -> Effects:
+    def forget_id(self, given: IssuedMemberId, now: Now) -> Effects:
         """Invalidate a member id that `IssuedMemberIds` evicted, unless it has been used to join."""
         effects = Effects()
         group = self.state.classic(given.group_id)
@@ -326,7 +329,7 @@ class GroupShard:
         """Load consecutive offset records in bulk. Returns the index of the first row not loaded."""
         return start if self._bulk is None else self._bulk.take(rows, start)
 
-    def replay_commit(self, place: Place, committed: Committed) -> None:
+    def replay_commit(self, place: OffsetKey, committed: Committed) -> None:
         """Like `replay`, for the fast path's non-transactional commit of an existing group."""
         self._counters.offset_commits += self._active
         self.state.offsets.put(place, committed)
@@ -437,7 +440,7 @@ class GroupShard:
         """
         self._new_names += GROUP_BYTES + len(group_id)
         entries = len(self.state.groups) + len(self.state.offsets)
-        if self._new_names > max(NEW_NAMES_MAX, entries * GROUP_BYTES // NEW_SHARE):
+        if self._new_names > max(NEW_GROUPS_BYTES_MAX, entries * GROUP_BYTES // NEW_SHARE):
             effects.set_timer(EXPIRY, now.monotonic)
         return effects
 

@@ -1,6 +1,6 @@
 """`ShareShard`: the state machine of one partition of __share_group_state.
 
-A *share partition* is one topic partition as one share group consumes it. Its state (`Stored`) is a
+A *share partition* is one topic partition as one share group consumes it. Its state (`StoredSharePartition`) is a
 start offset, below which all records are finished, and the delivery state of the offsets above it
 (`ranges.py`). Five requests act on that state:
 
@@ -110,7 +110,7 @@ class Prune(NamedTuple):
 
 
 @dataclass(slots=True)
-class Stored:
+class StoredSharePartition:
     """The state of one share partition. `ranges` may overlap; `merged()` resolves the overlaps."""
 
     state_epoch: int
@@ -150,7 +150,7 @@ class ShareShard:
     ) -> None:
         self._settings = settings
         self._leader_epoch = leader_epoch
-        self.stored: dict[ShareKey, Stored] = {}
+        self.stored: dict[ShareKey, StoredSharePartition] = {}
         self.account = Account()
         self._end = 0
         self._idle_below = 0
@@ -166,7 +166,7 @@ class ShareShard:
         old = self.stored.get(key)
         if old is None:
             self.account.allowance.admit(ENTRY_BYTES + text_bytes(key.group_id), 0, known=False)
-            old = Stored(NO_EPOCH, 0, NO_OFFSET, UNKNOWN_COUNT, now.wall)
+            old = StoredSharePartition(NO_EPOCH, 0, NO_OFFSET, UNKNOWN_COUNT, now.wall)
         else:
             _fence(old, NO_EPOCH, part.state_epoch)
             if part.start_offset == NO_OFFSET and part.state_epoch == old.state_epoch:
@@ -248,7 +248,7 @@ class ShareShard:
         """Return the state without its ranges."""
         del part, effects, now
         self._check_partition(key)
-        stored = self.stored.get(key) or Stored(0, 0, NO_OFFSET, UNKNOWN_COUNT, 0)
+        stored = self.stored.get(key) or StoredSharePartition(0, 0, NO_OFFSET, UNKNOWN_COUNT, 0)
         result = summary_response.PartitionResult(
             key.partition,
             state_epoch=stored.state_epoch,
@@ -268,7 +268,7 @@ class ShareShard:
         if not self._exists(key.topic_id, key.partition):
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "There is no such partition.")
 
-    def _initialized(self, key: ShareKey) -> Stored:
+    def _initialized(self, key: ShareKey) -> StoredSharePartition:
         stored = self.stored.get(key)
         if stored is None:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "The share partition is not initialized.")
@@ -288,7 +288,7 @@ class ShareShard:
         self._end = origin.offset + 1
         before = _weight(key, stored)
         if isinstance(value, ShareSnapshotValue):
-            stored = self.stored[key] = Stored(
+            stored = self.stored[key] = StoredSharePartition(
                 value.state_epoch,
                 max(value.leader_epoch, NO_EPOCH if stored is None else stored.leader_epoch),
                 value.start_offset,
@@ -363,21 +363,21 @@ class ShareShard:
         return []
 
 
-def _weight(key: ShareKey, stored: Stored | None) -> int:
+def _weight(key: ShareKey, stored: StoredSharePartition | None) -> int:
     if stored is None:
         return 0
     contents = len(stored.ranges) * RANGE_BYTES + len(stored.given_up)
     return ENTRY_BYTES + text_bytes(key.group_id) + contents
 
 
-def _fence(stored: Stored, leader_epoch: int, state_epoch: int) -> None:
+def _fence(stored: StoredSharePartition, leader_epoch: int, state_epoch: int) -> None:
     if NO_EPOCH != leader_epoch < stored.leader_epoch:
         raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH, "The partition has a newer leader.")
     if NO_EPOCH != state_epoch < stored.state_epoch:
         raise KafkaError(ErrorCode.FENCED_STATE_EPOCH, "The share partition was initialized again.")
 
 
-def _apply_update(stored: Stored, value: ShareUpdateValue) -> None:
+def _apply_update(stored: StoredSharePartition, value: ShareUpdateValue) -> None:
     stored.updates += 1
     stored.note_given_up(value.unknown_tags)
     stored.leader_epoch = max(stored.leader_epoch, value.leader_epoch)
@@ -390,7 +390,9 @@ def _apply_update(stored: Stored, value: ShareUpdateValue) -> None:
         stored.merged_count = len(stored.ranges)
 
 
-def _write_snapshot(effects: Effects, key: ShareKey, stored: Stored, now: Now) -> None:
+def _write_snapshot(
+    effects: Effects, key: ShareKey, stored: StoredSharePartition, now: Now
+) -> None:
     value = ShareSnapshotValue(
         stored.snapshot_epoch + 1,
         stored.state_epoch,

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _NONE: Final = ErrorCode.NONE
 
 
-def places_of(request: AddPartitionsToTxnTransaction) -> Iterator[TopicPartition]:
+def requested_partitions(request: AddPartitionsToTxnTransaction) -> Iterator[TopicPartition]:
     """The partitions that a request names."""
     return ((topic.name, partition) for topic in request.topics for partition in topic.partitions)
 
@@ -52,7 +52,7 @@ def add_partitions(
     effects = Effects()
     if error or transaction is None:
         return effects.reply(ticket, AddPartitionsToTxnResponse(error_code=error))
-    wanted = list(places_of(request))
+    wanted = list(requested_partitions(request))
     added = transaction.partitions
     if request.verify_only:
         missing = {place: ErrorCode.TRANSACTION_ABORTABLE for place in wanted if place not in added}

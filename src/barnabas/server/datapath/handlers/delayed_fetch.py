@@ -8,7 +8,7 @@ that there is only one way to read and one way to wait.
 
 `look` makes one pass over the session's dirty partitions, which are those that may have changed. It
 reads recent records from the log's tail in memory (`datapath/log/tail.py`). The result of a pass, a
-`Look`, decides what happens next:
+`FetchPass`, decides what happens next:
 
 * Some logs are not open yet (`closed`): a task opens them.
 * Some records are not in the page cache (`cold`): a task reads them on the executor. `reading` is
@@ -29,8 +29,8 @@ from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.replicas.fetch_response import (
     NOT_READ,
     BrokerEndpoint,
+    FetchPass,
     FetchResult,
-    Look,
     about_size,
     encode,
 )
@@ -201,7 +201,7 @@ class DelayedFetch:
         if not self.finished and not self.reading:
             self._answer(self.look(), late=True)
 
-    def _answer(self, look: Look, *, late: bool) -> None:
+    def _answer(self, look: FetchPass, *, late: bool) -> None:
         if look.closed:
             self.reading = True
             self.broker.spawn(open_partitions(self, look.closed, 0), self.request)
@@ -210,12 +210,12 @@ class DelayedFetch:
         elif look.enough or late:
             self.request.respond(self.finish(look))
 
-    def _go_cold(self, look: Look) -> None:
+    def _go_cold(self, look: FetchPass) -> None:
         self.reading = True
         self.request.connection.responses.expect_disk_read()
         self.broker.spawn(read_cold(self, look), self.request)
 
-    def finish(self, look: Look) -> Payload:
+    def finish(self, look: FetchPass) -> Payload:
         """Stop waiting, and build the response from the results of the last pass."""
         self.cancel()
         session, connection = self.session, self.request.connection
@@ -351,13 +351,13 @@ class DelayedFetch:
             return hosted.last_stable_offset
         return hosted.replica.high_watermark
 
-    def look(self) -> Look:
+    def look(self) -> FetchPass:
         """Make one pass over the session's dirty partitions, and read their records.
 
         A partition without records leaves the dirty set, so it is skipped until it changes.
         """
         session, follower = self.session, self._follower
-        look = Look()
+        look = FetchPass()
         session.looks += 1
         if follower is not None:
             follower.begin()
@@ -467,7 +467,7 @@ class DelayedFetch:
             diverging,
         )
 
-    def _holds_back(self, look: Look, hosted: HostedPartition, result: FetchResult) -> bool:
+    def _holds_back(self, look: FetchPass, hosted: HostedPartition, result: FetchResult) -> bool:
         """Whether to withhold a partition's records from a throttled follower or a redirected
         consumer.
 
@@ -490,7 +490,7 @@ class DelayedFetch:
         return result.preferred_replica >= 0
 
     def _read(
-        self, look: Look, hosted: HostedPartition, result: FetchResult, upper: int
+        self, look: FetchPass, hosted: HostedPartition, result: FetchResult, upper: int
     ) -> FetchResult:
         """Add the records below `upper` to the result. Reads that would block go into `look.cold`."""
         partition, log = result.partition, hosted.log

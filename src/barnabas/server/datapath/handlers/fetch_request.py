@@ -22,7 +22,7 @@ from barnabas.server.datapath.replicas.fetch_sessions import (
 
 #: The most topics and partitions that are parsed in one step. A larger request is declined, and is
 #: then decoded in time slices so that it does not block the event loop.
-AT_ONCE: Final = 4096
+MAX_ELEMENTS: Final = 4096
 _REPLICA_STATE_BYTES: Final = 13
 
 
@@ -133,7 +133,7 @@ def _read(reader: Reader, version: int) -> WantedFetch:
 
 
 def _counted(elements: int, partitions: int) -> int:
-    if elements + 1 + partitions > AT_ONCE:
+    if elements + 1 + partitions > MAX_ELEMENTS:
         raise IndexError
     return elements + 1 + partitions
 

@@ -193,7 +193,7 @@ class Connection:
         #: The long-polling request, such as a Fetch, that is abandoned if the client disconnects.
         self.parked: Parked | None = None
         #: The partitions of the last Fetch without a session, kept for reuse
-        #: (`fetch_sessions.Kept`).
+        #: (`fetch_sessions.TakeKeptSession`).
         self.last_fetch: Callable[[tuple[int, int] | None], Any] | None = None
         #: Called when the socket is lost. The controller uses it to watch heartbeat connections.
         self.on_lost: Callable[[], None] | None = None

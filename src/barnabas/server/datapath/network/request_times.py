@@ -36,7 +36,7 @@ _MS: Final = 1_000_000
 SLOW_LINES: Final = 10
 SLOW_SWEEPS: Final = 40
 #: The API keys of JoinGroup and SyncGroup. Their wait for other members does not count as slow.
-PATIENT: Final = frozenset({11, 14})
+GROUP_WAIT_APIS: Final = frozenset({11, 14})
 
 
 @final
@@ -113,7 +113,10 @@ class RequestRecorder:
                 log.debug("request", extra=_details(request, sent))
 
     def _log_slow(self, request: Request, sent_ns: int) -> None:
-        if request.api_key in PATIENT and request.left_ns - request.began_ns <= self._slow_ns:
+        if (
+            request.api_key in GROUP_WAIT_APIS
+            and request.left_ns - request.began_ns <= self._slow_ns
+        ):
             return
         if self._lines:
             self._lines -= 1

@@ -28,7 +28,7 @@ from barnabas.server.requests.limits import (
     UNSENT_NOTED_BYTES,
     UNSENT_PATIENCE_TICKS,
 )
-from barnabas.server.requests.response_limiter import Body, Common
+from barnabas.server.requests.response_limiter import Body, SharedPayload
 from barnabas.server.scheduling.scheduler import CLIENT
 
 if TYPE_CHECKING:
@@ -116,7 +116,7 @@ class ResponseQueue:
                 if not self._unsent:  # the client's time limit for reading starts now
                     self._blocked_tick = self._context.tick
                 self._settle(self._unsent + size)
-                if isinstance(payload, Common):
+                if isinstance(payload, SharedPayload):
                     self._share(payload.body)
             self._spans |= size >= SPAN_BYTES
             if size * FETCH_GROWTH > FETCH_FIRST_BYTES:

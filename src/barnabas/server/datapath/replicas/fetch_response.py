@@ -91,7 +91,7 @@ class FetchResult:
 
 
 @final
-class Look:
+class FetchPass:
     """What one pass over the partitions of a fetch has found.
 
     `cold` has the reads that must wait for the disk, by their index in `results`. `enough` says

@@ -199,7 +199,7 @@ class FetchSession:
         self.waiter = self.hurry = None
 
 
-Kept = Callable[[tuple[int, int] | None], FetchSession | None]
+TakeKeptSession = Callable[[tuple[int, int] | None], FetchSession | None]
 """Takes back the session that was kept for a connection. Call it only once.
 
 It returns the session if the argument equals the session's `terms`. Otherwise it closes the session
@@ -247,7 +247,7 @@ class FetchSessionCache:
         """Undo `park`."""
         self._parked_partitions -= len(session.partitions)
 
-    def keep(self, session: FetchSession) -> Kept | None:
+    def keep(self, session: FetchSession) -> TakeKeptSession | None:
         """Keep the partitions of an answered fetch without a session, for the connection's next
         Fetch.
 

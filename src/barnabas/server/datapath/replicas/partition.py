@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING, Final, Protocol, final
 
 from barnabas.records.compression import Codec
 from barnabas.records.kernels.checking import KEEP_CODEC, ProduceRules
-from barnabas.server.datapath.replicas.waiting import Waiter, WaitingLine
+from barnabas.server.datapath.replicas.waiting import Waiter, WaiterQueue
 from barnabas.server.log.scan import MAX_BATCH
 from barnabas.server.quotas.replication import is_listed
 from barnabas.wire.errors import ErrorCode
@@ -126,8 +126,8 @@ class HostedPartition:
         #: NONE while the partition is served. After a deletion or a directory failure, it is the
         #: error for requests that still refer to this object.
         self.gone = ErrorCode.NONE
-        self._acks = WaitingLine()
-        self._local_acks = WaitingLine()
+        self._acks = WaiterQueue()
+        self._local_acks = WaiterQueue()
         #: The node's partitions that have waiting acknowledgements. All partitions share this dict.
         self.awaited: dict[HostedPartition, None] = {}
         #: Readers within the node, such as coordinators.

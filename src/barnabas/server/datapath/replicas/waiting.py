@@ -23,17 +23,17 @@ class Waiter(Protocol):
 
 
 @final
-class _Place:
+class _QueueNode:
     __slots__ = ("behind", "offset", "waiter")
 
     def __init__(self, offset: int, waiter: Waiter) -> None:
         self.offset = offset
         self.waiter = waiter
-        self.behind: _Place | None = None
+        self.behind: _QueueNode | None = None
 
 
 @final
-class WaitingLine:
+class WaiterQueue:
     """A queue of waiters in the order of their arrival.
 
     It is a linked list, because compiled code has no fast `deque`, and an empty `deque` takes 600
@@ -43,8 +43,8 @@ class WaitingLine:
     __slots__ = ("_first", "_last")
 
     def __init__(self) -> None:
-        self._first: _Place | None = None
-        self._last: _Place | None = None
+        self._first: _QueueNode | None = None
+        self._last: _QueueNode | None = None
 
     @property
     def empty(self) -> bool:
@@ -53,7 +53,7 @@ class WaitingLine:
 
     def add(self, offset: int, waiter: Waiter) -> None:
         """Let `waiter` wait until everything below `offset` is safe."""
-        place, last = _Place(offset, waiter), self._last
+        place, last = _QueueNode(offset, waiter), self._last
         if last is None:
             self._first = place
         else:

@@ -125,7 +125,12 @@ def _check(broker: Broker, request: Request, resource: Resource, *, incremental:
     if kind == BROKER_LOGGER:
         if on_controller:
             operation = Operation.CLUSTER_ACTION
-    elif kind == BROKER and name and not on_controller and not _cordons_absent(broker, resource):
+    elif (
+        kind == BROKER
+        and name
+        and not on_controller
+        and not _only_cordons_fenced_broker(broker, resource)
+    ):
         check_node_id(broker, name)
     error = refusal(broker, request, operation, kind, name)
     if error is not None:
@@ -134,7 +139,7 @@ def _check(broker: Broker, request: Request, resource: Resource, *, incremental:
         check_node_id(broker, name)
 
 
-def _cordons_absent(broker: Broker, resource: Resource) -> bool:
+def _only_cordons_fenced_broker(broker: Broker, resource: Resource) -> bool:
     """Whether the change only cordons or uncordons all log directories of a broker that is down."""
     brokers = broker.image.cluster.brokers.values()
     return (

@@ -1,7 +1,7 @@
 """The slow paths of a `DelayedFetch`, for records that are not in a log's in-memory tail.
 
 The fetch may have to open the partition, read segment files, wait for the disk, or download from
-the object store. A `Look` collects the results of one pass over the fetch's partitions
+the object store. A `FetchPass` collects the results of one pass over the fetch's partitions
 (`datapath/handlers/delayed_fetch.py`).
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from barnabas.server.datapath.replicas.fetch_response import FetchResult, Look
+from barnabas.server.datapath.replicas.fetch_response import FetchPass, FetchResult
 from barnabas.server.log.errors import LogDamaged, OffsetOutOfRange, StorageError
 from barnabas.server.log.read import ColdRead, ReadResult, read
 from barnabas.server.log.shortage import lacking
@@ -40,7 +40,7 @@ async def open_partitions(
 
 def read_stored(
     fetch: DelayedFetch,
-    look: Look,
+    look: FetchPass,
     hosted: HostedPartition,
     result: FetchResult,
     upper: int,
@@ -85,7 +85,12 @@ def read_stored(
 
 
 def _read_remote(
-    fetch: DelayedFetch, look: Look, hosted: HostedPartition, offsets: range, most: int, first: bool
+    fetch: DelayedFetch,
+    look: FetchPass,
+    hosted: HostedPartition,
+    offsets: range,
+    most: int,
+    first: bool,
 ) -> ReadResult | ColdRead:
     """Read records below the local log start from tiered storage.
 
@@ -109,7 +114,7 @@ def _read_remote(
     return found
 
 
-async def read_cold(fetch: DelayedFetch, look: Look) -> None:
+async def read_cold(fetch: DelayedFetch, look: FetchPass) -> None:
     """Read uncached pages on the executor, then respond."""
     look.taken -= sum(cold.max_bytes for cold in look.cold.values())
     for at, cold in look.cold.items():

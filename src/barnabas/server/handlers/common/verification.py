@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from barnabas.server.controller.internal_topics import TRANSACTION_STATE
 from barnabas.server.coordinators.core.placement import partition_for
-from barnabas.server.coordinators.transactions.partitions import places_of
+from barnabas.server.coordinators.transactions.partitions import requested_partitions
 from barnabas.server.datapath.handlers.delayed_produce import ADDS_FROM, DelayedProduce
 from barnabas.server.metadata.image.partition import NO_LEADER
 from barnabas.server.replicas.append import Appended
@@ -35,7 +35,7 @@ _BROKERS_VERSION: Final = 2
 
 #: Errors that mean that the coordinator is temporarily unavailable. The client gets
 #: NOT_ENOUGH_REPLICAS instead, because old clients retry on that error.
-_NOT_NOW: Final = (
+_COORDINATOR_UNAVAILABLE: Final = (
     ErrorCode.NETWORK_EXCEPTION,
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -105,9 +105,9 @@ async def _ask(
             ),
         )
     except KafkaError as error:
-        return dict.fromkeys(places_of(transaction), error.code)
+        return dict.fromkeys(requested_partitions(transaction), error.code)
     if not answer.results_by_transaction:
-        return dict.fromkeys(places_of(transaction), ErrorCode(answer.error_code))
+        return dict.fromkeys(requested_partitions(transaction), ErrorCode(answer.error_code))
     return {
         (topic.name, each.partition_index): ErrorCode(each.partition_error_code)
         for topic in answer.results_by_transaction[0].topic_results
@@ -174,7 +174,9 @@ def _refuse(
     message = None
     if batch.hosted is not None and is_forged(broker, error):
         batch.hosted.log.producers.forget_verification(batch.producer_id)
-    if error in _NOT_NOW or (error is ErrorCode.CONCURRENT_TRANSACTIONS and not adds):
+    if error in _COORDINATOR_UNAVAILABLE or (
+        error is ErrorCode.CONCURRENT_TRANSACTIONS and not adds
+    ):
         message = f"The transaction can't be verified at the moment: {error.name}."
         error = ErrorCode.NOT_ENOUGH_REPLICAS
     elif error is ErrorCode.INVALID_TXN_STATE:

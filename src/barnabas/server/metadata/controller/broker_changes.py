@@ -129,11 +129,11 @@ def replace_incarnation(
     changes = {(record.topic_id, record.partition_id): record for record in updates}
     lost = set(image.cluster.brokers[broker_id].directories).difference(directories)
     if lost and directories:
-        _pass_over_emptied_leader(image, broker_id, lost, changes)
+        _replace_leader_with_lost_disk(image, broker_id, lost, changes)
     return [*changes.values()]
 
 
-def _pass_over_emptied_leader(
+def _replace_leader_with_lost_disk(
     image: MetadataImage,
     broker_id: int,
     lost: Collection[bytes],

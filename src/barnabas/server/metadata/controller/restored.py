@@ -7,7 +7,7 @@ down. So the counters skip far ahead. There are three cases:
 - A broker has seen newer metadata, and reports its counters (`Floors`): `skip_ahead`. Producer ids
   skip to the next *generation*, which is their upper bits. That also shows every later broker that
   the restore has been accepted.
-- A broker's files may be an old copy, so no node may know the counters (`PutBack`): `skip_unknown`.
+- A broker's files may be an old copy, so no node may know the counters (`OldCopyReport`): `skip_unknown`.
 - All brokers have restarted, which could hide a rollback: `skip_at_cold_start`.
 
 The *point of departure* is where the restored history leaves the lost one (see `wire/lineage.py`).
@@ -87,7 +87,7 @@ class Floors(NamedTuple):
         raise KafkaError(ErrorCode.INVALID_REQUEST, "Its producer ids or epochs are out of range.")
 
 
-class PutBack(NamedTuple):
+class OldCopyReport(NamedTuple):
     """A broker's report that its files may be an old copy.
 
     `lost_ms` is the age of the copy. `seen_epoch` is the highest leader epoch in its files.
@@ -101,7 +101,7 @@ class PutBack(NamedTuple):
         return max(self.lost_ms, 0).to_bytes(8) + self.seen_epoch.to_bytes(4)
 
     @classmethod
-    def decode(cls, payload: bytes) -> PutBack:
+    def decode(cls, payload: bytes) -> OldCopyReport:
         """The reverse of `encode`."""
         seen_epoch = min(int.from_bytes(payload[8:12]), MAX_FLOOR_EPOCH // 2)
         return cls(int.from_bytes(payload[:8]), seen_epoch)
@@ -113,7 +113,7 @@ def _highest_epoch(image: MetadataImage) -> int:
 
 
 def departure_epochs(image: MetadataImage, former: Seen, floors: Floors | None) -> tuple[int, int]:
-    """Return the value for `PutBack.seen_epoch`, and the leader epoch that marks the departure.
+    """Return the value for `OldCopyReport.seen_epoch`, and the leader epoch that marks the departure.
 
     The second lies between the epochs of the old history and the one that `skip_unknown` assigns.
     """
@@ -125,7 +125,7 @@ def departure_epochs(image: MetadataImage, former: Seen, floors: Floors | None) 
 
 def skip_unknown(
     image: MetadataImage,
-    put_back: PutBack,
+    put_back: OldCopyReport,
     is_alive: Callable[[int], bool],
     below: Callable[[int], int],
 ) -> Decision[None]:

@@ -14,7 +14,7 @@ from barnabas.records.batch import BatchHeader
 from barnabas.server.datapath.log.access import Work
 from barnabas.server.datapath.log.writer import LogWriter
 from barnabas.server.log.errors import StorageError
-from barnabas.server.log.flush import Flush, settle_together
+from barnabas.server.log.flush import Flush, run_flushes
 from barnabas.server.log.truncation import restart_at, truncate_to
 from barnabas.server.metadata_store.kraft.membership import Membership
 from barnabas.server.metadata_store.kraft.metadata_files import (
@@ -171,7 +171,7 @@ class LocalLog:
                 await self.flush()
                 pending = Flush(self.log, closing=True)
                 if pending.needed:
-                    await self.executor.run(lambda: settle_together(self._ports.disk, [pending]))
+                    await self.executor.run(lambda: run_flushes(self._ports.disk, [pending]))
                     pending.done()
         finally:
             self.log.pool.close()

@@ -51,7 +51,7 @@ from barnabas.server.metadata_store.kraft.quorum_client import QuorumClient
 from barnabas.server.metadata_store.kraft.quorum_driver import QuorumDriver
 from barnabas.server.metadata_store.kraft.quorum_fetcher import QuorumFetcher
 from barnabas.server.metadata_store.kraft.quorum_settings import MetadataLogSettings
-from barnabas.server.metadata_store.kraft.voter_changes import VoterChanges, check_named
+from barnabas.server.metadata_store.kraft.voter_changes import VoterChanges, check_voters_complete
 from barnabas.server.metadata_store.raft.effects import (
     Append,
     BecameLeader,
@@ -440,7 +440,7 @@ class MetadataLog:
         if not isinstance(role, Leader) or role.epoch != header.leader_epoch:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "This node is not the active controller.")
         if header.is_control:
-            check_named(batch)
+            check_voters_complete(batch)
         self._local.append(batch, header)
         self._note_voters()
         self._watch_sync()

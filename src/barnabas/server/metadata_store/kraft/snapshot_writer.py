@@ -16,7 +16,7 @@ from collections.abc import Callable
 from barnabas.ports import Ports
 from barnabas.server.datapath.log.writer import LogWriter
 from barnabas.server.log.errors import Exhausted
-from barnabas.server.log.flush import Flush, settle_together
+from barnabas.server.log.flush import Flush, run_flushes
 from barnabas.server.log.retention import Deletion, delete_old_segments
 from barnabas.server.metadata.image import MetadataImage
 from barnabas.server.metadata.snapshot import write_snapshot
@@ -29,7 +29,7 @@ from barnabas.server.metadata_store.kraft.metadata_load import LoadedLog
 from barnabas.server.metadata_store.kraft.snapshotter import (
     SnapshotSchedule,
     SnapshotSettings,
-    expendable,
+    deletable_snapshots,
 )
 from barnabas.server.metadata_store.raft.types import OffsetAndEpoch
 
@@ -107,7 +107,7 @@ class SnapshotWriter:
             return
         self.snapshots.append(snapshot)
         try:
-            gone = expendable(
+            gone = deletable_snapshots(
                 self.snapshots, self._log.size(), self._settings, self._clock.wall_ms()
             )
         except OSError as failure:
@@ -137,7 +137,7 @@ class SnapshotWriter:
             self._drop(gone)
 
         if settling.needed:
-            self._executor.submit(lambda: settle_together(self._disk, [settling]), settled)
+            self._executor.submit(lambda: run_flushes(self._disk, [settling]), settled)
         else:
             self._drop(gone)
 

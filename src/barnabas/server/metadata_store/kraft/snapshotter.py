@@ -51,7 +51,7 @@ class SnapshotSchedule:
         self.last_ms = now_ms
 
 
-def expendable(
+def deletable_snapshots(
     snapshots: list[SnapshotFile], log_bytes: int, settings: SnapshotSettings, now_ms: int
 ) -> list[OffsetAndEpoch]:
     """The oldest snapshots that retention allows to be deleted. At least one snapshot is kept."""

@@ -367,7 +367,7 @@ class VoterChanges:
             peer.close()
 
 
-def check_named(batch: bytearray) -> None:
+def check_voters_complete(batch: bytearray) -> None:
     """Raise KafkaError if a control batch names a voter without a directory id or an endpoint."""
     for record in read_records(batch, 0, limit=BATCH_LIMIT):
         message = read_control(record)

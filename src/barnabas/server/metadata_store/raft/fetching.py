@@ -56,7 +56,7 @@ def fetch_asked(node: QuorumNode, event: FetchRequested) -> None:
         # No other node may use this leader's id. Kafka refuses such a fetch too.
         node.effects.append(_refusal(node, event.token, ErrorCode.UNKNOWN_SERVER_ERROR))
         return
-    verdict = where(node.log, event.fetch_offset, event.last_fetched_epoch)
+    verdict = compare_logs(node.log, event.fetch_offset, event.last_fetched_epoch)
     if verdict.readable and event.replica.id >= 0:
         # The logs match up to the fetch offset, so the fetch acknowledges the leader's records.
         moved = role.state.fetched(
@@ -88,7 +88,7 @@ def snapshot_fetched(node: QuorumNode, event: SnapshotFetched) -> None:
         node.restart_check_quorum()
 
 
-def where(log: LogView, offset: int, last_fetched_epoch: int) -> FetchVerdict:
+def compare_logs(log: LogView, offset: int, last_fetched_epoch: int) -> FetchVerdict:
     """Compare the end of a replica's log with the leader's `log`, and choose the response.
 
     The verdict allows records to be read, names a diverging epoch, or offers a snapshot.

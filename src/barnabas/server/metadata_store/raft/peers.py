@@ -174,7 +174,7 @@ def _note_vote(node: QuorumNode, candidate: ReplicaKey) -> None:
 def vote_answered(node: QuorumNode, event: VoteAnswered) -> None:
     """Count a vote or pre-vote, unless the response reveals a newer epoch or a leader."""
     partition = partition_of(event.response)
-    if partition is None or _learned(node, event.response, partition):
+    if partition is None or _apply_reported_leader(node, event.response, partition):
         return
     role = node.role
     # A response counts only in the round that asked for it. A pre-vote promises nothing, so it must
@@ -220,7 +220,7 @@ def begin_asked(node: QuorumNode, event: BeginEpochRequested) -> None:
 def begin_answered(node: QuorumNode, event: BeginEpochAnswered) -> None:
     """Note that a voter has accepted this leader, unless its response reveals a newer epoch."""
     partition = partition_of(event.response)
-    if partition is None or _learned(node, event.response, partition):
+    if partition is None or _apply_reported_leader(node, event.response, partition):
         return
     if isinstance(node.role, Leader) and partition.error_code == ErrorCode.NONE:
         progress = node.role.state.voters.get(event.voter_id)
@@ -264,7 +264,7 @@ def end_asked(node: QuorumNode, event: EndEpochRequested) -> None:
 def end_answered(node: QuorumNode, event: EndEpochAnswered) -> None:
     """Stop resending EndQuorumEpoch to a voter that has responded."""
     partition = partition_of(event.response)
-    if partition is None or _learned(node, event.response, partition):
+    if partition is None or _apply_reported_leader(node, event.response, partition):
         return
     if isinstance(node.role, Resigned) and event.voter_id in node.role.unacknowledged:
         node.role.unacknowledged.remove(event.voter_id)
@@ -331,7 +331,7 @@ def _meant_for(node: QuorumNode, voter_id: int, directory_id: bytes) -> bool:
     return voter_id == node.own.id and directory_id in (uuids.ZERO, node.own.directory_id)
 
 
-def _learned(node: QuorumNode, response: Any, partition: Any) -> bool:
+def _apply_reported_leader(node: QuorumNode, response: Any, partition: Any) -> bool:
     """Apply the epoch and the leader that a response reports.
 
     Returns True if the caller must ignore the rest, because the response is stale or has brought

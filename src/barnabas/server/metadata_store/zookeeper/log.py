@@ -158,7 +158,7 @@ def first_image(records: Iterable[Message], now_ms: int) -> MetadataImage:
     return delta.apply(Provenance(0, 0, now_ms))
 
 
-async def found_cluster(tree: Tree, cluster_id: str, image: MetadataImage, unique: str) -> None:
+async def create_cluster(tree: Tree, cluster_id: str, image: MetadataImage, unique: str) -> None:
     """Create a cluster that begins with `image`, unless another process creates one first.
 
     The cluster exists only once the last multi has succeeded, so an interrupted attempt can be

@@ -22,7 +22,7 @@ STREAMS_STATES: Final = ("Empty", "NotReady", "Assigning", "Reconciling", "Stabl
 #: Kafka.
 LOADS_MS: Final = 30_000
 #: How many groups are counted in one step of a scrape.
-GROUPS_AT_ONCE: Final = 100
+GROUPS_PER_STEP: Final = 100
 #: These limit the size of a scrape. Clients control how many committed offsets there are, and how
 #: long group ids are.
 MAX_LISTED_OFFSETS: Final = 20_000
@@ -76,7 +76,7 @@ def _groups(found: GroupCoordinator) -> Iterator[str]:
         offsets += len(shard.state.offsets)
         for at, group in enumerate(list(shard.state.groups.values())):
             states[group.kind, group.state.value] += 1
-            if at % GROUPS_AT_ONCE == 0:
+            if at % GROUPS_PER_STEP == 0:
                 yield ""
     name = "kafka_coordinator_group_groupmetadatamanager"
     yield gauge(f"{name}_numoffsets", "Committed offsets.", offsets)

@@ -31,13 +31,13 @@ V = TypeVar("V")
 A = TypeVar("A")
 
 
-class Remembering(StoreSettings, total=False):
+class DeduplicationOptions(StoreSettings, total=False):
     """The keywords of `drop_duplicates`: its node's name, and how its store is kept."""
 
     name: str
 
 
-class Rolled(StepOptions, StoreSettings, total=False):
+class RollingOptions(StepOptions, StoreSettings, total=False):
     """The keywords of a rolling aggregation. `value` is the serde of its results."""
 
 
@@ -51,14 +51,17 @@ def _with_store(
 
 
 def without_duplicates(
-    flow: Flow, by: Callable[[Any, Any], object] | None, within: timedelta, options: Remembering
+    flow: Flow,
+    by: Callable[[Any, Any], object] | None,
+    within: timedelta,
+    options: DeduplicationOptions,
 ) -> Flow:
     """Add the nodes and the store of `drop_duplicates`, and return the resulting flow.
 
     With `by`, a repartition topic sends records with equal ids to the same task. The records keep
     their keys.
     """
-    checked(options, Remembering)
+    checked(options, DeduplicationOptions)
     graph, within_ms = flow.graph, millis("within", within, 1)
     store = graph.store_name("KSTREAM-DEDUPLICATE", options)
     name = graph.name("KSTREAM-DEDUPLICATE", options.get("name"))
@@ -114,13 +117,13 @@ class RollingKStream(Generic[K, V]):
         else:
             self._size = size
 
-    def count(self, **options: Unpack[Rolled]) -> streams.KStream[K, int]:
+    def count(self, **options: Unpack[RollingOptions]) -> streams.KStream[K, int]:
         """Count the window's records. For `options` see `RollingKStream`."""
-        counted: Rolled = {"value": Long(), **options}
+        counted: RollingOptions = {"value": Long(), **options}
         return self._roll("count", lambda _: None, Json(), lambda _, rows: len(rows), counted)
 
     def sum(
-        self, of: Callable[[V], Any] | None = None, **options: Unpack[Rolled]
+        self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, Any]:
         """Sum the window's values.
 
@@ -131,25 +134,25 @@ class RollingKStream(Generic[K, V]):
         return self._measure("sum", of, builtins.sum, options)
 
     def mean(
-        self, of: Callable[[V], Any] | None = None, **options: Unpack[Rolled]
+        self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, float]:
         """Average the window's values. `of` and `options` are as in `sum`."""
         return self._measure("mean", of, lambda rows: builtins.sum(rows) / len(rows), options)
 
     def min(
-        self, of: Callable[[V], Any] | None = None, **options: Unpack[Rolled]
+        self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, Any]:
         """Take the window's least value. `of` and `options` are as in `sum`."""
         return self._measure("min", of, builtins.min, options)
 
     def max(
-        self, of: Callable[[V], Any] | None = None, **options: Unpack[Rolled]
+        self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, Any]:
         """Take the window's greatest value. `of` and `options` are as in `sum`."""
         return self._measure("max", of, builtins.max, options)
 
     def collect(
-        self, of: Callable[[V], Any] | None = None, **options: Unpack[Rolled]
+        self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, list[Any]]:
         """List the window's values, oldest first. `of` and `options` are as in `sum`."""
         return self._measure("collect", of, list, options)
@@ -158,7 +161,7 @@ class RollingKStream(Generic[K, V]):
         self,
         initializer: Callable[[], A],
         aggregator: Callable[[K, V, A], A],
-        **options: Unpack[Rolled],
+        **options: Unpack[RollingOptions],
     ) -> streams.KStream[K, A]:
         """Fold the window's values, oldest first. The store holds them in the stream's serde.
 
@@ -179,7 +182,7 @@ class RollingKStream(Generic[K, V]):
         return self._roll("values", lambda value: value, self._flow.value, fold, options)
 
     def _measure(
-        self, kind: str, of: Any, combine: Callable[[list[Any]], Any], options: Rolled
+        self, kind: str, of: Any, combine: Callable[[list[Any]], Any], options: RollingOptions
     ) -> streams.KStream[Any, Any]:
         given = None if of is None else plain("The selector of an aggregation", of, "value")
 
@@ -202,9 +205,9 @@ class RollingKStream(Generic[K, V]):
         select: Callable[[Any], Any],
         serde: Any,
         result: Callable[[Any, list[Any]], Any],
-        options: Rolled,
+        options: RollingOptions,
     ) -> streams.KStream[Any, Any]:
-        checked(options, Rolled)
+        checked(options, RollingOptions)
         graph, kept_ms = self._flow.graph, self._kept_ms
         store = graph.store_name("KSTREAM-ROLLING", options)
         name = graph.name("KSTREAM-ROLLING", options.get("name"))

@@ -323,7 +323,7 @@ class KStream(Generic[K, V]):
         by: Callable[[K, V], object] | None = None,
         *,
         within: timedelta,
-        **options: Unpack[recent.Remembering],
+        **options: Unpack[recent.DeduplicationOptions],
     ) -> KStream[K, V]:
         """Drop a record if another with the same id and a nearby event time was passed on.
 

@@ -9,13 +9,13 @@ It is therefore processed in offset order like any other, and does not move the 
 
 "Far" below means by more than `timestamp.skew.max.ms`. The first row that applies decides:
 
-| The timestamp is                                        Verdict
-| ------------------------------------------------------  ---------------------------
-| far ahead of the wall clock                             ahead
-| not far ahead of the partition's time so far            accepted
-| far ahead of most of the records that follow it         ahead
-| followed by fewer than `FOLLOWERS`, with more to fetch  undecided: wait for them
-| anything else                                           accepted: time has jumped
+  The timestamp is                                        Verdict
+  ------------------------------------------------------  ---------------------------
+  far ahead of the wall clock                             ahead
+  not far ahead of the partition's time so far            accepted
+  far ahead of most of the records that follow it         ahead
+  followed by fewer than `FOLLOWERS`, with more to fetch  undecided: wait for them
+  anything else                                           accepted: time has jumped
 
 The third rule is for backlogs. By the time a backlog is read, the wall clock may have caught up
 with the wrong timestamp, so only the following records can expose it.

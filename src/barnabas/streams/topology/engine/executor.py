@@ -18,11 +18,11 @@ ordinary node costs only a function call.
 The executor does no I/O and never awaits. Its work is therefore a generator (`Work`), which yields
 when an async step has calls to make. This gives the executor three states:
 
-| State    Fields                 Next
-| -------  ---------------------  --------------------------------------------------------------
-| ready    `_work` is None        `process`, `punctuate`, `idle` or `flush` starts work
-| waiting  `_work`, `_calls` set  the runtime runs the calls of `awaiting()`, then `resume()`
-| failed   (a method has raised)  only `close`, because the state is partly updated
+  State    Fields                 Next
+  -------  ---------------------  --------------------------------------------------------------
+  ready    `_work` is None        `process`, `punctuate`, `idle` or `flush` starts work
+  waiting  `_work`, `_calls` set  the runtime runs the calls of `awaiting()`, then `resume()`
+  failed   (a method has raised)  only `close`, because the state is partly updated
 
 To commit, the runtime calls `flush`, sends the batches of `take_output`, and commits the offsets
 together with `commit_metadata`. After `flush`, no update is left in a cache and no record in a

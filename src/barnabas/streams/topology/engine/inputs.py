@@ -24,7 +24,7 @@ from barnabas.serialization.base import Context, Part
 from barnabas.streams.topology.batches import InputBatch
 from barnabas.streams.topology.config import TimestampExtractor
 from barnabas.streams.topology.engine.clock_check import ClockCheck
-from barnabas.streams.topology.engine.sorter import Cursor, Sorter, places_of, without_place
+from barnabas.streams.topology.engine.sorter import Cursor, Sorter, sort_times_of, without_sort_time
 from barnabas.streams.topology.engine.task import Task
 from barnabas.streams.topology.functions import finished
 from barnabas.streams.topology.graph import Node, SourceNode, Step, descendants
@@ -206,8 +206,8 @@ class InputQueue:
             self._taken = 0
         times, places = batch.timestamps[span], None
         if self.node.writer is not None and any(headers):
-            places = list(map(min, times, places_of(times, headers)))
-            headers = list(map(without_place, headers))
+            places = list(map(min, times, sort_times_of(times, headers)))
+            headers = list(map(without_sort_time, headers))
         self._decode(offsets, times, batch.keys[span], batch.values[span], headers)
         self.times, self._last_offset = places or self.times, offsets[-1]
 

@@ -4,12 +4,12 @@ A queue may run only as far as no earlier record can arrive on the inputs that i
 (`Timing.waits`). Times here are the rows' sort times (see `inputs.py`). Each of those other inputs
 limits the queue as follows:
 
-| The other input                              The queue may run
-| -------------------------------------------  ---------------------------------------------------
-| has rows ready                               up to the time of that input's next row
-| is a sorted repartition topic with no rows   up to that input's `bound`, or its `free` offset
-| has no rows, but records yet to be fetched   not at all
-| has nothing to fetch                         without limit
+  The other input                              The queue may run
+  -------------------------------------------  ---------------------------------------------------
+  has rows ready                               up to the time of that input's next row
+  is a sorted repartition topic with no rows   up to that input's `bound`, or its `free` offset
+  has no rows, but records yet to be fetched   not at all
+  has nothing to fetch                         without limit
 
 At equal times a table's records go first, so that a stream's record finds the row with its own
 timestamp. Other ties are broken by topic name.

@@ -11,7 +11,7 @@ Time reaches the reading tasks in two ways:
 from __future__ import annotations
 
 from barnabas.streams.topology.engine.metadata import SinkTimes
-from barnabas.streams.topology.engine.sorter import PLACE_HEADER
+from barnabas.streams.topology.engine.sorter import SORT_TIME_HEADER
 from barnabas.streams.topology.engine.task import Task
 from barnabas.streams.topology.graph import Node, ProcessorNode, SinkNode, Step, ancestors
 from barnabas.streams.topology.serdes import INT64
@@ -60,7 +60,7 @@ class Outlet:
                 place = self._sent
             self._written = True
             if place != time:
-                headers[-1] = (*headers[-1], (PLACE_HEADER, INT64.pack(place)))
+                headers[-1] = (*headers[-1], (SORT_TIME_HEADER, INT64.pack(place)))
 
         return step
 

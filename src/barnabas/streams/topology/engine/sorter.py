@@ -4,7 +4,7 @@ Several upstream tasks write each partition, and one may be far ahead of another
 the records until the topic's watermark has reached them. It then releases them in order of *sort
 time* (`place` in the code), and by offset where those are equal.
 
-The writing task chooses the sort time (`outlets.py`), and sends it in the header `PLACE_HEADER` if
+The writing task chooses the sort time (`outlets.py`), and sends it in the header `SORT_TIME_HEADER` if
 it differs from the timestamp:
 
 - Normally the sort time is the record's timestamp.
@@ -18,9 +18,9 @@ record's sort time, so the released sort times never decrease.
 
 A record is in one of three states:
 
-| in memory  in `_records`; `add` puts it there
-| spilled    in a scratch page; when memory is full, the later half of `_records` is spilled
-| released   returned by `take`, which first reads back any page that has earlier records
+  in memory  in `_records`; `add` puts it there
+  spilled    in a scratch page; when memory is full, the later half of `_records` is spilled
+  released   returned by `take`, which first reads back any page that has earlier records
 
 The sorter needs no changelog, because the topic itself still has the waiting records. The task
 commits the lowest offset that is unprocessed, together with a `Cursor` that identifies the
@@ -43,7 +43,7 @@ from barnabas.streams.topology.batches import InputBatch
 from barnabas.streams.topology.serdes import INT64
 from barnabas.streams.topology.windows import FOREVER
 
-PLACE_HEADER: Final = "__barnabas.watermark"
+SORT_TIME_HEADER: Final = "__barnabas.watermark"
 _RECORD_BYTES: Final = 260
 """An estimate of Python's memory overhead for one waiting record, on top of its content."""
 _PAGES_PER_SPILL: Final = 8
@@ -92,15 +92,15 @@ class _Page(NamedTuple):
     number: int
 
 
-def without_place(headers: Headers) -> Headers:
+def without_sort_time(headers: Headers) -> Headers:
     """Return a record's headers without the sort-time header."""
-    return headers[:-1] if headers and headers[-1][0] == PLACE_HEADER else headers
+    return headers[:-1] if headers and headers[-1][0] == SORT_TIME_HEADER else headers
 
 
-def places_of(times: Sequence[int], headers: Sequence[Headers]) -> list[int]:
+def sort_times_of(times: Sequence[int], headers: Sequence[Headers]) -> list[int]:
     """Return the sort time of each record: the one in its header, or else its timestamp."""
     return [
-        INT64.unpack(sent[-1][1] or b"")[0] if sent and sent[-1][0] == PLACE_HEADER else time
+        INT64.unpack(sent[-1][1] or b"")[0] if sent and sent[-1][0] == SORT_TIME_HEADER else time
         for time, sent in zip(times, headers, strict=True)
     ]
 
@@ -138,8 +138,8 @@ class Sorter:
             self._resumed = self._last = self._before_take = Cursor()
         places = times
         if any(headers):
-            places = places_of(times, headers)
-            headers = [without_place(tuple(each)) for each in headers]
+            places = sort_times_of(times, headers)
+            headers = [without_sort_time(tuple(each)) for each in headers]
         records: Iterable[Waiting]
         records = zip(places, offsets, times, batch.keys, batch.values, headers, strict=True)
         if min(places) <= (last := self._last.place):

@@ -375,7 +375,7 @@ class Task:
         if response is Response.FAIL:
             if advice is None and stage == "processing":
                 _, _, value, *_ = self.row
-                advice = _unparsed(value, error)
+                advice = _raw_value_advice(value, error)
             advice = advice or f"To skip such records, set {setting}=log_and_continue."
             raise RecordError(f"{summary.rstrip('.')}. {advice}", context) from error
         self.metrics.dropped += 1
@@ -398,7 +398,7 @@ class Task:
         return count if str(count).rstrip("0") == "1" else 0
 
 
-def _unparsed(value: object, error: Exception) -> str | None:
+def _raw_value_advice(value: object, error: Exception) -> str | None:
     """Return advice if the error suggests that a step treated raw bytes or text as parsed data."""
     if not isinstance(value, bytes | str) or not isinstance(error, TypeError | AttributeError):
         return None

@@ -7,12 +7,12 @@ operator that depends on time has a `Watermark`.
 
 These events move it:
 
-| Event                                            Effect
-| -----------------------------------------------  ----------------------------------------------
-| The executor takes a record with a later time    `SourceTime.time` rises, before the record runs
-| Other tasks have progressed (`Merge.lift`)       `SourceTime.time` rises without a record
-| `window.idle.close.ms` passes without input      `SourceTime.time` follows the wall clock
-| A user's step forwards a new timestamp           `Watermark.stamped` rises
+  Event                                            Effect
+  -----------------------------------------------  ----------------------------------------------
+  The executor takes a record with a later time    `SourceTime.time` rises, before the record runs
+  Other tasks have progressed (`Merge.lift`)       `SourceTime.time` rises without a record
+  `window.idle.close.ms` passes without input      `SourceTime.time` follows the wall clock
+  A user's step forwards a new timestamp           `Watermark.stamped` rises
 
 The second row is how time crosses a repartition topic, and how an idle partition follows the busy
 ones. `barnabas.streams.watermarks` computes those times from the commits of all tasks.

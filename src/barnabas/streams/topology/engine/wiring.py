@@ -117,7 +117,9 @@ def _writer(node: SinkNode, task: Task, topic: str) -> Step:
             part = "value"
             raw_value = None if value is None else encode_value(value)
         except Exception as error:
-            misfit = _misfit(error, part, finished("A step", key), finished("A step", value), topic)
+            misfit = _serde_mismatch(
+                error, part, finished("A step", key), finished("A step", value), topic
+            )
             advice = f"Serdes are inherited from upstream; pass {part}= where the type changes."
             task.failed("production", node.name, misfit or error, advice=advice if misfit else None)
             return
@@ -133,7 +135,9 @@ def _writer(node: SinkNode, task: Task, topic: str) -> Step:
     return step
 
 
-def _misfit(error: Exception, part: str, key: Any, value: Any, topic: str) -> Exception | None:
+def _serde_mismatch(
+    error: Exception, part: str, key: Any, value: Any, topic: str
+) -> Exception | None:
     """Return a clearer error if the serde seems not to fit the value's type, otherwise None."""
     if not isinstance(error, TypeError | AttributeError | SerializationError | struct.error):
         return None

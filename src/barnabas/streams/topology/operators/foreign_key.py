@@ -47,7 +47,7 @@ _LEFT_HEADER: Final = "__barnabas.left"
 _LEFT_PREFIX: Final = b"\xff"
 """Prefixed to a subscription's store key, it gives the key under which the left value is kept."""
 _MAX_SUBSCRIBED: Final = 50_000
-_OWN_COPY: Final = "join with table.to_stream().repartition().to_table()"
+_SELF_JOIN_REMEDY: Final = "join with table.to_stream().repartition().to_table()"
 
 
 _Response: TypeAlias = tuple[bytes, Any, int]
@@ -207,7 +207,7 @@ class ForeignKeyJoin:
             value, updated = entry or NO_ENTRY
             if reports and updated > time:
                 message = "A foreign-key join of a table with itself gets a newer row"
-                wiring.task.late(message, time, None, _OWN_COPY)
+                wiring.task.late(message, time, None, _SELF_JOIN_REMEDY)
             value = None if instruction == _UNSUBSCRIBE_AND_RESPOND else value
             wiring.forward(keys.decode(left_key), (digest, value, partition), max(time, updated))
 

@@ -7,7 +7,7 @@ from typing import Any, Final, Literal, NoReturn, TypeAlias
 
 from barnabas.streams.topology.engine.task import Wiring
 from barnabas.streams.topology.functions import (
-    NEVER_RUN,
+    UNAWAITED_TYPES,
     Function,
     check_arity,
     is_async,
@@ -29,7 +29,7 @@ def _refuse(result: object) -> NoReturn:
 
 
 def _truth(result: object) -> bool:
-    if type(result) in NEVER_RUN or hasattr(result, "__await__"):
+    if type(result) in UNAWAITED_TYPES or hasattr(result, "__await__"):
         _refuse(result)
     return bool(result)
 
@@ -54,7 +54,7 @@ def _filter_not(function: Function, forward: Step) -> Step:
 
 def _map_values(function: Function, forward: Step) -> Step:
     def step(key: Any, value: Any, time: int) -> None:
-        if type(value := function(key, value)) in NEVER_RUN:
+        if type(value := function(key, value)) in UNAWAITED_TYPES:
             _refuse(value)
         forward(key, value, time)
 
@@ -63,7 +63,7 @@ def _map_values(function: Function, forward: Step) -> Step:
 
 def _select_key(function: Function, forward: Step) -> Step:
     def step(key: Any, value: Any, time: int) -> None:
-        if type(key := function(key, value)) in NEVER_RUN:
+        if type(key := function(key, value)) in UNAWAITED_TYPES:
             _refuse(key)
         forward(key, value, time)
 
@@ -71,7 +71,7 @@ def _select_key(function: Function, forward: Step) -> Step:
 
 
 def _ready(result: Any) -> Any:
-    if type(result) in NEVER_RUN:
+    if type(result) in UNAWAITED_TYPES:
         _refuse(result)
     return result
 
@@ -89,7 +89,7 @@ def _map(function: Function, forward: Step) -> Step:
     def step(key: Any, value: Any, time: int) -> None:
         result = function(key, value)
         key, value = result if type(result) is tuple else pair(result)
-        if type(key) in NEVER_RUN or type(value) in NEVER_RUN:
+        if type(key) in UNAWAITED_TYPES or type(value) in UNAWAITED_TYPES:
             pair(result)
         forward(key, value, time)
 
@@ -107,7 +107,7 @@ def _flat_map(function: Function, forward: Step) -> Step:
 def _flat_map_values(function: Function, forward: Step) -> Step:
     def step(key: Any, value: Any, time: int) -> None:
         for result in _ready(function(key, value)):
-            if type(result) in NEVER_RUN:
+            if type(result) in UNAWAITED_TYPES:
                 _refuse(result)
             forward(key, result, time)
 
@@ -159,7 +159,7 @@ def stateless(
 
 def _map_value(function: Function, forward: Step) -> Step:
     def step(key: Any, value: Any, time: int) -> None:
-        if type(value := function(value)) in NEVER_RUN:
+        if type(value := function(value)) in UNAWAITED_TYPES:
             _refuse(value)
         forward(key, value, time)
 

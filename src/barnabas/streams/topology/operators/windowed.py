@@ -3,16 +3,16 @@
 The store has one entry for each key and window. The entry's *time* is the window's start, or the
 session's end. The operator's watermark (`engine/watermark.py`) moves a window through three states:
 
-| open     Records update the entry.
-| closed   The entry is final, but can still be queried and joined.
-| expired  The store's retention has passed, and reads do not find the entry.
+  open     Records update the entry.
+  closed   The entry is final, but can still be queried and joined.
+  expired  The store's retention has passed, and reads do not find the entry.
 
 A window closes when the watermark reaches this value:
 
-| tumbling, hopping, daily  end + grace
-| sliding                   end + grace + 1, because the window includes its end
-| session                   end + gap + grace + 1, because a record at end + gap extends it
-| unlimited                 never
+  tumbling, hopping, daily  end + grace
+  sliding                   end + grace + 1, because the window includes its end
+  session                   end + gap + grace + 1, because a record at end + gap extends it
+  unlimited                 never
 
 A record is *late* for each of its windows that has closed, and is left out of those. It is reported
 once. If no window accepted it, it also goes to the `late_records()` stream.

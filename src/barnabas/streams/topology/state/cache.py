@@ -5,11 +5,11 @@ get only its last value. The listener is the step that forwards a table's update
 
 A key is in one of three states:
 
-| State     Held in   Meaning
-| --------  --------  -----------------------------------------------------------
-| uncached  -         Only the backend knows the value.
-| clean     `_clean`  The cache has the backend's value, or knows that it has none.
-| dirty     `_dirty`  The cache has a newer value or a delete, not yet flushed.
+  State     Held in   Meaning
+  --------  --------  -----------------------------------------------------------
+  uncached  -         Only the backend knows the value.
+  clean     `_clean`  The cache has the backend's value, or knows that it has none.
+  dirty     `_dirty`  The cache has a newer value or a delete, not yet flushed.
 
 `get` makes an uncached key clean, and `put` makes any key dirty. `flush` makes the dirty keys
 clean, and `evict` makes clean keys uncached. The executor flushes before each commit and when the

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from barnabas.server.coordinators.groups.settings import ISSUED_BYTES_MAX, ISSUED_IDS_MAX
 
 
-class Given(NamedTuple):
+class IssuedMemberId(NamedTuple):
     """A member id that was issued with MEMBER_ID_REQUIRED, and the group that it is for."""
 
     group_id: str
@@ -27,12 +27,12 @@ class IssuedMemberIds:
     def __init__(self, count: int = ISSUED_IDS_MAX, size: int = ISSUED_BYTES_MAX) -> None:
         self._count = count
         self._size = size
-        self._issued: deque[Given] = deque()
+        self._issued: deque[IssuedMemberId] = deque()
         self._held = 0
 
     def add(self, group_id: str, member_id: str) -> None:
         """Record an issued id."""
-        self._issued.append(Given(group_id, member_id))
+        self._issued.append(IssuedMemberId(group_id, member_id))
         self._held += len(group_id) + len(member_id)
 
     @property
@@ -40,7 +40,7 @@ class IssuedMemberIds:
         """Whether the queue exceeds its count or size limit, so that the oldest id must be evicted."""
         return len(self._issued) > self._count or self._held > self._size
 
-    def take_oldest(self) -> Given:
+    def take_oldest(self) -> IssuedMemberId:
         """Evict the oldest id. The caller must also remove it from its group."""
         oldest = self._issued.popleft()
         self._held -= len(oldest.group_id) + len(oldest.member_id)

@@ -55,7 +55,7 @@ from barnabas.server.coordinators.groups.consumer.member import (
 )
 from barnabas.server.coordinators.groups.consumer.records import write_group_tombstones
 from barnabas.server.coordinators.groups.consumer.target_assignment import Targets
-from barnabas.server.coordinators.groups.consumer.topics import in_both
+from barnabas.server.coordinators.groups.consumer.topics import intersect_names
 from barnabas.wire.errors import ErrorCode
 
 T = TypeVar("T")
@@ -305,7 +305,7 @@ class ConsumerGroup:
     def topics_with(self, old: ConsumerMember, new: ConsumerMember, existing: Set[str]) -> set[str]:
         """The `existing` topics that the group would subscribe to if `new` replaced `old`."""
         dropped = () if old.regex == new.regex else self.regexes_only_of([old])
-        return self.topics_without([old], dropped, existing) | in_both(existing, new.names)
+        return self.topics_without([old], dropped, existing) | intersect_names(existing, new.names)
 
     def regexes_only_of(self, members: Iterable[ConsumerMember]) -> list[str]:
         """The regular expressions that only these members use."""
@@ -319,24 +319,26 @@ class ConsumerGroup:
         names: Counter[str] = Counter()
         by_regex: Counter[str] = Counter()
         for member in members:
-            names.update(in_both(existing, member.names))
+            names.update(intersect_names(existing, member.names))
         for regex in regexes:
             resolved = self.resolved.get(regex)
             if resolved is not None:
-                by_regex.update(in_both(existing, resolved.topics))
+                by_regex.update(intersect_names(existing, resolved.topics))
         return {
-            name for name in in_both(existing, self.names.keys()) if self.names[name] > names[name]
+            name
+            for name in intersect_names(existing, self.names.keys())
+            if self.names[name] > names[name]
         } | {
             name
-            for name in in_both(existing, self.by_regex.keys())
+            for name in intersect_names(existing, self.by_regex.keys())
             if self.by_regex[name] > by_regex[name]
         }
 
     def subscriptions(self, member: ConsumerMember, existing: Set[str]) -> set[str]:
         """The `existing` topics that a member subscribes to, by name or by a resolved regex."""
-        names = in_both(existing, member.names)
+        names = intersect_names(existing, member.names)
         resolved = self.resolved.get(member.regex or "")
-        return names if resolved is None else names | in_both(existing, resolved.topics)
+        return names if resolved is None else names | intersect_names(existing, resolved.topics)
 
     def reads(self, member: ConsumerMember, topic: str) -> bool:
         """Whether a member subscribes to a topic."""

@@ -16,7 +16,7 @@ from barnabas.server.coordinators.core.effects import Effects, Now
 from barnabas.server.coordinators.groups.consumer.group import ConsumerGroup, Resolved
 from barnabas.server.coordinators.groups.consumer.member import ConsumerMember
 from barnabas.server.coordinators.groups.consumer.records import write_epoch, write_resolved
-from barnabas.server.coordinators.groups.consumer.topics import in_both
+from barnabas.server.coordinators.groups.consumer.topics import intersect_names
 
 if TYPE_CHECKING:
     from barnabas.server.coordinators.groups.context import RequestContext
@@ -114,7 +114,7 @@ def regexes_resolved(
             names.subtract(before)
             names.update(resolved.topics)
         write_resolved(effects, group_id, regex, resolved)
-    by_name = in_both(state.topics.names(), group.names.keys())
+    by_name = intersect_names(state.topics.names(), group.names.keys())
     topics = by_name | {name for name, count in names.items() if count > 0}
     metadata_hash = state.hashes.of_group(topics)
     if bump or metadata_hash != group.metadata_hash:

@@ -66,7 +66,7 @@ class NoTopics:
         return ()
 
 
-def in_both(topics: Set[str], names: Set[str]) -> set[str]:
+def intersect_names(topics: Set[str], names: Set[str]) -> set[str]:
     """Intersect two sets of topic names by iterating over the smaller one.
 
     A member may subscribe to any number of topics that do not exist, and those must not slow down

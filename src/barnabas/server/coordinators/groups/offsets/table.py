@@ -1,7 +1,7 @@
 """The committed offsets of one shard, and the offsets of transactions that are still open.
 
 An offset that was committed inside a transaction is *pending* until the transaction's marker is
-replayed. The key of an offset is (group, topic, partition), which is called a `Place` here. The
+replayed. The key of an offset is (group, topic, partition), which is called a `OffsetKey` here. The
 table counts its memory against the node's limit for offsets (`core/allowance.py`).
 """
 
@@ -84,7 +84,7 @@ def committed_by(value: OffsetCommitValue, record_offset: int) -> Committed:
 
 
 ByTopic: TypeAlias = dict[str, dict[int, Committed]]
-Place: TypeAlias = tuple[str, str, int]
+OffsetKey: TypeAlias = tuple[str, str, int]
 """The key of an offset: (group id, topic name, partition)."""
 
 
@@ -122,7 +122,7 @@ class OffsetTable:
         The caches intern topic names, topic ids and partition indexes. Clearing them only reduces
         the sharing.
         """
-        self._pending: dict[int, dict[Place, Committed]] = {}
+        self._pending: dict[int, dict[OffsetKey, Committed]] = {}
         self._open: dict[str, dict[tuple[str, int], dict[int, None]]] = {}
         """Group -> (topic, partition) -> the producer ids that have a pending offset there."""
 
@@ -149,7 +149,7 @@ class OffsetTable:
         """Whether an open transaction has any pending offset for the group."""
         return group_id in self._open
 
-    def places(self, group_id: str) -> Iterator[Place]:
+    def places(self, group_id: str) -> Iterator[OffsetKey]:
         """The key of every committed or pending offset of a group, each once."""
         for topic, partitions in self._groups.get(group_id, {}).items():
             for partition in partitions:
@@ -177,7 +177,7 @@ class OffsetTable:
         return list(partitions)
 
     def has_stale_offset(
-        self, place: Place, ids: Collection[bytes] | None, end_offset: int
+        self, place: OffsetKey, ids: Collection[bytes] | None, end_offset: int
     ) -> bool:
         """Whether a deletion that began at the log offset `end_offset` should remove this key.
 
@@ -227,7 +227,7 @@ class OffsetTable:
             excess += _excess(ids_bytes(group_id))
         self.account.allowance.admit(total, excess, known=known)
 
-    def can_skip_admission(self, place: Place) -> bool:
+    def can_skip_admission(self, place: OffsetKey) -> bool:
         """Whether commits without metadata for this key can skip `admit`."""
         fits = self.account.allowance.fits(GROUP_BYTES + OFFSET_BYTES, 0, known=False)
         return fits or self.get(*place) is not None
@@ -240,7 +240,7 @@ class OffsetTable:
     def _charge(self, sign: int, fixed: int, text: int) -> None:
         self.account.add(sign * (fixed + text), sign * _excess(text))
 
-    def _charge_pending(self, sign: int, place: Place, committed: Committed | None) -> None:
+    def _charge_pending(self, sign: int, place: OffsetKey, committed: Committed | None) -> None:
         if committed is not None:
             size = _pending_bytes(place[0], committed.metadata)
             self._charge(sign, PENDING_BYTES, size)
@@ -248,7 +248,7 @@ class OffsetTable:
 
     # -- replay ----------------------------------------------------------------------------------
 
-    def put(self, place: Place, committed: Committed) -> None:
+    def put(self, place: OffsetKey, committed: Committed) -> None:
         """Store a committed offset."""
         group_id, topic, partition = place
         partitions = self.place(group_id, topic)
@@ -299,7 +299,7 @@ class OffsetTable:
             self._last_ms = ms
         return self._last_ms
 
-    def put_pending(self, producer_id: int, place: Place, committed: Committed) -> None:
+    def put_pending(self, producer_id: int, place: OffsetKey, committed: Committed) -> None:
         """Store an offset that takes effect if the producer's transaction commits."""
         self._charge_pending(-1, place, self._pending.get(producer_id, {}).get(place))
         self._charge_pending(1, place, committed)
@@ -308,7 +308,7 @@ class OffsetTable:
         opened = self._open.setdefault(group_id, {})
         opened.setdefault((topic, partition), {})[producer_id] = None
 
-    def remove(self, place: Place) -> None:
+    def remove(self, place: OffsetKey) -> None:
         """Apply a tombstone: remove both the committed and the pending offsets."""
         group_id, topic, partition = place
         topics = self._groups.get(group_id)
@@ -339,7 +339,7 @@ class OffsetTable:
             if commit and (current is None or committed.record_offset > current.record_offset):
                 self.put(place, committed)
 
-    def _close(self, producer_id: int, place: Place) -> None:
+    def _close(self, producer_id: int, place: OffsetKey) -> None:
         group_id, topic, partition = place
         opened = self._open[group_id]
         producers = opened[(topic, partition)]

@@ -17,7 +17,7 @@ from barnabas.wire.messages.delete_groups_response import DeletableGroupResult, 
 from barnabas.wire.uuids import ZERO
 
 if TYPE_CHECKING:
-    from barnabas.server.coordinators.groups.offsets.table import Place
+    from barnabas.server.coordinators.groups.offsets.table import OffsetKey
     from barnabas.server.coordinators.groups.state import GroupsState
 
 AT_ONCE: Final = 100
@@ -121,7 +121,7 @@ class OffsetTombstones:
         effects.refused = lambda error: Effects().reply(ticket, deleted(group_id, error))
         yield effects.reply(ticket, deleted(group_id, ErrorCode.NONE))
 
-    def _places(self, group_id: str, topics: Iterable[str]) -> Iterator[Place]:
+    def _places(self, group_id: str, topics: Iterable[str]) -> Iterator[OffsetKey]:
         """Yield the keys of a group's offsets for these topics. The table may change meanwhile."""
         for topic in topics:
             for partition in self._state.offsets.partitions_of(group_id, topic):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Set
 from typing import TYPE_CHECKING, Final
 
-from barnabas.server.coordinators.groups.consumer.topics import in_both
+from barnabas.server.coordinators.groups.consumer.topics import intersect_names
 from barnabas.server.coordinators.groups.share import records
 from barnabas.server.coordinators.groups.share.assignor import assign
 from barnabas.server.coordinators.groups.share.group import (
@@ -144,7 +144,9 @@ def _follow_topics(
     """
     written = len(effects.records)
     names = frozenset().union(*_subscriptions(group, member).values())
-    facts = [state.topics.by_name(name) for name in sorted(in_both(state.topics.names(), names))]
+    facts = [
+        state.topics.by_name(name) for name in sorted(intersect_names(state.topics.names(), names))
+    ]
     wanted = {each.topic_id: frozenset(range(each.partitions)) for each in facts if each}
     write_initializing(state, group, wanted, effects, _awaited(group, filter(None, facts)))
     metadata_hash = state.hashes.of_group(each.name for each in facts if each)
@@ -214,5 +216,5 @@ def _subscriptions(group: ShareGroup, member: ShareMember) -> Mapping[str, froze
 
 
 def _topic_ids(state: GroupsState, names: Set[str]) -> set[bytes]:
-    found = map(state.topics.by_name, in_both(state.topics.names(), names))
+    found = map(state.topics.by_name, intersect_names(state.topics.names(), names))
     return {each.topic_id for each in found if each is not None}

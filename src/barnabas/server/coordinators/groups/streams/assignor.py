@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from barnabas.server.coordinators.groups.streams.member import Task, Tasks
 
-PROCESSES_TRIED: Final = 32
+PROCESS_CANDIDATES_MAX: Final = 32
 """How many of the least loaded processes are searched for one whose rack-aware tags differ."""
 
 
@@ -163,7 +163,9 @@ class _Plan:
         """
         popped = []
         fitting: list[tuple[int, tuple[float, str]]] = []
-        while heap and len(fitting) < PROCESSES_TRIED and not (fitting and fitting[-1][0] == 0):
+        while (
+            heap and len(fitting) < PROCESS_CANDIDATES_MAX and not (fitting and fitting[-1][0] == 0)
+        ):
             popped.append(entry := heappop(heap))
             shared = self._shared_tags(self.processes[entry[1]][0], task)
             if shared is not None:
