@@ -68,6 +68,15 @@ def _ratio(row: Row, column: Column) -> str:
     return f"{number(found.value)}, {'better' if better else 'worse'}"
 
 
+def _factor(row: Row) -> str:
+    """The first column against the peer, as a factor of at least 1."""
+    found = summary.ratio(row.columns[0].rounds, row.columns[-1].rounds)
+    if found.inconclusive:
+        return "about level"
+    better = (found.value < 1) == row.figure.lower_is_better
+    return f"{number(max(found.value, 1 / found.value))}× {'better' if better else 'worse'}"
+
+
 def _table(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
     rule = "|---|" + "--:|" * (len(head) - 1)
     first, *others = (f"| {' | '.join(cells)} |" for cells in (head, *lines))
@@ -129,13 +138,13 @@ def headline_table(headlines: Sequence[Headline], results: Mapping[str, Result])
         rows = results[part].rows if part in results else []
         if row := next((each for each in rows if each.figure.title == title), None):
             ours, peer = row.columns[0], row.columns[-1]
-            cells = [_median(ours), f"{peer.name}: {_median(peer)}", _ratio(row, ours)]
+            cells = [_median(ours), f"{peer.name}: {_median(peer)}", _factor(row)]
             lines.append([f"{label}, {row.figure.unit}", *cells])
             at = results[part].conditions
             peers[at.peer] = machines[f"{at.machine}, {at.kernels} kernels"] = None
     if not lines:
         return "No figures are stored. `make bench` measures them."
-    blocks = [_table(["measure", "Barnabas", "peer", "ratio"], lines)]
+    blocks = [_table(["measure", "Barnabas", "peer", "Barnabas is"], lines)]
     if "†" in blocks[0]:
         blocks.append(NOT_STEADY)
     blocks.append(f"Medians on {'; '.join(machines)}. Peers: {'; '.join(peers)}.")

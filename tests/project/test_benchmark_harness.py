@@ -138,7 +138,7 @@ def test_pages_show_only_the_stored_results(tmp_path: Path) -> None:
     assert page.endswith("## Not measured\n\n- SQL: `make bench ARGS=sql`\n")
     headlines = [pages.Headline("writes", "node", "produce"), pages.Headline("query", "sql", "x")]
     table = pages.headline_table(headlines, stored)
-    assert "| writes, records/s | 500 | Kafka: 1,000 † | 0.500, worse |" in table
+    assert "| writes, records/s | 500 | Kafka: 1,000 † | 2.00× worse |" in table
     assert "query" not in table
 
 
