@@ -1,8 +1,8 @@
 """Finds and loads the compiled form of the two packages that mypyc compiles.
 
-Both packages (`KERNELS` and `DATA_PATH`) are ordinary Python. The compiled form gives the same
-results, only faster, so the sources can always run in its place. See "Compiled code" in
-docs/internals.md.
+They are the *kernels* (`barnabas.records.kernels`) and the *data path*
+(`barnabas.server.datapath`). Both are ordinary Python. The compiled form gives the same results,
+only faster, so the sources can always run in its place. See "Compiled code" in docs/internals.md.
 
 A build is stored in the package's folder, as `_native/<digest>/`. The digest covers the package's
 sources, the modules in `Unit.also_read`, and the interpreter's suffix for extension modules. Any
@@ -115,7 +115,8 @@ class Unit(NamedTuple):
             path.insert(0, folder)
         try:
             import_module(f"{self.package}.{self.probe}")
-        # A ValueError means that librt's binary interface has changed.
+        # A ValueError means that the binary interface of librt, mypyc's runtime library, has
+        # changed.
         except (ImportError, ValueError) as error:
             for name, path in paths.items():
                 path.remove(folders[name])

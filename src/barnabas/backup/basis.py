@@ -56,8 +56,10 @@ def find_basis(
 ) -> Basis:
     """Check the store, and return the starting point of the next backup.
 
-    `copies` has the cluster's copy ids (see `Manifest.copy_ids`). With `full`, an unfinished run is
-    resumed only if it was a full one too.
+    `copies` is empty unless the cluster runs on copies of another cluster's disks. It then has the
+    ids that distinguish these copies from the original (see `Manifest.copy_ids`). `full` asks for a
+    backup that reuses nothing from earlier ones. An unfinished run is then resumed only if it was a
+    full one too.
 
     Raises `BackupError` if the store is unsuitable or belongs to another cluster, and `OSError`.
     """
@@ -127,7 +129,8 @@ def _archived(store: ObjectStore, partitions: Iterable[PartitionBackup]) -> str 
 def _claim(store: ObjectStore, cluster_id: str, *, proven: bool) -> bool:
     """Mark the location as this cluster's. Return whether the store honours conditional writes.
 
-    The mark has no checksum, so it is checked only if no manifest has already `proven` the owner.
+    The argument `proven` says that a manifest has already shown which cluster owns the location.
+    The cluster id in the mark has no checksum, so it is compared only if `proven` is false.
     """
     mark = f"{cluster_id}\n".encode()
     try:
@@ -139,8 +142,9 @@ def _claim(store: ObjectStore, cluster_id: str, *, proven: bool) -> bool:
                 store.create(MARK, mark)
         if not proven:
             _check_owner(store, store.get(MARK).decode(errors="replace").strip()[:80], cluster_id)
-        # Creating the mark again must fail. If the user may not delete objects, some stores refuse
-        # the request before they check its condition.
+        # Test conditional writes: creating the mark a second time must fail. `PermissionError`
+        # counts too, because if the user may not delete objects, some stores refuse the request
+        # before they check its condition.
         with suppress(FileExistsError, PermissionError):
             store.create(MARK, mark)
             return False

@@ -79,9 +79,11 @@ PROGRESS_BYTES: Final = 16 << 20
 """The bytes to copy between two progress notes, or 200 times the last note's size if that is more.
 """
 ACCEPTED_LOSSES: Final = 200
-"""How many earlier losses a manifest carries over, in addition to those whose backups are held.
+"""How many earlier losses a manifest lists, apart from those that still protect a backup.
 
-Without pruning, the list would otherwise grow for ever.
+A loss notes that the cluster deleted records before their retention ended. It may protect the last
+backup with those records from pruning (see `retention.py`). Without pruning, the list would grow
+for ever if it had no limit.
 """
 FULL_STORE: Final = (errno.ENOSPC, errno.EDQUOT)
 
@@ -142,7 +144,8 @@ async def create_backup(cluster: Cluster, repository: Repository, options: Optio
     run, last = _Backup(cluster, repository, options, basis), basis.last
     if key is not None and last is not None and has_other_key(last, key):
         options.warn(f"The key of the logins has changed since backup {last.number}. Keep both.")
-    # Keep the earlier copy ids too, because a broker that is down does not report its id.
+    # Brokers that run on copies of another cluster's disks each report a copy id. Keep the ids of
+    # the last backup too, because a broker that is down does not report its id.
     if copies and last is not None:
         copies.update(last.copy_ids)
     try:
@@ -160,8 +163,9 @@ async def create_backup(cluster: Cluster, repository: Repository, options: Optio
         raise
     if last is not None:
         found = await executor.run(lambda: list(losses(repository, last, manifest, run.truncated)))
-        # Losses are held only if this run prunes. An operator accepts a loss by running once
-        # without pruning.
+        # A loss (records that the cluster deleted too early) protects the last backup that has the
+        # records, but only if this run prunes. An operator accepts a loss by running once without
+        # pruning.
         found = [loss._replace(held=loss.held and options.will_prune) for loss in found]
         earlier = [loss for loss in last.losses if loss.backup in basis.existing]
         earlier[:-ACCEPTED_LOSSES] = [loss for loss in earlier[:-ACCEPTED_LOSSES] if loss.held]
@@ -323,7 +327,10 @@ class _Backup:
         self._progress_due = max(self._progress_due, self.copied_bytes + 200 * size)
 
     async def _catch_up(self, configs: Mapping[str, settings.TopicSettings]) -> None:
-        """Copy all partitions until little is left. Then rank the topics for `ends_in_order`."""
+        """Copy all partitions until little is left. Then set the order for reading end offsets.
+
+        `_ranks` holds that order, and `selection.ends_in_order` explains why it matters.
+        """
         source = self._source
         for name, copy in self._copies.items():
             copy.delete_retention_ms = configs[name[0]].delete_retention_ms
@@ -338,8 +345,8 @@ class _Backup:
             for name, copy in self._copies.items()
             if "compact" in configs[name[0]].configs.get("cleanup.policy", "")
         }
-        # Read the ends of all compacted topics early. An empty one may be a Connect offsets topic,
-        # which has no key yet to be recognised by.
+        # Read the end offsets of all compacted topics before those of other topics. An empty one
+        # may be a Connect offsets topic that we can't recognise, because it has no keys yet.
         self._ranks = {topic: -1 for topic, _ in compacted}
         self._ranks |= dict.fromkeys(await offset_topics(source, compacted), -2)
         self._ranks[self._options.schemas_topic] = 1
@@ -389,7 +396,8 @@ class _Backup:
         first, windows, last = await self._observe(window_count)
         if await self._shapes() != shapes or self._partitions(shapes) != last.keys():
             raise ClusterChanged("topics were created or deleted")
-        # No broker lists a group while its coordinator moves, so its offsets may have been missed.
+        # No broker lists a group while its coordinator moves, so the group's offsets may have been
+        # missed.
         if self._coordinator_epochs() != coordinators:
             raise ClusterChanged("a group coordinator moved")
         pieces = await self._copy_tails(first, last)
@@ -514,9 +522,9 @@ class _Backup:
     async def _observe(self, count: int) -> tuple[Ends, list[Window], Ends]:
         """Read all end offsets, observe `count` windows, and read all end offsets again.
 
-        To keep the windows short, they read only `__consumer_offsets` and the partitions that have
-        had transactions. For any other partition, every window lasts from the first reading to the
-        last.
+        To keep the windows short, each reads only the end offsets of `__consumer_offsets` and of
+        the partitions that have had transactions. For any other partition, every window lasts from
+        the first reading of all end offsets to the last.
         """
         source = self._source
         everything = [*self._copies, *self._offsets_log]
@@ -540,8 +548,9 @@ class _Backup:
     async def _copy_tails(self, first: Ends, last: Ends) -> list[Piece]:
         """Copy each partition up to `last`, and return the transactions' pieces in these tails.
 
-        The log start offsets are not updated. Records may have been deleted since because of a
-        transaction that the backup will leave out.
+        The copies keep the log start offsets that were read while catching up. A log start may have
+        risen after that because of a transaction that the backup will leave out, and the backup
+        then needs the deleted records.
         """
         if any(not copy.end <= first[name] <= last[name] for name, copy in self._copies.items()):
             raise ClusterChanged("a partition was truncated")
@@ -557,10 +566,11 @@ class _Backup:
     async def _read_offsets_log(
         self, positions: dict[OffsetKey, Position], stable: Ends, first: Ends, last: Ends
     ) -> list[Piece]:
-        """Apply to `positions` the offset commits that took effect before `first`.
+        """Apply to `positions` the offset commits that took effect before the end offsets `first`.
 
-        This reads `__consumer_offsets` from `stable` to `last`. It returns the pieces of the
-        transactions that had not ended by `first`.
+        This reads each partition of `__consumer_offsets` from its offset in the argument `stable`
+        to its offset in `last`. It returns the pieces of the transactions that had not ended by
+        `first`.
         """
         if positions and not self._offsets_log and CONSUMER_OFFSETS not in self.failures:
             raise BackupError(

@@ -17,11 +17,12 @@ piece in one of four ways:
 | is still open at its end         | no       | if the producer was or may be committing |
 | begins after it                  | no       | no                                       |
 
-A producer is *settled* in a window if none of its pieces unsettles it. The window then includes all
-pieces of each of its transactions, or none. To see why, suppose that one marker of a transaction
-came before the window and another did not. When the coordinator was queried, either the commit was
-still in progress, or the other marker had been written and so lies inside the window. Both cases
-unsettle the producer.
+A piece *unsettles* its producer if its transaction may be committed in only some partitions. A
+producer with no such piece is *settled* in that window. For each transaction of a settled producer,
+the window includes all pieces or none. To see why, suppose that one marker of a transaction came
+before the window and another did not. When the coordinator was queried, either the commit was still
+in progress, or the other marker had been written and so lies inside the window. Both cases unsettle
+the producer.
 
 `split` chooses a window for each producer:
 
@@ -29,10 +30,10 @@ unsettle the producer.
    window is used for all of them.
 2. A busy cluster may have no such window. Each producer then starts with the last window in which
    it is settled.
-3. Different windows may keep a transaction that depends on one that is left out. It may have
-   consumed the other's records, or continued from its committed offsets. After a restore, an
-   exactly-once application would then lose or repeat records. So the dependent producer goes back
-   to an earlier window, and this repeats until no such dependency is left.
+3. Different windows may keep a transaction that depends on one that is left out. For example,
+   it consumed the other's records, or continued from the other's committed offsets. After a
+   restore, an exactly-once application would then lose or repeat records. So the dependent producer
+   goes back to an earlier window, and this repeats until no such dependency is left.
 4. If a producer has no window left, `Unsettled` is raised, and the caller tries again.
 
 The pieces that are left out are called *late*. Their records are still copied, but a restore aborts

@@ -89,8 +89,9 @@ class PartitionBackup(SegmentList, frozen=True, kw_only=True):
 class TopicBackup(msgspec.Struct, frozen=True, kw_only=True):
     """The backup of one topic.
 
-    `configs` has the topic's own configs, and those of the brokers that decide which records it
-    keeps.
+    `configs` has the configs that are set on the topic itself. It also has those that the topic
+    inherits from the brokers, if they decide which records the topic keeps, as `cleanup.policy`
+    does.
     """
 
     name: str

@@ -2,7 +2,8 @@
 
 OffsetFetch returns a group's offsets, but not the transactions that committed them. A backup needs
 to know that, because it must drop the offsets of the transactions that it leaves out (see
-`cut.py`). So it reads the part of the log that was written while it was choosing them.
+`cut.py`). So the backup reads the part of the log that was written while it was deciding which
+transactions to keep.
 """
 
 from __future__ import annotations

@@ -92,7 +92,8 @@ class PartitionCopy:
         self.outlasted_tombstones = False
         """Whether the copy may have missed tombstones.
 
-        That is so if it ran for `delete_retention_ms` and then found records removed by compaction.
+        It is set if copying has taken at least `delete_retention_ms`, and then finds that
+        compaction has removed records.
         """
 
     async def advance(self, start: int, target: int, *, track: bool = False) -> None:
@@ -225,8 +226,9 @@ class PartitionCopy:
         """Whether the copy may continue past records that compaction has removed.
 
         Tombstones and markers stay in the log for `delete.retention.ms`, so a copy that began more
-        recently than that has missed none. An older copy continues only if this `advance` began it
-        `from_scratch`, and then sets `outlasted_tombstones`.
+        recently than that has missed none. An older copy may continue only if `from_scratch` is
+        true, which means that the current call of `advance` began it at the log start. This method
+        then sets `outlasted_tombstones`.
         """
         self.disturbed = True
         began = self._restarted_ms

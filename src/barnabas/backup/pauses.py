@@ -53,9 +53,9 @@ class Pause(msgspec.Struct, frozen=True):
     ) -> list[ConfigChange]:
         """Return the config changes that end the pause.
 
-        `current` has the topic's configs, and a config that the operator has set since the restore
-        is left alone. `broker` has a broker's configs. An inherited config is inherited again if
-        the broker's value is the same.
+        `current` has the topic's configs, and `broker` has a broker's configs. A config that the
+        operator has set since the restore is left alone. If the original topic inherited a config,
+        and the broker has the same value, the restored topic inherits that config too.
         """
         found = []
         for name, value in self.configs.items():

@@ -222,10 +222,11 @@ class Repository:
         inventory: Inventory,
         progress: Callable[[int], None] | None = None,
     ) -> Iterator[str]:
-        """Yield a message for each missing or damaged object in or below `entries`.
+        """Yield a message for each missing or damaged object that `entries` refer to.
 
-        Segments are normally checked only by their size. With `progress`, each is also read and
-        verified, and `progress` is called with its size.
+        An entry is a segment, or an index object whose own entries are checked in turn. Segments
+        are normally checked only by their size. With `progress`, each is also read and verified,
+        and `progress` is called with its size.
         """
         for entry in entries:
             stored = object_of(entry)
@@ -280,11 +281,11 @@ class Repository:
     def prune(
         self, keep: int | None, spared: Collection[int] = (), up_to: int | None = None
     ) -> int:
-        """Delete all backups except the last `keep` and the `spared` ones, and delete all garbage.
+        """Delete all backups except the last `keep` and those in `spared`, and delete all garbage.
 
         Returns the number of backups deleted. Nothing is deleted if `keep` is None. Nor is anything
-        deleted if there is a backup after `up_to`, because its losses may require more to be
-        spared.
+        deleted if there is a backup after `up_to`. That newer backup may have found that the
+        cluster lost records, and then the backups that still have those records must be kept too.
 
         Raises `DamagedObject`, before deleting anything, if a manifest or an index of a backup to
         keep cannot be read.

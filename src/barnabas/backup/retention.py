@@ -25,8 +25,9 @@ _CLOCK_SKEW_MS: Final = 60_000
 class Policy(NamedTuple):
     """The rules for keeping backups.
 
-    A backup is kept if it is among the `last` ones, is younger than `for_ms`, or is held. A backup
-    is held for `lost_ms` after the loss of its records was found.
+    The field `last` is how many of the newest backups are kept. A backup is also kept if it is
+    younger than `for_ms`, or is held. A backup is held for `lost_ms` after the loss of its records
+    was found.
     """
 
     last: int | None
@@ -47,9 +48,9 @@ class Policy(NamedTuple):
         ]
 
     def spared(self, newest: Manifest, ages_ms: Mapping[int, int]) -> set[int]:
-        """Return the backups to keep even if they are not among the `last` ones.
+        """Return the backups to keep even if they are not among the newest `self.last`.
 
-        These are the young ones, the held ones, and the last complete backup.
+        These are the backups younger than `for_ms`, the held ones, and the last complete backup.
         """
         young = (number for number, age in ages_ms.items() if age < (self.for_ms or 0))
         return {*young, *(loss.backup for loss in self.held(newest)), newest.last_complete}
@@ -80,9 +81,10 @@ def prune(repository: Repository, policy: Policy) -> Iterator[str]:
 def losses(
     repository: Repository, last: Manifest, new: Manifest, truncated: Collection[TopicPartition]
 ) -> Iterator[Loss]:
-    """Yield a `Loss` for each topic of `last` that has lost records early, or is about to.
+    """Yield a `Loss` for each topic of the backup `last` that has lost records early, or will.
 
-    This blocks.
+    `last` is the previous backup, and `new` is the one just taken. A topic will lose records if its
+    configs now keep fewer of them. This blocks.
     """
     topics = {(topic.name, topic.id): topic for topic in new.topics}
     for old in last.topics:

@@ -48,7 +48,10 @@ _OWN_SOURCES: Final = {
 
 
 class TopicSettings(NamedTuple):
-    """A topic's configs, as `TopicBackup` describes them."""
+    """A topic's configs, for the `manifest.TopicBackup` fields of the same names.
+
+    `delete_retention_ms` is the topic's `delete.retention.ms`, which only the run itself needs.
+    """
 
     configs: dict[str, str]
     retention: dict[str, str]
@@ -101,7 +104,11 @@ async def topic_settings(
 
 
 async def restores(admin: Admin) -> tuple[Lineage, dict[str, Pause]]:
-    """Read the lineage and the pauses that earlier restores have recorded. Raises `Unreadable`."""
+    """Read what earlier restores have recorded. Raises `Unreadable`.
+
+    The lineage says where each restored topic diverges from its original. The pauses hold the
+    retention configs that are not yet applied to restored topics. See `pauses.py`.
+    """
     try:
         return await read_lineage(admin), await read_pauses(admin)
     except (AdminError, KafkaError) as error:

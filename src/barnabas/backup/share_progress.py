@@ -1,8 +1,8 @@
 """Reads and writes the progress of share groups through the protocol.
 
 The admin API gives only a group's start offset. Records are acknowledged out of order, so those
-after the start offset have delivery states too. These come from the share coordinator, which
-requires the ClusterAction permission.
+after the start offset have delivery states too, which are stored as *ranges* of offsets with the
+same state. The ranges come from the share coordinator, which requires the ClusterAction permission.
 """
 
 from __future__ import annotations

@@ -112,7 +112,8 @@ class PartitionReader:
         try:
             await self.retrying(attempt, {topic for topic, _ in partitions})
         except (KafkaError, ClientError) as error:
-            if error not in errors.values():  # the request for metadata failed, too
+            # The error is not one topic's, but that of the request for metadata.
+            if error not in errors.values():
                 raise
             raise Unreadable(errors) from None
         return found

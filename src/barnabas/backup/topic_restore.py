@@ -142,7 +142,8 @@ async def restore_topic(
                 f"{plan.topic.name}-{index} has too many offsets without a record to keep its "
                 "offsets in a running cluster. Add --renumber, or restore a node with --data."
             )
-    await check_plan(admin, manifest, plan)  # check again, since the survey may have taken long
+    # Check again, because reading the whole backup may have taken a long time.
+    await check_plan(admin, manifest, plan)
     later = [name for name in plan.configs if name.endswith(".schema.validation")]
     configs = {name: value for name, value in plan.configs.items() if name not in later}
     loading = NewTopic(plan.name, len(logs), plan.replication_factor, configs | _WHILE_LOADING)
@@ -169,9 +170,9 @@ async def restore_topic(
 
 
 async def write_entries(cluster: Cluster, entries: Sequence[Entry]) -> None:
-    """Append `entries` to the lineage topic (see `pauses.py`), creating the topic if needed.
+    """Append `entries` to the lineage topic, which records restores (see `pauses.py`).
 
-    Raises `UnusableTopic` and the client's errors.
+    The topic is created if needed. Raises `UnusableTopic` and the client's errors.
     """
     await ensure_topic(Admin.over(cluster), LINEAGE_TOPIC, 1, None, LINEAGE_CONFIGS)
     await _until_visible(cluster, LINEAGE_TOPIC)

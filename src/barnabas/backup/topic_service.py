@@ -88,8 +88,8 @@ class TopicService:
     async def restore_settings(self, own_name: bool) -> None:
         """Add the missing ACLs and configs of the topic and its groups.
 
-        They are skipped unless the topic was restored under its `own_name`. With `all_settings`,
-        all missing ACLs, configs and quotas are added in either case.
+        `own_name` says whether the topic was restored under its original name. If not, they are
+        skipped. With `all_settings`, all missing ACLs, configs and quotas are added in either case.
         """
         if not own_name and not self._all:
             return
@@ -128,7 +128,10 @@ class TopicService:
             problems.append(f"Not restored: {what}. {error}")
 
     def _wanted(self, what: object, *, related: bool) -> bool:
-        """Whether to restore a missing setting. If not, it is added to the list for the operator."""
+        """Whether to restore a missing setting. If not, it is added to the list for the operator.
+
+        `related` says that the setting belongs to the topic or one of its groups.
+        """
         if not (wanted := self._all or (related and self._elsewhere)):
             self._left.append(str(what))
         return wanted
@@ -158,8 +161,9 @@ class TopicService:
             a.permission == Permission.DENY and (a.resource_type, a.name) not in own
             for a in missing
         ):
-            # A DENY on another resource is missing too. Without it, the topic's and groups' ACLs
-            # could allow more than they did, so they are not treated as related.
+            # The cluster also lacks a DENY on another resource, such as a prefix. Without that
+            # DENY, the ACLs of the topic and its groups could allow more than they did. So restore
+            # them only with `all_settings`.
             own.clear()
         await self._admin.create_acls(
             [

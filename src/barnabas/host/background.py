@@ -98,8 +98,9 @@ class _Call:
 class LoopThread:
     """Runs an event loop in a daemon thread until `stop` is called.
 
-    `stopped` creates the exception that `call` raises if the loop stops first. With
-    `survives_exit`, `sys.exit()` in a task fails only that task, and the loop keeps running.
+    The argument `stopped` creates the exception that `call` raises if the loop stops before the
+    call has finished. With `survives_exit`, `sys.exit()` in a task fails only that task, and the
+    loop keeps running.
 
     The constructor raises `RuntimeError` if gevent or eventlet has replaced Python's threads.
     """

@@ -8,8 +8,9 @@ Two rare cases need more:
 - A job may call `pause` to wait for a resource that only a later job will free. If every thread
   were paused, that later job would never run. So a temporary thread, a "stand-in", is started in
   place of a paused one. It runs queued jobs and ends when the queue is empty.
-- The system may refuse to start a thread. An executor with no thread at all is "starved". A
-  dedicated executor then passes its jobs to its parent. Any other retries after `START_AGAIN_S`.
+- The system may refuse to start a thread. An executor with no thread at all is "starved". If it was
+  created by another executor's `dedicated` method, it passes its jobs to that executor, its
+  "parent". Otherwise it tries again to start a thread after `START_AGAIN_S`.
 """
 
 from __future__ import annotations

@@ -28,7 +28,8 @@ def fork_marker() -> Sequence[int]:
             page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
             page.madvise(_WIPE_ON_FORK)
             try:
-                # This invalid advice must fail. An emulator may accept all advice and follow none.
+                # Check that `madvise` is real, by making a call that must fail. An emulator may
+                # accept every `madvise` call and act on none.
                 page.madvise(_NO_ADVICE)
             except OSError:
                 page[0] = 1

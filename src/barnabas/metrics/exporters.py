@@ -37,7 +37,10 @@ def _checked(parts: Sequence[Monitored]) -> Sequence[Monitored]:
 
 
 class _Owned(NamedTuple):
-    """Identifies one series of one part. `repeat` numbers the equal series within that part."""
+    """Identifies one series of one part.
+
+    A part may report the same name and labels several times. `repeat` numbers these from 0.
+    """
 
     series: object
     part: int

@@ -72,7 +72,8 @@ def _replaced(given: Mapping[str, object], earlier_token_url: str) -> set[str]:
             has_user = True
     if "sasl.username" in given and "sasl.password" in given:
         names.add(JAAS)
-    # A token file is a complete login by itself, so a later user replaces it.
+    # A token file (a `file:` token URL) is a complete login by itself. So drop it if this layer
+    # names a user.
     if has_user and earlier_token_url.startswith("file:"):
         names.add(_TOKEN_URL)
     return names

@@ -13,9 +13,9 @@ import msgspec
 LOGINS: Final = 16_540
 """The tag's number. Its payload is empty in the request, and `Logins` as JSON in the response."""
 SECURE_FILES: Final = ("ca.key", "ca.pem", "security.properties")
-"""The files of `--secure` that can't be regenerated, and so must be backed up.
+"""The files that `barnabas start --secure` creates and that must be backed up.
 
-The presence of the last one marks a folder as secured.
+They can't be regenerated. A folder counts as secured if it has `security.properties`.
 """
 
 

@@ -92,7 +92,8 @@ def _expand(replacement: str, found: re.Match[str]) -> str:
         if reference[3] is not None:
             return found[reference[3]] or ""
         digits = reference[2]
-        # As in Java, use the longest prefix that is a group's number.
+        # As in Java, take as many digits as still name a group. With only one group, `$12` means
+        # group 1 followed by the text "2".
         for length in range(len(digits), 0, -1):
             if (group := int(digits[:length])) <= found.re.groups:
                 return (found[group] or "") + digits[length:]

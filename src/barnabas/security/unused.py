@@ -9,8 +9,8 @@ from typing import Final
 from barnabas.security.jaas import parse_jaas
 from barnabas.security.settings import JAAS, SPELLINGS, ClientSecurity, TlsSettings
 
-#: Settings that choose Java's security classes. Each has the values that are harmless, because
-#: OpenSSL behaves the same way.
+#: Settings that choose Java's security classes. Each maps to the values that need no warning,
+#: because OpenSSL already behaves as they ask.
 _JAVA_ONLY: Final = {
     "security.providers": (),
     "ssl.provider": ("sunjsse",),
@@ -28,7 +28,7 @@ _LOGIN: Final = (JAAS, "oauth_cb", *SPELLINGS["username"], *SPELLINGS["kerberos_
 
 
 def no_effect(names: Iterable[str], reason: str) -> Iterator[str]:
-    """Yield one message that says that the settings `names` have no effect, unless it is empty."""
+    """Yield one message that the settings `names` have no effect, or none if `names` is empty."""
     if listed := sorted(names):
         yield f"{', '.join(listed)} {'has' if len(listed) == 1 else 'have'} no effect: {reason}."
 
@@ -65,9 +65,10 @@ def unused_by_client(given: Mapping[str, object], security: ClientSecurity) -> I
 
 
 def unused_login(layer: Mapping[str, object], settings: Mapping[str, object]) -> str | None:
-    """The name of a login setting in `layer` that a client with `settings` would ignore, or None.
+    """The name of a login setting that a client would ignore, or None.
 
-    With `security.protocol=SSL`, a client is identified by its certificate, and not by a login.
+    `settings` are all of the client's settings, and `layer` is the part of them to check. With
+    `security.protocol=SSL`, a client is identified by its certificate, and not by a login.
     """
     if str(settings.get("security.protocol")).strip().upper() != "SSL":
         return None

@@ -42,15 +42,16 @@ QUICK: Mapping[str, str] = {
 }
 """Configs that turn off delays which would slow tests down."""
 IN_MEMORY: Mapping[str, str] = {"barnabas.ack.mode": "page-cache"}
-"""Configs for data in memory. Syncs would gain nothing there, and be a tenth of the work."""
+"""Configs for data in memory. They turn off syncs, which would be a useless tenth of the work."""
 UNTIMED: Mapping[str, str] = {
     "barnabas.disk.reserve.bytes": "0",
     "barnabas.slow.request.ms": "-1",
     "replica.high.watermark.checkpoint.interval.ms": "60000",
 }
-"""Configs for a virtual clock.
+"""Configs for a node on a virtual clock.
 
-Its jumps make requests look slow, and frequent timers would be most of the work.
+The clock's jumps would make requests look slow, so slow requests are not logged. Frequent timers
+would be most of the work of a jump, so they run less often.
 """
 
 
@@ -142,7 +143,8 @@ class Broker:
                 self._live(lambda: started.set_result(None))
             except BaseException as error:
                 if started.done():
-                    raise  # it has started: `start` is no longer waiting
+                    # The node had already started, so `start` is not waiting to receive this error.
+                    raise
                 started.set_exception(error)
 
         self._thread = threading.Thread(target=live, name="barnabas-broker", daemon=True)

@@ -153,8 +153,9 @@ class Cluster:
             ),
             "the new brokers",
         )
-        # Wait until the controllers have connected to each broker's port (see `fast_fencing.py`). A
-        # broker that is killed before that is fenced only after its session timeout.
+        # Wait until the controllers have connected to each broker's port (see
+        # `server/controller/fast_fencing.py`). From then on they notice a killed broker by its
+        # closed port. A broker that is killed earlier is fenced only after its session timeout.
         deadline = time.monotonic() + VERIFY_S
         while not self._links.cut and not self._verified() and time.monotonic() < deadline:
             time.sleep(POLL_S)

@@ -71,7 +71,10 @@ class _Locks:
 
 
 def hurry(node: Node) -> bool:
-    """Complete the waiting fetches that block later requests. Return whether there were any."""
+    """Complete each waiting fetch that has requests queued behind it on its connection.
+
+    Returns whether there were any such fetches.
+    """
     found = False
     for context in node.listeners:
         for connection in list(context.connections):

@@ -18,9 +18,10 @@ from barnabas.wire.spares import Spares
 LARGE_BYTES: Final = 64 * 1024
 """Once this much of an incomplete frame has arrived, the rest is read directly into its buffer."""
 MIN_GROWTH_BYTES: Final = 1 << 20
-"""The smallest size to which a large frame's buffer grows, unless the frame is smaller.
+"""The least size to which the buffer of a large frame grows when it is full.
 
-The buffer may also grow to twice the bytes received so far, or twice the previous large frame.
+The new size is the largest of this constant, twice the bytes received so far, and twice the
+previous large frame. It never exceeds the frame's own size.
 """
 
 

@@ -46,8 +46,9 @@ from barnabas.wire.addresses import is_loopback
 LINEAGE_TOPIC: Final = "__barnabas_lineage"
 """A compacted topic with one `Departure` for each restored topic. Only a restore writes to it.
 
-The restore of a whole cluster adds a `Departure` under the new cluster id. It is for counters whose
-topic was not in the backup.
+The restore of a whole cluster adds one more `Departure`, under the new cluster id. The schema
+registry uses it to detect the restore, and skip ids, even if the registry's own topic was not in
+the backup.
 """
 COPY_ID: Final = 16_002
 """An ApiVersions tag that asks whether the node runs on a copy of another node's directory.
@@ -57,12 +58,16 @@ If it does, and `barnabas adopt` has not been run, the tag in the response holds
 ROLLBACKS: Final = 16_003
 """An ApiVersions tag that asks for the node's latest rollbacks.
 
-In the response it holds a JSON list of `Departure`. The response also has the tag `CLOCK`.
+In the response it holds a JSON list of `Departure`. The response also carries the node's current
+time, in the tag `private_tags.CLOCK`.
 """
 ROLLBACK_EPOCHS: Final = 1_000
 """After a rollback, leader epochs jump ahead by at least this much."""
 GENERATION_BITS: Final = 40
-"""The number of low bits of a producer id. The bits above them are its `generation`."""
+"""How many low bits of a producer id are an ordinary counter.
+
+The bits above them count the metadata rollbacks that the cluster has accepted (see `generation`).
+"""
 
 
 class Point(NamedTuple):
@@ -232,15 +237,19 @@ class Seen(NamedTuple):
 
 
 def generation(next_producer_id: int) -> int:
-    """How many metadata rollbacks the cluster has accepted, read from a producer id's high bits."""
+    """How many metadata rollbacks the cluster has accepted, read from a producer id's high bits.
+
+    To accept a rollback is to continue from the older metadata.
+    """
     return max(next_producer_id, 0) >> GENERATION_BITS
 
 
 def locate_seen(seen: Seen, current: Seen, *, replaced: bool) -> Verdict:
-    """Check that the metadata, which ends at `current`, has all that a disk or store has `seen`.
+    """Check that the metadata log still has everything that a disk or an object store has seen.
 
-    `replaced` says that the metadata log has a different record at `seen.offset`. Once the cluster
-    has accepted a rollback, every position from before that rollback counts as `OURS`.
+    The argument `seen` is what the disk or store recorded, and `current` is where the metadata log
+    ends now. `replaced` says that the metadata log has a different record at `seen.offset`. Once
+    the cluster has accepted a rollback, every position from before that rollback counts as `OURS`.
     """
     if generation(current.next_producer_id) > generation(seen.next_producer_id):
         return Verdict(Kinship.OURS, min(seen.offset, current.offset) + 1)

@@ -89,8 +89,8 @@ def _children(holder: Any, name: str) -> Iterator[FieldLocation]:
         keys = [name] if name in holder else [key for key in holder if str(key) == name]
         yield from (FieldLocation(holder, key) for key in keys)
     elif isinstance(holder, list):
-        # Try the list as a map of pairs first. Treating `name` as an index could lead to a map key
-        # that happens to look like the time.
+        # A list may represent a map, as `[key, value]` pairs, so try that first. Treating `name` as
+        # a list index could select a map key that happens to equal the field's time.
         for pair in holder if holder and isinstance(holder[0], list) else ():
             if isinstance(pair, list) and len(pair) == 2 and str(pair[0]) == name:
                 yield FieldLocation(pair, 1)

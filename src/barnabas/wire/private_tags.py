@@ -11,8 +11,9 @@ from typing import Final
 
 from barnabas.wire.primitives import read_uvarint, write_uvarint
 
-#: Asks for a node's clocks in ApiVersions. It is empty in the request. In the response it holds the
-#: node's wall time and steady time, as two int64.
+#: Asks for a node's clocks in ApiVersions. It is empty in the request. In the response it holds two
+#: int64: the node's wall time, and its steady time, which ignores a recent jump ahead of the wall
+#: clock (see `server/log/checked_clock.py`).
 CLOCK: Final = 16_000
 CLOCK_READING: Final = Struct(">qq")
 #: On a partition in a DescribeLogDirs response. It holds the partition's bytes in tiered storage,

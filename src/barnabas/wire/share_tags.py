@@ -1,8 +1,8 @@
 """Tagged fields that make a share group a job queue. Apache Kafka and other clients skip them.
 
-A *worker* is a share consumer that uses these extensions. A *suspect* is a record whose workers
-have repeatedly died, so that it may be the cause. A worker runs a suspect alone, to find out
-whether it is.
+A *worker* is a share consumer that uses these extensions. A *suspect* is a record that may be
+crashing workers, because several have died while they held it. A worker processes a suspect with no
+other record in progress, to find out whether the suspect is the cause.
 
 Share groups use the tag numbers 16,100 to 16,199, two of which are in `private_tags`. Readers
 ignore a payload that is too short.
@@ -41,15 +41,16 @@ BACK_OFF_MULTIPLIER: Final = 3
 #: truncated at any byte.
 ERROR: Final = 16_106
 MAX_ERROR_BYTES: Final = 8_192
-#: On a `StateBatch`. It holds the fields `excused`, `crashes` and `delay_bits` of a `StateRange`
-#: (see `server/coordinators/share/ranges.py`).
+#: On a `StateBatch`. It holds how many deliveries don't count towards the delivery limit, how many
+#: of those in a row ended with a lost worker, and the bit length of a requested delay. These are
+#: `excused`, `crashes` and `delay_bits` in `server/coordinators/share/ranges.py`.
 ATTEMPTS: Final = 16_107
 #: On a partition in DescribeShareGroupOffsets, and in share state (write, snapshot, update and
 #: summary). It holds a list of `GivenUp` entries.
 GIVEN_UP: Final = 16_108
 GIVEN_UP_KEPT: Final = 100
-#: On a partition in a worker's ShareFetch response, if records are due but none were returned. It
-#: holds the reason, a `HeldBack` in one byte.
+#: On a partition in a worker's ShareFetch response, if records are ready for delivery but none were
+#: returned. It holds the reason, a `HeldBack` in one byte.
 HELD_BACK: Final = 16_109
 #: The prefix of the consumer groups whose offsets record which dead-letter records have been
 #: re-driven (sent again). Barnabas keeps these offsets as long as their topic exists. If they
@@ -60,7 +61,7 @@ _GIVEN_UP: Final = Struct(">qqqB?")
 
 
 class HeldBack(IntEnum):
-    """Why a partition gives a worker no records, although some are due."""
+    """Why a partition gives a worker no records, although some are ready for delivery."""
 
     NOT_READY = 0
     """A brief condition. For example, the partition's state is being loaded or stored."""

@@ -7,7 +7,10 @@ from collections import deque
 from typing import Final
 
 MOST_LENT: Final = 16
-"""The most buffers that are tracked. An older buffer is freed when its last view is released."""
+"""The most buffers that are tracked for reuse.
+
+Beyond that the oldest is forgotten, and is freed when its last view is released.
+"""
 _DETECTS_VIEWS: Final = sys.implementation.name == "cpython"
 """Whether we can tell that a bytearray has views: on CPython, resizing it then fails."""
 

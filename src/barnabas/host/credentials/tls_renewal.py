@@ -50,7 +50,11 @@ def read_stores(settings: TlsSettings, client_auth: str, *, between_nodes: bool)
 
 
 def check_renewal(old: Stores, new: Stores, *, any_subject: bool, any_names: bool) -> None:
-    """Raises `SecurityConfigError` if `new` must not replace `old`."""
+    """Raise `SecurityConfigError` if the stores `new` must not replace the stores `old`.
+
+    `any_subject` lets the certificate's subject change (`ssl.allow.dn.changes`). `any_names` lets
+    the certificate drop host names (`ssl.allow.san.changes`).
+    """
     before, after = old.certificate, new.certificate
     if before is not None and after is not None:
         if _is_valid(before) and not _is_valid(after):

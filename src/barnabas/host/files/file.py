@@ -94,7 +94,8 @@ class HostFile:
         #: The start and end of the range last found in the page cache, and the time of that check.
         self._seen = (0, 0)
         self._seen_ns = 0
-        #: After a look-ahead in `_see` found no further cached range, none is made until this time.
+        #: `_see` does not look ahead in the page cache until this time. It sets the time when a
+        #: look-ahead finds nothing more that is cached.
         self._look_on_ns = 0
 
     @property

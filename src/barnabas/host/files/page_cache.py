@@ -41,8 +41,8 @@ def is_warm(fd: int, n: int, position: int, size: int) -> bool:
     """Whether `n` bytes at `position` can be read without disk I/O. True if that is unknown.
 
     `size` is the file's size. Only three pages are checked: the first and last of the range, and
-    the last that the kernel would read ahead. The kernel starts read-ahead even with RWF_NOWAIT,
-    which can block the event loop for 2 to 6 ms.
+    the last that the kernel would read ahead. The third page matters because the kernel starts
+    read-ahead even with RWF_NOWAIT, and starting it can block the event loop for 2 to 6 ms.
     """
     end = min(position + n, size)
     if end <= position:

@@ -200,8 +200,8 @@ class ReopeningDisk:
         for name in self.inner.list_dir(path):
             if _ORPHAN.fullmatch(name):
                 with self._names:
-                    # Delete orphans only if this disk holds a lock. Otherwise another process may
-                    # hold the directory's lock, and be using the orphan.
+                    # Delete orphans only if we hold a file lock, such as a log directory's `.lock`.
+                    # Otherwise another process may own the directory, and be using the orphan.
                     if any(isinstance(each, _Lock) for each in self._held):
                         self._delete_if_unused(f"{path}/{name}")
             else:

@@ -112,7 +112,8 @@ class StreamTransport:
                 self.write(span.read(sent))
         except (OSError, EOFError):
             # Either the client has disconnected, or the file can't be read to the end of the span.
-            # In that case the client would mistake the following bytes for records.
+            # After an incomplete span, the client would mistake whatever we send next for the
+            # missing records.
             self.abort()
 
     def unlock_writes(self) -> None:

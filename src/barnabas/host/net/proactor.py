@@ -52,7 +52,9 @@ if sys.platform == "win32":
                     await asyncio.sleep(_ACCEPT_PAUSE_S)
                 else:
                     _quieten(connection)
-                    with suppress(OSError):  # asyncio does not recognise this socket as TCP
+                    # Set TCP_NODELAY ourselves, because asyncio does not recognise this socket as
+                    # TCP.
+                    with suppress(OSError):
                         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     return connection, address
 

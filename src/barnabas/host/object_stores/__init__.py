@@ -38,7 +38,7 @@ def open_object_store(
             "The location is empty. Give a folder or a URL such as s3://bucket/prefix."
         )
     path = url
-    # Programs build such a URL by prefixing a Windows path with `file://`.
+    # Accept `file://C:/data`, which programs build by prefixing a Windows path with `file://`.
     if re.match(r"file://[A-Za-z]:[/\\]", url):
         path = url.removeprefix("file://")
     elif "://" in url:

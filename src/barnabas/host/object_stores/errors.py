@@ -80,8 +80,8 @@ def translated(error: Exception, where: str) -> OSError:
 def summary(error: Exception) -> str:
     """Shorten obstore's message to one line.
 
-    Query strings of URLs and the other parts of an XML error body are removed, because they may
-    contain a token.
+    Of an XML error body, only `Code`, `Message` and `Details` are kept. Its other elements and the
+    query strings of URLs are removed, because they may contain a token.
     """
     text = " ".join(str(error).partition("Debug source:")[0].split())
     status = re.search(r"status code: (\d{3}[^:]*)", text)

@@ -43,7 +43,7 @@ def logging_setup() -> list[LoggerSetup]:
     """In the parent: describe every logger whose configuration is not the default."""
     found = []
     for logger in (logging.root, *list(logging.root.manager.loggerDict.values())):
-        # The other entries are placeholders for prefixes of names.
+        # `loggerDict` also holds placeholders, such as one for `a` if only the logger `a.b` exists.
         if isinstance(logger, logging.Logger):
             real = (each for each in logger.handlers if not isinstance(each, logging.NullHandler))
             handlers = frozenset(map(_destination, real))

@@ -40,7 +40,10 @@ TICKET = Struct(">I")
 TICKETS = 1 << 32
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 REPORT_S = 0.005
-"""Finished calls are reported together once they add up to this time, or no ticket is left."""
+"""The child sends a report once its unreported calls have taken this long in total.
+
+It also sends one whenever it has to wait for a ticket.
+"""
 
 
 class Program(NamedTuple):
@@ -226,6 +229,7 @@ def _tickets(source: socket.socket, on_idle: Callable[[], None]) -> Iterator[int
 def _failed(at: int, error: BaseException) -> Failed:
     try:
         trace = traceback.format_exception(error)
-    except Exception:  # for example, if the exception has a custom __getattr__
+    except Exception:
+        # Formatting can fail, for example if the exception has a custom `__getattr__`.
         trace = traceback.format_tb(error.__traceback__)
     return Failed(at, pickle_error(error, RemoteError), "".join(trace))

@@ -285,8 +285,8 @@ class ProcessPool:
         self._timer = self._loop.call_later(WATCH_S, self._watch) if busy else None
         for worker in busy:
             worker.silent_checks += 1
-            # It was overdue at the last check already, so a report sent in time would have been
-            # read by now.
+            # The process was already over its time limit at the previous check. If it had sent a
+            # report in time, we would have read that report by now.
             if worker.overdue:
                 self.lost(worker, TimeoutError(f"the job exceeded timeout_ms={self._timeout_ms}"))
                 continue
@@ -331,7 +331,9 @@ class ProcessPool:
         worker.kill()
         text = f"the process of the handler has died with exit code {worker.process.exitcode}"
         if not worker.ready and worker.process.exitcode == -signal.SIGTERM:
-            self.is_ready(None)  # the service is being stopped, which is not the function's fault
+            # SIGTERM means that the whole application is being stopped, so don't report a failure
+            # to load the function.
+            self.is_ready(None)
         elif not worker.ready:
             if self._opened is not None and not self._opened.done():
                 self._opened.set_exception(WorkerLost(text))
@@ -357,7 +359,8 @@ def _sigint_blocked() -> Iterator[None]:
     if not hasattr(signal, "pthread_sigmask"):
         yield
         return
-    resource_tracker.ensure_running()  # start the tracker first, because that unblocks SIGINT
+    # Start multiprocessing's resource tracker first, because starting it unblocks SIGINT.
+    resource_tracker.ensure_running()
     before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
     try:
         yield
@@ -368,7 +371,8 @@ def _sigint_blocked() -> Iterator[None]:
 def _kill(process: BaseProcess) -> None:
     if process.pid is not None and process.is_alive():
         kill_group(process.pid)
-        process.kill()  # it may not have its own process group yet
+        # `kill_group` misses a process that has not created its process group yet.
+        process.kill()
 
 
 class _Worker(asyncio.Protocol):
@@ -393,7 +397,7 @@ class _Worker(asyncio.Protocol):
         self._unused_tickets.setblocking(False)
         self._issued = 0
         self.since_ms = self.silent_checks = 0
-        """When the process last made progress, and how many of the pool's checks have run since."""
+        """When the process last made progress, and how many times `_watch` has checked it since."""
         self.overdue = False
         self._program = program
         self._transport: asyncio.WriteTransport | None = None

@@ -60,7 +60,8 @@ def main() -> None:
     parent = Parent(int(sys.argv[1]))
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent decides when to stop
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    parent.die_together()  # where this is not supported, `moved` checks for the parent
+    # This works only on Linux. Elsewhere, `WorkerBench.moved` checks that the parent is alive.
+    parent.die_together()
     if not parent.is_alive():
         return
     if sys.platform != "win32":
@@ -75,7 +76,7 @@ def main() -> None:
 
 
 def serve(message: bytes, sink: BinaryIO, parent: Parent) -> None:
-    """Run one job, and write each item that it yields, followed by its end or its error."""
+    """Run one job. Write each item that it yields to `sink`, and then the job's end or error."""
     disk = open_disk(sync_threads=1)
     try:
         job: Callable[[WorkerBench], Iterator[object]]

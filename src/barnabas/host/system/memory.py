@@ -23,12 +23,15 @@ because requests leave no reference cycles.
 YOUNG_PASSES: Final = 2
 """The number of young collections between collections of the middle generation.
 
-With 20, requests with very long lists make a middle collection pause the event loop for about 10
-ms.
+If it were 20, requests with very long lists would make a collection of the middle generation pause
+the event loop for about 10 ms.
 """
 
 OLD_PASSES: Final = 500
-"""The number of middle collections between full ones, which scan all objects since `settle`."""
+"""The number of middle collections between full ones.
+
+A full collection scans all objects that were created after `settle` was called.
+"""
 
 BURST_OBJECTS: Final = 2_000_000
 """Replaces `YOUNG_OBJECTS` during a burst of short-lived objects (see `relax_gc`).
@@ -98,7 +101,10 @@ def keep() -> None:
 
 
 def relax_gc(begins: bool) -> None:
-    """Put off collections when a burst of short-lived objects `begins`, or else resume them."""
+    """Put off garbage collection during a burst of short-lived objects.
+
+    Pass `begins=True` at the start of the burst, and `begins=False` at its end.
+    """
     if _settled:
         gc.set_threshold(BURST_OBJECTS if begins else YOUNG_OBJECTS, YOUNG_PASSES, OLD_PASSES)
 

@@ -102,7 +102,8 @@ class Termination(Deferral):
     def calling(self, stop: Callable[[], None]) -> Iterator[None]:
         """Like `Deferral.calling`, but it also works outside the main thread.
 
-        There, `stop` is called only if a block in the main thread is deferring the signal.
+        In another thread, `stop` is called only if the main thread is in a `calling` block too when
+        the signal arrives.
         """
         ended = Latch()
         if threading.current_thread() is not threading.main_thread():
@@ -121,7 +122,9 @@ class Termination(Deferral):
 
     def _await_threads(self) -> None:
         for ended, stop in self._in_threads.copy().items():
-            stop()  # the block may have begun after the signal
+            # Call `stop` here too, because the thread may have entered its block after the signal
+            # arrived.
+            stop()
             ended.wait()
 
     def _on_signal(self, *_: object) -> None:

@@ -29,7 +29,8 @@ class _Commit(NamedTuple):
 Pending = dict[tuple[str, NamedPartition, int], int]
 """The commits that got no response, by group, partition and offset.
 
-Each value is the time from which that commit may still take effect, even after newer commits.
+Each value is the time of the first such commit's `Unanswered` event. The commit may take effect at
+any later time, even after newer commits.
 """
 
 

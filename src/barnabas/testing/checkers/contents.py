@@ -20,11 +20,12 @@ def check_contents(history: History, partition: Partition, contents: Contents) -
 
     - `lost`: an acknowledged record is not at its offset.
     - `phantom`, `refused`: the log has a record that was never sent, or was refused.
-    - `order`: a send precedes one that was acknowledged before it began.
+    - `order`: send A was acknowledged before send B began, but B has the lower offset.
     - `P4`: the offsets have a gap or are out of order.
     - `P6`: the log has lost or changed records that consumers could already read.
     - `S2`: the log start rose in a topic without retention.
-    - `T1`: a record sent with `once` is duplicated, or a producer's sequence or epoch went back.
+    - `T1`: a record whose send was idempotent or never retried is duplicated, or a producer's
+      sequence or epoch went back.
 
     Example:
         assert check_contents(history, partition, history.contents[partition]) == []
@@ -44,8 +45,8 @@ def check_contents(history: History, partition: Partition, contents: Contents) -
 def _dense(history: History, partition: Partition, contents: Contents) -> list[Violation]:
     """Check that the offsets have no gaps, and that only retention has moved the log start.
 
-    An unsynced topic is exempt after a power cut, which may lose the end of a segment and keep the
-    next segment.
+    After a power cut, a topic that is not in `history.synced` is exempt. The power cut may have
+    lost the end of one segment and kept the next segment.
     """
     found = []
     offsets = [offset for offset, _ in contents.records]
@@ -90,7 +91,7 @@ def _nothing_else(contents: Contents, sends: list[Send]) -> list[Violation]:
 
 
 def _once(contents: Contents, sends: list[Send]) -> list[Violation]:
-    """Check that no record that was sent with `once` is duplicated."""
+    """Check that no record is duplicated if its send was idempotent or never retried (`once`)."""
     once = {value for sent in sends if sent.once for value in sent.values}
     seen: dict[bytes, int] = {}
     found = []
@@ -117,7 +118,7 @@ def _sequences(contents: Contents) -> list[Violation]:
 
 
 def _order(sends: list[Send]) -> list[Violation]:
-    """Check that a send that was acknowledged before another began has the lower offset."""
+    """Check that if send A was acknowledged before send B began, A has the lower offset."""
     acked = [s for s in sends if s.outcome is Outcome.ACKED and s.base_offset >= 0 and s.same_era]
     ends = sorted(acked, key=lambda s: s.ended or 0)
     found = []

@@ -34,7 +34,7 @@ def _changed(facts: Facts) -> list[Violation]:
 
 
 def _duplicated(facts: Facts) -> list[Violation]:
-    """Check that a record that was sent with `once` has only one offset."""
+    """Check that a record has only one offset if its send was idempotent or never retried."""
     return [
         Violation("duplicated", f"{item.value!r} is at {sorted(spots)}")
         for item, spots in facts.spots.items()
@@ -156,7 +156,8 @@ def _uncommitted(facts: Facts) -> list[Violation]:
 def _lost(facts: Facts, *, complete: bool) -> list[Violation]:
     """Check that every group, and every reader without a group, gets all the records it should.
 
-    These are the records of `Facts.due`. If the outcome of a transaction is unknown but a
+    These are the acknowledged records outside transactions, and the records of committed
+    transactions (see `Facts.due`). If the outcome of a transaction is unknown but a
     `read_committed` reader saw part of it, all of its records are expected too.
 
     If the history is not `complete`, a record counts as lost only if the reader read a later one.

@@ -1,7 +1,8 @@
 """The history of a produce/fetch workload, as its clients saw it.
 
 Power cuts divide a run into *eras*, which are numbered from 0. A power cut may lose unsynced
-records, so reads in different eras need to agree only in a synced topic.
+records. So reads in different eras need to agree only in a *synced* topic, whose consumers see
+records only after they have been synced to disk.
 """
 
 from __future__ import annotations

@@ -28,11 +28,19 @@ class _Tenure(NamedTuple):
     begun: int
     ended: float
     zombie: bool
-    """Whether the owner was evicted and noticed only later, or was killed first."""
+    """Whether the period ended because the owner learnt of its eviction, or was killed.
+
+    It is also true if the owner revoked the partition when it may already have been evicted.
+    """
     generation: int | None
 
     def is_stale_beside(self, other: _Tenure) -> bool:
-        """Whether this owner is a zombie that acted late on an assignment older than `other`'s."""
+        """Whether this owner is a zombie whose assignment is from an older generation than
+        `other`'s.
+
+        A member may act on its assignment only after it was evicted. Its period then begins after
+        that of the partition's new owner.
+        """
         mine, theirs = self.generation, other.generation
         return self.zombie and mine is not None and theirs is not None and mine < theirs
 
@@ -115,8 +123,9 @@ def _in_time(events: list[Event]) -> list[Violation]:
 def _tenures(events: list[Event]) -> dict[tuple[str, NamedPartition], list[_Tenure]]:
     """Return the periods of ownership, by group and partition.
 
-    A member may revoke a partition before it learns that it had been evicted. So the periods that
-    it has ended stay in `unsure` until it proves that it is still a member.
+    A member may revoke a partition before it learns that it had been evicted. So each period that a
+    member has ended stays in the dict `unsure`, until a later commit or assignment proves that the
+    member is still in the group.
     """
     found: dict[tuple[str, NamedPartition], list[_Tenure]] = {}
     open_ones: dict[tuple[str, str, NamedPartition], Assigned] = {}
@@ -140,7 +149,7 @@ def _tenures(events: list[Event]) -> dict[tuple[str, NamedPartition], list[_Tenu
             generations[group, client] = known if generation is None else generation
 
     def evict(group: str, client: str) -> None:
-        """Record an eviction. The client may already have been a zombie in its `unsure` periods."""
+        """Record an eviction, and mark the client as a zombie in its periods in `unsure`."""
         for place, index in unsure.pop((group, client), ()):
             tenures = found[group, place]
             tenures[index] = tenures[index]._replace(zombie=True)

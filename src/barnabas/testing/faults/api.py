@@ -278,7 +278,7 @@ def _drop(fault: _Fault, entry: ApiRoute, request: Request) -> Payload:
 
 
 def _rebind_sessions(broker: Broker) -> None:
-    """Make fetch sessions resolve their partitions again."""
+    """Make fetch sessions drop their cached partition objects, and look them up again."""
     for session in [*broker.sessions, *broker.sessions.kept]:
         for partition in list(session.partitions.values()):
             partition.bind(None)

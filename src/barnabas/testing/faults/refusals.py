@@ -34,14 +34,15 @@ ITEMS: Final[Mapping[str, Mapping[str, str]]] = {
     "OffsetFetch": {"topics": "topics", "groups": "groups"},
     "TxnOffsetCommit": {"topics": "topics"},
 }
-"""For each API, maps a list field of the request to the response field for the same items."""
+"""For each API, maps the request's list of items to the response's list of their results."""
 _NAMES: Final = (
     *("name", "topic", "group_id", "transactional_id", "key", "partition_index", "partition_id"),
     *("topic_id", "resource_type", "resource_name"),
 )
 """The fields that identify an item, which are copied from the request to the response.
 
-If the request names an item by a plain value, it goes in the first of these that the response has.
+A request may list plain values instead of structs, such as group ids. Each value is then copied to
+the first of these fields that the response's item has.
 """
 _CODES: Final = ("error_code", "partition_error_code")
 _PARTITIONS: Final = ("partitions", "partition_indexes")

@@ -67,9 +67,10 @@ OTHER_LATENCY_US = 50
 LONGEST_STALL_US = 15_000_000
 """The longest that the stalled syncs of one executor job can take in total."""
 BLOCK_BYTES = 512
-"""The size of a block.
+"""The size of a file system block.
 
-A file that may not grow can still fill its last block, so a failing write may be partial.
+When a fault keeps files from growing, a write can still fill the file's last block. The write may
+therefore be partly done when it fails.
 """
 UNLIMITED_BYTES = 1 << 40
 """The size that `usage` reports for a disk without a `capacity`."""

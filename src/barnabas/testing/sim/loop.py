@@ -227,7 +227,8 @@ class SimLoop(RefusingLoop):
             self._run(waited)
         except BaseException:
             if own and waited.done() and not waited.cancelled():
-                waited.exception()  # retrieve it, so that it is not reported as well
+                # Retrieve the task's exception, so that it is not also reported as unhandled.
+                waited.exception()
             raise
         return waited.result()
 

@@ -395,7 +395,9 @@ class SimNetwork:
         def accept() -> None:
             listener.waiting -= 1
             if self.exhausted:
-                end.abort()  # libuv does the same, using a spare descriptor
+                # The host can't open more sockets. libuv then accepts the connection with a spare
+                # descriptor, and closes it.
+                end.abort()
             elif not end.is_lost():
                 end.attach(listener.factory())
 

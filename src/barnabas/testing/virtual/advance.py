@@ -105,7 +105,11 @@ class Advance:
                 raise NeverAtRest(self._complaint(turned))
 
     def _busy_executors(self, *, tired: bool) -> bool:
-        """Whether any executor has jobs to wait for. If `tired`, give up on the clients' jobs."""
+        """Whether any executor has jobs to wait for.
+
+        `tired` means that the wait has exceeded `HANDLER_S`. Later calls then ignore the clients'
+        jobs that are running now, until one of them ends.
+        """
         busy = [each for each in self._watch.executors() if each.busy]
         for each in busy:
             if tired and each.clock is not self._node:

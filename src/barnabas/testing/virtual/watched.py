@@ -199,8 +199,8 @@ class WatchedExecutor(HostExecutor):
         super().__init__(loop, max_threads)
         self.clock = clock
         self.ended = 0
-        #: The value of `ended` when `Advance` last gave up waiting for a job. The executor does not
-        #: count as busy again until another job has ended.
+        #: `ended` counts the finished jobs, and this is its value when `Advance` last gave up
+        #: waiting for a job. The executor does not count as busy again until another job has ended.
         self.waited_for = -1
 
     def submit(
