@@ -65,7 +65,8 @@ class StandardAuthorizer:
     ) -> bool:
         """Whether there is any resource of the type to which the principal may do `operation`."""
         if self.authorize(principal, host, operation, resource_type, "hardcode"):
-            # Kafka tries this arbitrary name too. It covers super users and resources without ACLs.
+            # "hardcode" is an arbitrary name, which Kafka tries too. This check covers super users
+            # and resources without ACLs.
             return True
         if self._acls is None:
             return False
@@ -107,8 +108,9 @@ class StandardAuthorizer:
                     return False
         if found:
             return allowed
-        # Users and tokens are never open by default. Creating a token for another user, or reading
-        # its secret, allows a login as that user, which would defeat every other ACL.
+        # `allow.everyone.if.no.acl.found` never applies to users and tokens. Creating a token for
+        # another user, or reading its secret, allows a login as that user, which would defeat every
+        # other ACL.
         impersonates = kind in (ResourceType.USER, ResourceType.DELEGATION_TOKEN)
         return self._allow_if_no_acl and not impersonates
 

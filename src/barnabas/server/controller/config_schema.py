@@ -32,7 +32,8 @@ class NodeConfigSchema:
             topics.validate_topic_configs(config, new, old)
             _check_registry_extra(config, new, old)
         elif resource_type == BROKER and resource_name not in ("", str(config.node_id)):
-            validate_single_values(new, per_broker=True)  # that broker has checked the combinations
+            # The config is for another broker, which has already checked how its values combine.
+            validate_single_values(new, per_broker=True)
         elif resource_type == BROKER:
             changed = validate_broker_configs(config, new, per_broker=bool(resource_name))
             _check_stores(config, changed, new)

@@ -26,8 +26,8 @@ A broker should not be fenced for a delay that it did not cause. So sessions are
 process was paused, and while a heartbeat waits for its commit. They also get extra time, the
 *grace*, when this machine or several brokers are slow (`late_heartbeats.py`).
 
-Each heartbeat response carries a lease (`lease.py`), and possibly the warning of a planned leader
-change (`handover.py`).
+Each heartbeat response carries a *lease*, the promise not to fence the broker for silence during a
+given time (`lease.py`). It may also warn the broker of a planned leader change (`handover.py`).
 """
 
 from __future__ import annotations
@@ -175,7 +175,7 @@ class Controller:
             decide = self._decider(
                 api.name, request, api.max_version if version is None else version
             )
-            # It can complete a reassignment, which may replace a live leader.
+            # An AlterPartition can complete a reassignment, which may replace a live leader.
             if api.name == "AlterPartition":
                 return await self._handover.submit(self._submit, decide)
             return await self._submit(decide)

@@ -1,9 +1,9 @@
 """Warns a live leader before the controller replaces it, as in a rebalance or a reassignment.
 
-A leader with a lease acknowledges acks=1 writes before they are replicated. The lease promises only
-that the broker will not be fenced, so a planned election would take the leader by surprise. It
-would go on acknowledging writes until it saw the new metadata, and would then have to truncate
-them.
+A leader with a lease acknowledges acks=1 writes before they are replicated. The *lease* comes with
+each heartbeat response, and promises only that the broker will not be fenced for silence during a
+given time. So a planned election would take the leader by surprise. It would go on acknowledging
+writes until it saw the new metadata, and would then have to truncate them.
 
 So a planned change of leaders takes these steps:
 

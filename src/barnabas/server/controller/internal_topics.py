@@ -106,7 +106,8 @@ def own_configs(config: BrokerConfig, topic: str) -> list[tuple[str, str]]:
             ("compression.type", "producer"),
             ("min.insync.replicas", str(config.get_int("share.coordinator.state.topic.min.isr"))),
             ("retention.ms", "-1"),
-            # Kafka does not set this, so there a cluster's log.retention.bytes deletes live state.
+            # Kafka does not set this, so in Kafka a cluster-wide log.retention.bytes deletes share
+            # group state that is still in use.
             ("retention.bytes", "-1"),
             ("segment.bytes", str(config.get_int("share.coordinator.state.topic.segment.bytes"))),
         ]

@@ -189,8 +189,9 @@ class LeaderRecovery:
             and report.broker_epoch == brokers[broker_id].epoch
         }
         # After a power cut, the ISR shrinks as the brokers restart one by one, although nothing is
-        # written. So if no process of the initial ISR has sent a heartbeat since this controller
-        # became active, all of its members still count as in sync.
+        # written. So take the ISR from when this controller became active. If none of its members
+        # has sent a heartbeat in the broker epoch that it had then, all of them still count as in
+        # sync.
         first = self._first_isrs.get(key, ())
         witnesses = first if all(r in self._unheard for r in first) else ()
         return Comparison(image, partition, ends, witnesses)

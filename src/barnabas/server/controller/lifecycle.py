@@ -18,14 +18,15 @@ Heartbeats are sent one at a time, at the configured interval. They are sent soo
 something to report, and every `EAGER_MS` while the broker is waiting for the controller. A single
 node needs no heartbeats, and sends one only when its state changes.
 
-Each successful heartbeat renews the broker's `Lease`, the time during which it will not be fenced.
-Without a lease, its leaders acknowledge only committed records. The broker ends the lease early
-when it learns that it is fenced, when it begins to shut down, and when a controller in its own
-process granted the lease and is replaced.
+Each successful heartbeat renews the broker's `Lease`, the time during which it will not be fenced
+for silence. Without a lease, its leaders acknowledge only committed records. The broker ends the
+lease early when it learns that it is fenced, when it begins to shut down, and when a controller in
+its own process granted the lease and is replaced.
 
-Some grants are *doubtful*, because they do not prove that the broker still has its leaderships. If
-the lease has lapsed, such grants are trusted only after they have arrived without a gap for a whole
-session timeout.
+A response that renews the lease is a *grant*. Some grants are *doubtful*, because they do not prove
+that the broker still has its leaderships. An example is a grant from a controller in this process,
+which may have been replaced during a pause. If the lease has lapsed, doubtful grants are trusted
+only after they have arrived without a gap for a whole session timeout.
 """
 
 from __future__ import annotations
@@ -190,9 +191,10 @@ class Lifecycle:
     ) -> None:
         """Register the broker, start its heartbeats, and wait until the local image shows it.
 
-        The broker stays fenced until `unfence`. `floors` asks the controller to skip the producer
-        ids and leader epochs that this broker saw before the metadata was restored. `put_back` asks
-        for a skip after a restore too, or if this node's files are a copy.
+        The broker stays fenced until `unfence`. The argument `floors` asks the controller to skip
+        the producer ids and leader epochs that this broker saw before the metadata was restored.
+        The argument `put_back` asks it to skip those that no node may remember. It is given if the
+        metadata was restored, or if this node's files may be an old copy.
 
         Raises `KafkaError`, with an explanation for the operator, if the controller refuses.
         """
@@ -231,7 +233,8 @@ class Lifecycle:
         node, request = self._node, self._registration
         assert request is not None
         config, clock = node.config, node.clock
-        # A slow cluster keeps the former process's session for up to `MAX_GRACE_MS` longer.
+        # When the cluster is slow, the controller keeps the former process's session for up to
+        # `MAX_GRACE_MS` longer.
         patience_ms = (
             DUPLICATE_SESSIONS * config.get_int("broker.session.timeout.ms") + MAX_GRACE_MS
         )
@@ -369,8 +372,8 @@ class Lifecycle:
             # fenced and unfenced this broker, and the local metadata may not show that yet.
             doubtful = self._grantor is not None
         else:
-            # The controller may be in this process. After a pause of the process it takes old
-            # messages for new ones, so it may not know that it was replaced.
+            # The controller may be in this process. After the process has been paused, that
+            # controller mistakes old messages for new ones, and may not know that it was replaced.
             replaceable = store.active and store.certain_lead_ms() is not None
             doubtful = replaceable and self._grantor == store.controller
         self._grantor = store.controller
@@ -413,8 +416,8 @@ class Lifecycle:
 
     def _controller_changed(self, controller: ActiveController) -> None:
         if self._grantor is not None and self._grantor.node_id == self._node.node_id:
-            # The next controller shortens the session of its predecessor's broker, which is this
-            # one.
+            # This node's controller granted the lease. The next controller shortens the session of
+            # the broker on the former controller's node, so the lease no longer holds.
             self._lease.end()
         if controller.node_id >= 0:
             self._log_ends.repeat()

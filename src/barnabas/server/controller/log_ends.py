@@ -90,8 +90,8 @@ class LogEndReports:
             (before := old.cluster.brokers.get(each.id)) is None or before.features != each.features
             for each in new.cluster.brokers.values()
         ):
-            # A broker is new or has other features, so more partitions may qualify for a
-            # comparison.
+            # A broker is new, or its features have changed. The controller compares logs only if
+            # all replicas' brokers can report, so it may now need more reports.
             self.repeat()
         elif delta.topics is not None:
             for topic_id, change in delta.topics.changed.items():

@@ -3,8 +3,9 @@
 By naming its previous broker epoch, a broker claims that it stopped cleanly and still has every
 record that it acknowledged.
 
-For partitions whose logs the controller compares (`leader_recovery.py`), the claim is not enough to
-lead. It only limits how long the election waits for replicas that stay down.
+The disk could still be an old copy. So where the controller can compare the replicas' logs and
+elect the longest (`leader_recovery.py`), the claim is not enough to lead. It only limits how long
+the election waits for replicas that stay down.
 """
 
 from __future__ import annotations
@@ -47,8 +48,9 @@ def claimed_epoch(
 def is_clean_restart(image: MetadataImage, broker_id: int, claimed: int) -> bool:
     """Whether the disks are the ones that the last registered process left at a clean stop.
 
-    If that process was itself still waiting for its logs to be compared with other replicas', its
-    clean stop does not make the disks trusted.
+    A clean stop does not count if the controller did not trust that process's disks either. That is
+    so if the process did not itself follow a clean stop, and a partition still waits for its log to
+    be compared with the other replicas' logs.
     """
     former = image.cluster.brokers.get(broker_id)
     if former is None or former.epoch != claimed:

@@ -9,11 +9,12 @@ position that the broker has seen. `MetadataGuard` works in three steps:
 1. `check` compares the files with the metadata, before the broker registers. After a rollback it
    refuses to start, unless the operator has run `barnabas recover-metadata`. It then sets `floors`,
    which makes the controller skip the producer ids and leader epochs that were in use.
-2. `fates` decides for each partition folder whether it is kept, deleted or set aside.
+2. The method `fates` decides for each partition folder whether it is kept, deleted or set aside.
 3. `follow` keeps the files up to date while the broker runs.
 
 The *generation* is the upper bits of the next producer id. It counts the rollbacks that the cluster
-has accepted, so a broker that starts later can see that the skip has been made.
+has accepted, so a broker that starts later can see that the controller has already skipped the ids
+and epochs.
 """
 
 from __future__ import annotations
@@ -154,8 +155,9 @@ class MetadataGuard:
                 raise BadDirectory(
                     f"{WENT_BACK.format(lost)} No partition was changed.{self._way_on}"
                 )
-            # This voter still had the missing record when it started, so no operator restored the
-            # cluster. Start anyway, because the cluster has to recover by itself.
+            # This node is a voter, and still had the missing metadata record when it started. So
+            # the quorum lost the record, and no operator restored the cluster. Start anyway,
+            # because the cluster has to recover by itself.
             log.error(
                 "%s The other controllers had lost changes when they elected a leader; one of them "
                 "may run on an old copy of its disk. Check recent changes of topics, configs and ACLs.",
@@ -268,8 +270,9 @@ class MetadataGuard:
     async def renew(self) -> None:
         """Rewrite the position files if records were appended since the last renewal.
 
-        If `rsync` later restores older logs, it then has to restore these files too, which
-        `is_put_back` detects.
+        The position files then differ from those in any earlier backup. If `rsync` restores the
+        logs from such a backup, it has to replace the position files too. The function
+        `is_put_back` in `seen_metadata.py` detects that.
         """
         writer = self._logs.writer
         rounds = writer.inline_rounds + writer.executor_rounds + writer.journal_rounds

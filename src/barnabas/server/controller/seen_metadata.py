@@ -98,8 +98,9 @@ def can_detect_copies(directory: LogDirectory) -> bool:
 def is_put_back(directory: LogDirectory) -> bool:
     """Whether the position file is a copy of the file that the node wrote.
 
-    The file stores the generation number of its own inode, and every write creates a new file. So
-    this detects a restore by `rsync`, and even a copy that got the original's inode numbers.
+    The file stores the generation number of its own inode. A copy is a new file, whose inode has a
+    different generation from the stored one. So this detects a restore by `rsync`, and even a copy
+    that got the original's inode numbers.
     """
     disk, path = directory.disk, f"{directory.path}/{SEEN_METADATA}"
     try:

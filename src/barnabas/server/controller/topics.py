@@ -14,8 +14,9 @@ from barnabas.wire.lineage import LINEAGE_TOPIC
 INTERNAL_TOPICS: Final = frozenset(
     {"__consumer_offsets", "__transaction_state", "__share_group_state"}
 )
-#: The topics that are listed as internal, which pattern subscriptions skip. The lineage topic is
-#: not in `INTERNAL_TOPICS` because a restore writes to it as an ordinary client.
+#: The topics that are listed as internal, which pattern subscriptions skip. `LINEAGE_TOPIC` records
+#: which topics were restored from a backup. It is not in `INTERNAL_TOPICS`, because a restore
+#: writes to it as an ordinary client.
 LISTED_AS_INTERNAL: Final = INTERNAL_TOPICS | {LINEAGE_TOPIC}
 
 

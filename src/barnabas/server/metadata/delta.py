@@ -87,8 +87,9 @@ class MetadataDelta:
             case r.NoOpRecord() if ids := get_tag(record, REMOVED_TOPICS):
                 self._topics().removed += (ids[at : at + 16] for at in range(0, len(ids), 16))
             case r.NoOpRecord() | r.ZkMigrationStateRecord():
-                # Neither changes the image. Kafka's controller writes a NoOpRecord as a heartbeat,
-                # and the other is left over from a finished migration from ZooKeeper.
+                # Neither record changes the image. Kafka's controller writes a NoOpRecord as a
+                # heartbeat. A ZkMigrationStateRecord is left over from a finished migration from
+                # ZooKeeper.
                 return
             case _:
                 if not (self._replay_cluster(record) or self._replay_security(record)):

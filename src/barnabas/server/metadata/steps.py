@@ -41,7 +41,10 @@ def finish(steps: Steps[T]) -> T:
 
 
 async def paced(steps: Steps[T], pace: Pace | None) -> T:
-    """Run the first `UNPAUSED_STEPS` steps immediately and the rest through `pace`. Returns their result."""
+    """Run the steps and return their result.
+
+    The first `UNPAUSED_STEPS` run immediately, and the rest through `pace`.
+    """
     value: T
     try:
         for _ in range(UNPAUSED_STEPS):

@@ -27,12 +27,14 @@ LEASE: Final = 16_104
 REMOVED_TOPICS: Final = 16_105
 """In a NoOpRecord of a snapshot: the ids of the most recently deleted topics, oldest first."""
 TIER_EPOCHS: Final = 16_106
-"""Like `SEEN_METADATA`, but for tiered partitions only. It is a separate tag because release 0.2
-would take `SEEN_METADATA` as proof of a restore.
+"""Like `SEEN_METADATA`, for when a restore can be neither shown nor ruled out.
+
+Only the leader epochs of tiered partitions then skip ahead. It is a separate tag because release
+0.2 would take `SEEN_METADATA` as proof of a restore.
 """
 PUT_BACK: Final = 16_107
-"""In BrokerRegistrationRequest: an encoded `OldCopyReport`, which says that the broker's files may be an
-old copy.
+"""In BrokerRegistrationRequest: an encoded `OldCopyReport`, which says that the broker's files may
+be an old copy.
 """
 HANDOVER: Final = 16_120
 """Coordinates a planned change of leaders.

@@ -62,8 +62,10 @@ STEPS_PER_TURN = 32
 milliseconds.
 """
 PACED_ATTEMPTS = 2
-"""How often a large decision is computed with pauses. An urgent decision can invalidate it during a
-pause, so the last attempt runs without pauses and cannot be starved.
+"""How many times a large decision is attempted with pauses for other work.
+
+An urgent decision, such as a heartbeat's, can invalidate an attempt during a pause. So one more
+attempt follows without pauses, and that one cannot be starved.
 """
 
 
@@ -214,8 +216,8 @@ class MetadataFold:
         else:
             async with self._deciding:
                 response = await self._decide_in_turn(decide, pace)
-        # Wait even if there are no records: the decision rests on uncommitted state, which must not
-        # be undone after the caller gets its response.
+        # Wait even if there are no records. The decision was made on uncommitted state, and the
+        # caller must not get a response that depends on state which could still be undone.
         await self.settled()
         return response
 

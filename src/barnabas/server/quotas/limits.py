@@ -59,8 +59,8 @@ class Limits:
     def _lookup(self, user: str, client_id: str) -> Limit | None:
         found = next(self._candidates(user, client_id), None)
         if found is not None and not 0 < found.value < inf:
-            # Such a value means no limit. It may be an exemption from a default, or a value that
-            # Kafka stored.
+            # A value that is not positive and finite means no limit. It may be an exemption from a
+            # default, or a value that Kafka stored.
             return None
         return found
 

@@ -119,8 +119,8 @@ def judge_sequence(
     header, producers = read_header(batch.data, batch.start), hosted.log.producers
     code, duplicate = producers.check(header, batch.guard, verify=batch.verified)
     if code == _OUT_OF_ORDER and hosted.replica.followers and not hosted.has_lease():
-        # Without a lease this leader may have been replaced, and the new leader may have the
-        # missing batches.
+        # Without a lease (the controller's promise not to fence this broker for silence), this
+        # leader may have been replaced. The new leader may have the missing batches.
         return Appended(ErrorCode.NOT_LEADER_OR_FOLLOWER)
     unsure = code == _OUT_OF_ORDER if code else not producers.has_sequence(header.producer_id)
     if unsure and _may_overtake(appending, hosted, header, unknown=not code):

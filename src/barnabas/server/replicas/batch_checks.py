@@ -54,8 +54,9 @@ def check_on_loop(
 ) -> bool:
     """Validate a batch on the event loop. Returns False if it needs `check_off_loop` instead.
 
-    `version` is that of the Produce request. `sliced` means that the caller already runs in time
-    slices, so the limit on slow checks does not apply.
+    `version` is that of the Produce request. Walks may normally take only a share of the event
+    loop's time. That limit does not apply if the argument `sliced` is true, which means that the
+    caller already runs in time slices.
     """
     view, rules = batch.view(), hosted.rules
     code, header, must_walk = check_produce(view, rules, now_ms, version)
@@ -96,7 +97,8 @@ async def check_off_loop(
     view, rules = batch.view(), hosted.rules
     header = read_header(view)
     walked = None
-    # A larger batch would usually exceed the small limit, and be decompressed twice.
+    # Try the limit `INFLATED_LITTLE_BYTES` only on a small batch. A larger batch would usually
+    # exceed it, and would have to be decompressed a second time.
     if len(view) <= INFLATED_LITTLE_BYTES // 2:
         walked = await appending.executor.run(
             lambda: walk(view, header, rules, now_ms, limit=INFLATED_LITTLE_BYTES)
@@ -134,8 +136,8 @@ def _header_suffices(
 ) -> bool:
     """Whether a batch that is too large to walk may be stored after a check of its header alone.
 
-    It may if only `barnabas.validation=auto` calls for the walk, and no topic setting or timestamp
-    does. A warning is logged in that case.
+    That is allowed, with a warning in the log, if the only reason for the walk is
+    `barnabas.validation=auto`. It is not if a topic setting or a timestamp requires the walk.
     """
     if appending.node.config.validation == "full":
         return False

@@ -162,8 +162,9 @@ class DirectoryAssignments:
     def _next_report(self) -> Assignments:
         """Take the next request's assignments from the queue.
 
-        An incomplete or withdrawn replica is reported in `DIRECTORY_LOST`, which makes the
-        controller remove it from the ISR. That is not done to a partition's only replica.
+        A replica is reported in `DIRECTORY_LOST` if it has lost committed records, or if this
+        broker cannot serve it at present (`withdrawals.py`). The controller then removes it from
+        the ISR. A partition's only replica is never reported as lost.
         """
         image = self._image()
         report: Assignments = {}

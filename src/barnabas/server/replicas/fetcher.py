@@ -1,8 +1,9 @@
 """`ReplicaFetcher`: copies the partitions that one broker leads, over one fetch session.
 
 The leader takes the fetch offset as proof of what this replica has stored. So the next request is
-sent only when the records of the last response are synced, or written if the topic is in page-cache
-mode. A request names only the partitions that changed, so idle ones cost nothing.
+sent only when the records of the last response are synced. If the topic's acknowledgement mode is
+"page-cache", they need only be written. A request names only the partitions that changed, so idle
+ones cost nothing.
 
 `datapath/replicas/following.py` writes the requests and appends the records. This module handles
 every other outcome. Each partition is a `Followed`, which lasts for one leader epoch and is either
@@ -364,8 +365,8 @@ class ReplicaFetcher:
                 own.epochs, own.end_offset, data.diverging_epoch, data.diverging_end
             )
             # Compaction can remove all records of an epoch, and a replica that copies the compacted
-            # log never learns of that epoch. So on a compacted topic, only records beyond the
-            # leader's end of the epoch count as missing there.
+            # log never learns of that epoch. So on a compacted topic, the leader counts as lacking
+            # only the records beyond `data.diverging_end`, where its epoch ends.
             compacted = "compact" in own.config.cleanup_policy
             if self._refuses(followed, max(offset, data.diverging_end) if compacted else offset):
                 return False
@@ -474,8 +475,8 @@ class ReplicaFetcher:
         hosted = followed.hosted
         own, committed = hosted.log, hosted.replica.high_watermark
         for hole in reversed(own.damage):
-            # A damaged range at the end of the committed records has nothing left to protect. The
-            # log may also not know the leader epoch of that range.
+            # If the committed records end in a damaged range, truncating that range loses nothing,
+            # so leave it out. The log may also not know the leader epoch of that range.
             if hole.end >= committed:
                 committed = min(committed, hole.start)
         offset = max(offset, own.earliest_offset)
@@ -506,7 +507,7 @@ class ReplicaFetcher:
                     followed, EPOCH_AHEAD % (own.latest_epoch, own.path) if ahead else None
                 )
             else:
-                if not followed.refuses:  # after a refusal it is already backing off
+                if not followed.refuses:  # after a refusal, the partition is already backing off
                     self._resume(followed)
 
         followed.refuses = 0

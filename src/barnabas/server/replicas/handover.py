@@ -123,7 +123,8 @@ class Handover:
     # -- a disk that hangs -----------------------------------------------------------------------
 
     def _watch_disk(self) -> None:
-        # In page-cache mode the writer seldom syncs, and a checkpoint is the first to hang.
+        # Watch the checkpoint writes too. With `barnabas.ack.mode=page-cache` the log writer seldom
+        # syncs, so a checkpoint is the first write to hang.
         jobs = [self._manager.writer.oldest_job, *self._logs.checkpoints.jobs]
         known, before_ms = self._jobs_ms, self.stalled_ms
         self._jobs_ms = {job: known.get(job, -TICK_MS) + TICK_MS for job in jobs if job is not None}
@@ -232,8 +233,9 @@ class Handover:
         """Give up the leadership of the `deserted` partitions whose successors prove to be alive.
 
         Silence alone proves nothing, because a follower may be dead and not yet fenced. So one
-        successor must respond to a probe, or two must have outlived their sessions unfenced. The
-        controller must also confirm this leader's ISR.
+        successor must respond to a probe (an ApiVersions request), or two must still be unfenced
+        after being silent for longer than the session timeout. The controller must also confirm
+        this leader's ISR.
         """
         try:
             suspects = sorted({each for successors in deserted.values() for each in successors})

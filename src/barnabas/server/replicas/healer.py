@@ -83,8 +83,8 @@ class Healer:
         #: The offset ranges that this process has given up because a torn copy lacked them, by
         #: partition name.
         self.not_in_copy: dict[str, list[Damage]] = {}
-        #: The highest leader epoch from before the node's last start on copied or old files, or -1
-        #: if it has never started on such files.
+        #: If the node has ever started on copied or old files, the highest leader epoch from before
+        #: the latest such start. Otherwise -1.
         self.copied_epoch = -1
         manager.give_up_for_copy = self._give_up_for_copy
         self._news = Signal(node.clock)
@@ -113,7 +113,7 @@ class Healer:
         """Report new damage in a log, withdraw the replica if possible, and schedule a repair."""
         self.cases[own] = Case()
         if self._is_torn_copy(own):
-            self._news.fire()  # the attempt will open the partition, which reports the loss
+            self._news.fire()  # the repair attempt opens the partition, which reports the loss
             return
         more = f", and in {len(own.damage) - 1} more places" if len(own.damage) > 1 else ""
         log.error("%s-%d is damaged: %s%s", own.topic, own.partition, own.damage[0], more)
@@ -123,8 +123,8 @@ class Healer:
     def _is_torn_copy(self, own: Log) -> bool:
         """Whether a log's damage is explained by a copy of a running node's files.
 
-        The log must be the partition's only replica, must not have been led since the copy, and may
-        lack only the ends of segments.
+        The log must be the partition's only replica, and must have no leader epoch from after the
+        copy was made. Only the ends of its segments may be missing.
         """
         partition = self._node.image.topics.partition(own.topic, own.partition)
         return (

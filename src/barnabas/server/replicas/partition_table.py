@@ -115,7 +115,9 @@ class Partitions:
     def progress(self) -> None:
         """Complete the acknowledgements that were waiting only for the broker's lease.
 
-        This is called when the lease (`datapath/state/lease.py`) is held again.
+        The lease is the controller's promise not to fence this broker for silence. Without it, even
+        acks=1 waits for the commit (`datapath/state/lease.py`). This method is called when the
+        broker holds a lease again.
         """
         for hosted in list(self._awaited):
             if hosted.waiting:

@@ -119,7 +119,7 @@ class PeerReader:
             self.away.add(broker_id)
             return []
         if log.config.remote_storage and not data.records and offset < data.high_watermark:
-            self.away.add(broker_id)  # it is still waiting for the object store
+            self.away.add(broker_id)  # that broker is still waiting for the object store
         return self._verified(memoryview(data.records or b""), offset)
 
     def _latest(self, offset: int) -> int:

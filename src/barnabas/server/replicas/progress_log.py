@@ -17,8 +17,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("barnabas.server")
 
-#: The ticks between two measurements of a refill. `STEP` is the progress, in percent, between two
-#: log lines.
+#: The number of ticks (calls of `tick`, two a second) between two measurements of a refill. `STEP`
+#: is the progress, in percent, between two log lines.
 REFILL_TICKS: Final = 4
 STEP: Final = 10
 #: The ticks for which a partition may be below its minimum ISR before that is logged. Most
@@ -38,7 +38,8 @@ class ProgressLog:
         #: yet, with the tick at which they fell below it. `_below` has those already logged.
         self._dropped: dict[HostedPartition, int] = {}
         self._below: set[HostedPartition] = set()
-        #: The most replicas that were incomplete at the same time, and the percentage last logged.
+        #: `_refilling` is the most replicas that needed a refill at the same time. `_percent` is
+        #: the progress that was last logged.
         self._refilling = 0
         self._percent = 0
 

@@ -15,7 +15,7 @@ A retriable error for the second batch avoids both (`add` and `precede`).
 
 The first batch may also have been refused by the former leader, which this node cannot know.
 librdkafka can send the second batch to the new leader before it has queued the first again. If the
-second is appended, it reports the first as delivered too.
+second is appended, librdkafka reports the first as delivered too.
 
 So after a leader change, an unknown producer that does not begin at sequence 0 is refused until its
 lowest batch arrives a second time (`is_first_attempt`). The same applies to a known producer that

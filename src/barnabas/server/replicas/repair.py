@@ -137,8 +137,9 @@ class Repair:
             if not log.access.allows(Work.REWRITE):
                 self._replaced = log.replaced
             self._check()
-        # Empty the journal first. After a crash its batches are written back into the segments by
-        # position, which would corrupt a rewritten segment.
+        # Empty the directory's journal first (`server/log/journal.py`), which holds recent appends.
+        # After a crash, those batches are written back into the segments by position, which would
+        # corrupt a rewritten segment.
         cleared: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()
         logs.writer.clear_journal(log.directory, cleared.set_result)
         if error := await asyncio.shield(cleared):
@@ -157,7 +158,8 @@ class Repair:
         self._check()
         log, base = self._log, segment.base_offset
         if base == log.active_base_offset:
-            log.damage = [each for each in log.damage if each.base != base]  # it is empty
+            # The active segment is empty, so it needs no repair.
+            log.damage = [each for each in log.damage if each.base != base]
             return None
         limit = log.bases[log.segment_index(base) + 1]
         check = check_of(log, segment)
@@ -226,11 +228,12 @@ class Repair:
         return limit
 
     def _placeholder(self, start: int, stop: int) -> list[IntactBatch]:
-        """An empty batch for the offsets from `start` up to `stop`, which a torn copy lacked.
+        """An empty batch that stands in for the lost offsets from `start` up to `stop`.
 
-        Compaction leaves such batches too. It moves consumers past the gap, and keeps a later
-        startup from mistaking the gap for new damage. A partition with several replicas gets no
-        placeholder, because its replicas would then differ. `healer.py` explains torn copies.
+        It is used for offsets that are missing because the files were copied from a running node
+        (see `healer.py`). The batch moves consumers past the gap, and keeps a later startup from
+        mistaking the gap for new damage. Compaction leaves empty batches too. A partition with
+        several replicas gets no placeholder, because its replicas would then differ.
         """
         log, delta = self._log, stop - start - 1
         known = self._node.image.topics.partition(log.topic, log.partition)
@@ -277,7 +280,8 @@ class Repair:
             swap.rename()
         self._replaced = log.replaced
         await run(swap.conclude)
-        # A response that is still being sent from an old file keeps that file open.
+        # Removing the old files is safe: a response that is still being sent from one keeps it
+        # open.
         await run(swap.remove)
 
     def _check(self) -> None:

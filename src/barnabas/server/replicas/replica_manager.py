@@ -127,7 +127,7 @@ class ReplicaManager:
         #: Called with a partition whose leader, epoch or ISR may have changed.
         self.on_role: Callable[[HostedPartition], None] = lambda _: None
         #: Called with the partition, its former ISR and its proposed ISR, when a metadata update
-        #: ends a leader's open proposal.
+        #: ends the leader's wait for an ISR change that it proposed to the controller.
         self.on_isr: Callable[[HostedPartition, Isr, Isr], None] = lambda *_: None
         #: Reads the state that a new replica needs from tiered storage. It takes the partition, the
         #: range of remote offsets, and the leader epoch of the last one. None without tiered
@@ -345,8 +345,8 @@ class ReplicaManager:
         if self.partitions.opened(*key) is not None:
             self.partitions.drop(*key, ErrorCode.KAFKA_STORAGE_ERROR)
         partition = self._image.topics.partition(*key)
-        # Withdraw only if this replica leads. So if all replicas are unreadable, they leave the ISR
-        # one at a time, and the last one stays.
+        # Take the replica out of the ISR (`withdrawals.py`) only if it leads. So if all replicas
+        # are unreadable, they leave the ISR one at a time, and the last one stays.
         if partition and partition.leader == self.config.node_id and len(partition.isr) > 1:
             self.withdrawals.until_open(key)
         if not self._unreadable:
@@ -422,7 +422,8 @@ class ReplicaManager:
 
     def _reconfigured(self, hosted: HostedPartition) -> None:
         if hosted.synced and hosted.log.durable_offset < hosted.log.written_offset:
-            # The topic may just have left page-cache mode, so sync what was only written.
+            # The topic's acknowledgement mode may just have changed from "page-cache" to "synced",
+            # so sync the records that were written without a sync.
             self.writer.flush(hosted.log, lambda _: None)
         self._lead_again(hosted)
 
@@ -812,7 +813,7 @@ class ReplicaManager:
 
 
 def _check_topic_id(own: Log, topic_id: bytes, existing: Container[bytes]) -> None:
-    """Raise `LogDamaged` if the log's stored topic id looks like a corrupted `topic_id`."""
+    """Raise `LogDamaged` if the log's stored topic id looks like a corrupted copy of `topic_id`."""
     if is_damaged_id(own.topic_id or topic_id, topic_id, existing):
         raise LogDamaged(
             f"the topic id in {own.path}/{PARTITION_METADATA} is damaged. If this is the only "

@@ -100,8 +100,8 @@ class Withdrawals:
         elif hosted in self._returning:
             self._returning.discard(hosted)
             if partition.leader == NO_LEADER:
-                # The controller elects on the directories that it had before a report. So a second
-                # report is needed before it can elect this replica.
+                # When the controller handles a report, it elects using the directories as they were
+                # before that report. So a second report is needed before it can elect this replica.
                 self._logs.report_again.add(key)
                 self._logs.on_made([key])
 

@@ -23,8 +23,8 @@ NOT_REQUESTED: Final = -(2**31)
 #: Each distinct denial is logged once per interval, up to `AUDIT_LINES` denials.
 AUDIT_INTERVAL_MS: Final = 10_000
 AUDIT_LINES: Final = 1_000
-#: APIs that try a permission on the cluster as one of two alternatives. A lack of that permission
-#: is not logged as a denial.
+#: APIs that accept a permission on the cluster instead of one on the topic or group. A lack of the
+#: cluster permission is not logged as a denial.
 _CLUSTER_OPTIONAL: Final = keys(
     "CreateTopics", "DeleteTopics", "ListGroups", "Metadata", "OffsetForLeaderEpoch"
 )

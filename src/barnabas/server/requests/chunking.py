@@ -1,8 +1,8 @@
 """Splits large requests into chunks, so that no request blocks the event loop for long.
 
-Apache Kafka decides on a whole request in one step, and writes it as one batch. There as here, each
-topic, resource or partition succeeds or fails independently. The difference is that here a crash
-may leave the first chunks of a large request done, with no response sent.
+Apache Kafka decides on a whole request in one step, and writes it as one batch. In both Kafka and
+Barnabas, each topic, resource or partition succeeds or fails independently. The difference is that
+here a crash may leave the first chunks of a large request done, with no response sent.
 
 The code also calls a chunk a *part*.
 """
@@ -50,8 +50,8 @@ DUPLICATE_COPIES: Final = 2
 Item = TypeVar("Item")
 Answer = TypeVar("Answer")
 
-#: The partitions in a chunk. Deciding, writing and replaying this many offsets takes about a
-#: millisecond. Chunks of 16 cost a third more.
+#: The most partitions in a chunk. Deciding, writing and replaying the offsets of this many
+#: partitions takes about a millisecond. With chunks of 16, a request costs a third more.
 AT_ONCE: Final = 32
 
 P = TypeVar(
@@ -157,9 +157,10 @@ async def decide_in_parts(
         node: The node, which must be the active controller.
         items: The topics or other resources of the request.
         decide: Makes the decision for one chunk.
-        name: The key by which items are duplicates.
-        given: The key by which the controller reports results, `name` by default. Only two items
-            with the same key are kept, which is enough to get its error.
+        name: Returns an item's key. Items with equal keys are duplicates.
+        given: Returns the key under which the controller reports an item's result, `name` by
+            default. Only two items with the same key are kept, which is enough for the controller
+            to refuse them as duplicates.
         weigh: The most records that an item can need.
         refuse: Builds the result for a chunk that cannot be decided.
         count: The exact number of records that a chunk needs. It is called before anything is

@@ -45,8 +45,8 @@ class LimitLog:
 def allowance_of(node: NodeContext, setting: str, what: str, command: str) -> Allowance:
     """Create the `Allowance` for a memory limit that the config `setting` sets.
 
-    Its warning says that `what` have reached the limit, and suggests running `barnabas <command>`
-    to find the client.
+    The argument `what` is a plural noun for the things that use the memory. The warning says that
+    they have reached the limit, and suggests running `barnabas <command>` to find the client.
     """
     limit = node.config.get_int(setting)
     text = (

@@ -162,7 +162,8 @@ RECEIVE_BYTES: Final = 16 * 1024 * 1024
 SCRATCH_TIGHT_BYTES: Final = 16 * 1024
 
 #: A separate budget for the frames that throttled clients have already sent. Any excess counts
-#: against the normal budget, and those connections are closed when others are waiting for memory.
+#: against `RECEIVE_BYTES`. If other connections are then waiting for memory, the throttled
+#: connections that hold frames are closed.
 MUTED_BYTES: Final = 64 * 1024 * 1024
 
 #: Tiny reads are expensive. So if a read of less than `TRICKLE_BYTES` leaves a frame incomplete,
@@ -193,9 +194,10 @@ FETCH_LEAST_BYTES: Final = 64 * 1024
 #: each holding a full response, do not slow the others.
 REPLICA_UNSENT_BYTES: Final = 64 * 1024 * 1024
 
-#: The response size for a connection's first Fetch, and for a client that has not read its last
-#: response. It grows by the factor `FETCH_GROWTH` for a client that has. Filling the kernel's
-#: buffers takes milliseconds, and clients that never read must not cause that work.
+#: The most bytes in the response to a connection's first Fetch, or to a client that has not read
+#: its last response. The limit grows by the factor `FETCH_GROWTH` for a client that does read its
+#: responses. Filling the kernel's buffers takes milliseconds, and clients that never read must not
+#: cause that work.
 FETCH_FIRST_BYTES: Final = 64 * 1024
 FETCH_GROWTH: Final = 8
 
@@ -207,8 +209,9 @@ FETCH_SPARED: Final = 8
 #: than clients request.
 FETCH_AT_ONCE_BYTES: Final = 2 * 1024 * 1024
 
-#: The bytes that a Fetch still returns when response memory is exhausted, so that clients that do
-#: not read cannot block small events. It is less than the memory allowed for each connection.
+#: The bytes that a Fetch still returns when response memory is exhausted. Consumers of small
+#: records therefore make progress, even if clients that do not read have filled that memory. The
+#: value is less than the memory allowed for each connection.
 FETCH_CROWDED_BYTES: Final = 16 * 1024
 #: How long a client may leave a response unread while response memory is short.
 UNSENT_PATIENCE_TICKS: Final = 40

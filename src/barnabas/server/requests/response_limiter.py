@@ -5,8 +5,8 @@ the response is being built. So a request with a large response goes through a `
 
 1. `begin` waits until no other response is being built, and there is memory for unsent responses
    (`memory_budget.py`). The request then *holds* the limiter.
-2. The handler builds and encodes the response, and passes it to `made`. That sends the same bytes
-   to all waiting requests that are equal, and caches them for later ones.
+2. The handler builds and encodes the response, and passes it to the method `made`, which sends the
+   same bytes to all waiting requests that are equal, and caches them for later ones.
 3. `end` releases the limiter for the next request.
 
 Sharing matters after a restart, when all clients ask for all topics. A shared response is never
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 _CORRELATION: Final = Struct(">i")
 #: A response with at most this many partitions is built without yielding to the event loop.
 AT_ONCE: Final = 4 * SLICE
-#: How long responses are cached for identical requests, and their total size.
+#: How long responses are cached for identical requests. `KEPT_BYTES` limits their total size.
 KEPT_MS: Final = 5_000
 KEPT_BYTES: Final = 4 << 20
 #: The most client addresses for which a limiter remembers when it last served them.
@@ -100,7 +100,10 @@ class Waiter(NamedTuple):
 
 
 class ResponseLimiters:
-    """A node's limiters: one for each traffic class and kind of request."""
+    """A node's limiters, one for each kind of request (`LIMITER_OF`) and traffic class.
+
+    The traffic class of a connection is client, replica or controller.
+    """
 
     def __init__(
         self, node: NodeContext, allowed: Authorization, budgets: dict[int, MemoryBudget]
@@ -133,7 +136,7 @@ class ResponseLimiter:
         self._kept: dict[Hashable, Body] = {}
         """The cached responses by cache key, least recently used first."""
         self._served: dict[str, int] = {}
-        """For each client address, the value of `_count` when it was last served."""
+        """For each client address, the serial number (`_count`) of its last turn at the limiter."""
         self._recipients: OrderedDict[ResponseQueue, None] = OrderedDict()
         """The queues of clients that may not have read their responses yet."""
         self._count = 0

@@ -17,8 +17,8 @@ from barnabas.wire.apis import API
 from barnabas.wire.message import Message
 
 _CORRELATION: Final = Struct(">i")
-#: The slices that are encoded immediately. The rest of a larger response goes through the
-#: scheduler.
+#: How many slices are encoded immediately. The rest of a larger response is encoded later, in turns
+#: with other work.
 SLICES_AT_ONCE: Final = 4
 #: A response above this size is sent as several buffers.
 PIECE_BYTES: Final = 64 * 1024

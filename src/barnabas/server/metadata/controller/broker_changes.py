@@ -102,17 +102,19 @@ def replace_incarnation(
     """Update the partitions of a broker that has registered as a new process.
 
     The broker leaves its ISRs. After an unclean shutdown it may have lost records that it had
-    acknowledged, so it is not an eligible leader either (KIP-966). For partitions whose logs are
-    compared (see `log_comparison`), the same holds after a `clean` shutdown, because an old copy of
-    the disk has the same marker of a clean shutdown. `directories` are the ones that the new
-    process has.
+    acknowledged, so it is not an eligible leader either (KIP-966).
+
+    If all of a partition's brokers can report their log ends, the controller compares those logs to
+    elect a leader (`log_comparison.py`). For such a partition the broker is not eligible even after
+    a `clean` shutdown, because an old copy of the disk has the same marker of a clean shutdown.
+    `directories` are the log directories of the new process.
     """
     if not image.features.elr_enabled:
         return [*_leave_isrs(image, settings, broker_id)]
 
     def trusted(partition: Partition) -> bool:
-        # Where logs are compared, only a sole replica is trusted: it has no other to be compared
-        # with.
+        # Where logs are compared, a restarted broker stays eligible only if it has the partition's
+        # only replica, because there is no other log to compare with.
         return len(partition.replicas) == 1 if reports_log_ends(image, partition) else clean
 
     updates = [
@@ -141,10 +143,10 @@ def _replace_leader_with_lost_disk(
 ) -> None:
     """Keep a last known leader from being elected again after it has lost the partition's disk.
 
-    The other replicas would truncate to its empty log. So they replace it in the last known ELR. If
-    there is only one other replica, that one can lead. Among several, an unclean election has to
-    choose. Partitions whose logs are compared are skipped, because the broker's report shows the
-    loss.
+    The other replicas would truncate their logs to match its empty log. So the last known ELR is
+    set to those other replicas. If there is only one, it can lead. Among several, an unclean
+    election has to choose. Partitions whose logs are compared are skipped, because the broker's
+    report of its log end shows the loss.
     """
     for topic in image.topics.by_id.values():
         for index, partition in topic.partitions.items():
@@ -215,9 +217,9 @@ def partition_updates(
 ) -> Iterator[PartitionChangeRecord]:
     """Yield the records that give the `selected` partitions their new leaders and ISRs.
 
-    The image does not show the broker's change yet, so it is passed as a broker id. `removed`
-    counts as dead, and `added` as alive. `unclean_shutdown` counts as dead, and is not an eligible
-    leader either.
+    The image does not show the broker's change yet, so the caller passes the broker's id in one of
+    three arguments. A broker passed as `removed` counts as dead, and one passed as `added` counts
+    as alive. One passed as `unclean_shutdown` counts as dead, and is not an eligible leader either.
     """
     for topic in image.topics.by_id.values():
         chosen = [(n, p) for n, p in topic.partitions.items() if selected(p)]

@@ -176,8 +176,8 @@ class ConfigEditor:
             )
         if self.forwarded or value is None or not value.strip():
             return
-        # The controller knows directories by id and not by path, so without a broker's check it can
-        # only uncordon them.
+        # The controller knows directories by id, and cannot check a path. So unless a broker has
+        # checked the request, it may only uncordon directories.
         current = [p.strip() for p in self.current.get(CORDONED_LOG_DIRS, "").split(",")]
         if any(path.strip() not in current for path in value.split(",")):
             raise KafkaError(

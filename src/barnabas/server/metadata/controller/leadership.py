@@ -28,7 +28,7 @@ def effective_min_isr(image: MetadataImage, settings: ControllerSettings, topic:
 def unclean_election_enabled(
     image: MetadataImage, settings: ControllerSettings, topic: Topic
 ) -> bool:
-    """Whether a topic would rather lose data than have no leader."""
+    """Whether a topic allows unclean elections, which restore a leader but may lose data."""
     return topic_value(image, settings, topic.name, UNCLEAN_LEADER_ELECTION) == "true"
 
 
@@ -41,10 +41,13 @@ def begin_change(
     added: int = NO_LEADER,
     gone: Sequence[int] = (),
 ) -> PartitionChange:
-    """Start a change of `partition`, whose targets are initially its current state.
+    """Create a `PartitionChange` that starts from the current state of `partition`.
 
-    The broker `added` counts as alive, and those in `gone` count as dead, whatever the image says.
-    This is for a decision that changes a broker and its partitions together.
+    The caller sets the new values on it, such as `isr` or `replicas`, and then calls its `build`.
+
+    The broker id in the argument `added` counts as alive, and the ids in `gone` count as dead,
+    whatever the image says. They are for a decision that changes a broker and its partitions
+    together, such as fencing, when the image does not show the broker's change yet.
     """
     return PartitionChange(
         partition,

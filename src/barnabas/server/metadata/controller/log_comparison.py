@@ -10,7 +10,7 @@ all replicas to be on brokers that send reports. Other partitions follow Kafka's
 
 - *eligible*: in the ISR, the ELR or the last known ELR.
 - *in sync*: eligible, or a *witness*. A witness is no longer listed as eligible, but nothing can
-  have been committed since it was.
+  have been committed since it was last in the ISR.
 - *usable*: it has reported, knows of no lost records, and its directory is online.
 - *whole*: usable, reaches the highest high watermark that was reported, and has not diverged.
 - *trusted*: both whole and in sync.
@@ -174,7 +174,7 @@ class Comparison:
             return 0
         trusted = len(self._in_sync.intersection(self._whole))
         if not self._eligible.isdisjoint(self._absent):
-            # A replica that stopped cleanly counts twice.
+            # A replica that stopped cleanly counts as two trusted replicas (the table's third row).
             trusted += not self._clean.isdisjoint(self._whole)
             return CANDIDATE_WAIT_MS if trusted > 1 else None
         if not trusted:

@@ -1,7 +1,8 @@
 """The rules for changing one partition: its leader, ISR, eligible replicas and assignment.
 
-A caller sets the targets of a `PartitionChange`, such as an ISR without a fenced broker. `build`
-then works out the consequences, and returns at most one PartitionChangeRecord.
+A caller sets the *targets* of a `PartitionChange`, which are the values that it wants the partition
+to have, such as an ISR without a fenced broker. `build` then works out the consequences, and
+returns at most one PartitionChangeRecord.
 
 The aim is that a new leader has every committed record. The metadata keeps three lists for that:
 
@@ -11,9 +12,10 @@ The aim is that a new leader has every committed record. The metadata keeps thre
   still has every committed record, and moves to the ELR. It is dropped from the ELR after an
   unclean shutdown, which may have lost records. The ELR is emptied when the ISR is large enough
   again, because commits then resume.
-- The *last known ELR*. It remembers the last leader of a partition that has none. Where logs are
-  compared (see `log_comparison`), it also has the replicas that only a restart keeps out of the
-  ELR.
+- The *last known ELR*. It remembers the last leader of a partition that has none. If all of a
+  partition's brokers can report their log ends, its logs are *compared* to elect a leader
+  (`log_comparison.py`). The list then also has the replicas that would be eligible if their brokers
+  had not restarted.
 
 Only a replica that is online can lead. The first of these that exists is elected:
 
@@ -175,8 +177,8 @@ class PartitionChange:
         if self._last_known_leader_can_lead():
             return self.partition.last_known_elr[0], True
         if self.election is Election.UNCLEAN:
-            # The last known ELR goes first. If the last leader has lost its disk, it lists the
-            # replicas that have not.
+            # The last known ELR goes first. If the last leader has lost its disk, that list has the
+            # other replicas instead.
             for replica in (*self.partition.last_known_elr, *self.replicas):
                 if replica in self.replicas and self.acceptable(replica):
                     return replica, True
@@ -188,8 +190,8 @@ class PartitionChange:
         return eligible and self.acceptable(replica)
 
     def _last_known_leader_can_lead(self) -> bool:
-        # Only a single entry is the last leader. Several entries are former eligible replicas, and
-        # nothing shows which of them has the most records.
+        # The last known ELR names the last leader only if it has a single entry. Several entries
+        # are former eligible replicas, and nothing shows which of them has the most records.
         return (
             self.elr_enabled
             and not self.elr
@@ -275,8 +277,9 @@ class PartitionChange:
     def _record_restarted(self, record: PartitionChangeRecord) -> None:
         """Update the last known ELR of a partition whose logs are compared.
 
-        The list has the last leader, and the replicas that only a restart keeps out of the ELR. It
-        is cleared once the ISR is large enough, or the comparison has chosen a leader.
+        The list has the last leader, and the replicas that would be eligible if their brokers had
+        not restarted. It is cleared once the ISR is large enough, or the comparison has chosen a
+        leader.
         """
         before = self.partition
         known = [r for r in before.last_known_elr if r not in self.isr]

@@ -143,7 +143,8 @@ class _Racks:
         self._epoch = 0
 
     def next_replicas(self, replication_factor: int) -> list[int]:
-        # The assignments would start to repeat after one for each unfenced broker, so shuffle then.
+        # After as many partitions as there are unfenced brokers, the assignments would start to
+        # repeat. So shuffle at that point.
         if self._epoch == self.unfenced_count and self.unfenced_count > 1:
             self._shuffle()
             self._epoch = 0

@@ -153,7 +153,8 @@ def _begin(
     adding = sorted(set(target) - set(partition.replicas))
     change = begin_change(image, partition, min_isr=effective_min_isr(image, settings, topic))
     change.replicas = [*target, *removing]
-    # If this request adds or removes nothing, keep that list from an earlier reassignment.
+    # If this request removes no replica, keep the `removing` list of an earlier reassignment. The
+    # same goes for `adding`.
     change.removing = removing or change.removing
     change.adding = adding or change.adding
     return change.build(topic.id, number)

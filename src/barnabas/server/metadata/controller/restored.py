@@ -1,16 +1,18 @@
 """Keeps producer ids and leader epochs from being reused after the metadata has been rolled back.
 
-Metadata that is restored from a backup has forgotten the ids and epochs that were issued since, but
-clients and logs still use them. Only the brokers know those values, and some of the brokers may be
-down. So the counters skip far ahead. There are three cases:
+Metadata that is restored from a backup has forgotten the ids and epochs that were issued after the
+backup, but clients and logs still use them. Only the brokers know those values, and some of the
+brokers may be down. So the counters skip far ahead. There are three cases:
 
-- A broker has seen newer metadata, and reports its counters (`Floors`): `skip_ahead`. Producer ids
-  skip to the next *generation*, which is their upper bits. That also shows every later broker that
-  the restore has been accepted.
-- A broker's files may be an old copy, so no node may know the counters (`OldCopyReport`): `skip_unknown`.
-- All brokers have restarted, which could hide a rollback: `skip_at_cold_start`.
+- A broker has seen newer metadata, and reports its counters (`Floors`). `skip_ahead` then moves
+  producer ids to the next *generation*, which is the number in their upper bits. The new generation
+  also shows every later broker that the restore has been accepted.
+- A broker's files may be an old copy (`OldCopyReport`), so perhaps no node knows the counters.
+  `skip_unknown` handles this.
+- All brokers have restarted, which could hide a rollback. `skip_at_cold_start` handles this.
 
-The *point of departure* is where the restored history leaves the lost one (see `wire/lineage.py`).
+The *point of departure* is the offset from which a restored log has different records from the log
+that was lost (see `wire/lineage.py`).
 """
 
 from __future__ import annotations
@@ -41,7 +43,8 @@ from barnabas.wire.message import Message
 EPOCH_MARGIN: Final = ROLLBACK_EPOCHS
 #: The least that producer ids skip when nothing shows how many were used.
 ID_MARGIN: Final = 1 << 24
-#: The most that leader epochs skip. They skip one for each second that a rollback may have lost.
+#: The most that leader epochs skip. The skip is one epoch for each second that a rollback may have
+#: lost.
 MAX_EPOCH_SKIP: Final = 1 << 22
 #: The limit for a reported leader epoch. It is far below the largest int32, so that elections can
 #: continue after the skip.
@@ -113,9 +116,10 @@ def _highest_epoch(image: MetadataImage) -> int:
 
 
 def departure_epochs(image: MetadataImage, former: Seen, floors: Floors | None) -> tuple[int, int]:
-    """Return the value for `OldCopyReport.seen_epoch`, and the leader epoch that marks the departure.
+    """Return two leader epochs: `OldCopyReport.seen_epoch`, and the one that marks the departure.
 
-    The second lies between the epochs of the old history and the one that `skip_unknown` assigns.
+    The second separates the lost history from the restored one. It lies between the epochs of the
+    lost history and the epoch that `skip_unknown` assigns.
     """
     highest = _highest_epoch(image)
     seen = highest if former.leader_epoch < 0 else former.leader_epoch
@@ -132,9 +136,9 @@ def skip_unknown(
     """Skip producer ids and leader epochs when no node knows how far they had got.
 
     All nodes may have been restored from copies, while clients keep the ids and epochs that they
-    got since. A running consumer finds the point of departure only if the new leader epoch is above
-    every one that it has seen (KIP-320). All partitions without a live leader get the same epoch,
-    so that one number marks all their points of departure.
+    got after the copies were made. A running consumer finds the point of departure only if the new
+    leader epoch is above every epoch that the consumer has seen (KIP-320). All partitions without a
+    live leader get the same epoch, so that one number marks all their points of departure.
 
     The epoch skip grows with the age of the copy, and the id skip is random. A second restore of
     the same copies therefore gets different values.

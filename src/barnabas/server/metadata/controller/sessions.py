@@ -1,8 +1,8 @@
 """The active controller's record of each broker's last heartbeat and applied metadata offset.
 
 A broker's *session* lasts for a timeout after its last heartbeat, and the broker is fenced when it
-expires. Brokers that register with frequent heartbeats get a *short* session, so that they are
-replaced sooner.
+expires. A broker can announce in its registration that it sends *short heartbeats*, which means
+more frequent ones. It then gets a *short* session, so that it is replaced sooner.
 
 This state is not in the log. A new active controller starts from the registrations in its image,
 and gives every unfenced broker a fresh session.

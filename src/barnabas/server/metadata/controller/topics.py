@@ -38,8 +38,8 @@ from barnabas.wire.messages.create_topics_response import (
     CreateTopicsResponse,
 )
 
-#: How many steps (see `steps`) the checks and the config list of one topic count as. Up to three
-#: topics then fit into the steps that run without a pause.
+#: How many steps (small units of work, see `metadata/steps.py`) it takes to check one topic and
+#: list its configs. Up to three topics are then created without yielding to the event loop.
 TOPIC_STEPS: Final = 7
 
 

@@ -23,9 +23,9 @@ from barnabas.wire.message import Message
 METADATA_DIRECTORY = "__cluster_metadata-0"
 MAX_PORT = 65_535
 FETCH_TIMEOUT = "controller.quorum.fetch.timeout.ms"
-#: The fetch timeout if none is configured. A silent node should be replaced within 3 s. With
-#: Kafka's default of 2 s, too little of that is left to fence the broker on the former leader's
-#: node.
+#: The fetch timeout if none is configured. A silent node should be replaced within 3 s. If it led
+#: the quorum, that time covers both an election and the fencing of its broker. Kafka's default of 2
+#: s would leave too little for the fencing.
 FETCH_TIMEOUT_MS = 1_500
 
 

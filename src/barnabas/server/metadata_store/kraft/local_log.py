@@ -154,9 +154,10 @@ class LocalLog:
         self.history.restart(members)
 
     def checkpoint_soon(self) -> None:
-        """Schedule a write of the `committed-offset` file, if the committed, durable end has moved.
+        """Schedule a write of the `committed-offset` file, if its offset has advanced.
 
-        The next start uses that file to notice lost records.
+        The file holds the end of the records that are both committed and synced. The next start
+        uses it to notice lost records.
         """
         if self._checkpoint is None and self._safe_offset > self._checkpointed:
             self._checkpoint = self._ports.clock.call_later(CHECKPOINT_DELAY_MS, self._write_offset)

@@ -34,7 +34,7 @@ MAX_SNAPSHOT_BYTES = 1 << 30
 
 _COPY_BYTES = 1 << 20
 _OFFSET_TWICE = struct.Struct(">qq")
-_MAX_TIMESTAMP = struct.Struct(">35xq")  # that field of a batch header
+_MAX_TIMESTAMP = struct.Struct(">35xq")  # reads the max timestamp of a batch header
 _SNAPSHOT = re.compile(r"(\d{20})-(\d{10})\.checkpoint\Z")
 BOOTSTRAP_SNAPSHOT = OffsetAndEpoch(0, 0)
 """The id of the snapshot that `barnabas format` writes for a dynamic quorum. It holds the first
@@ -222,7 +222,10 @@ def drop_segments_behind(disk: Disk, directory: str) -> None:
 
 
 def _describe(disk: Disk, path: str, snapshot: OffsetAndEpoch) -> SnapshotFile:
-    """A file that is too short for a batch header is useless, and counts as very old."""
+    """Read a snapshot file's size and timestamp.
+
+    A file that is too short for a batch header is useless, and counts as very old.
+    """
     with closing(disk.open(path)) as file:
         start = file.pread(_MAX_TIMESTAMP.size, 0)
         (written_ms,) = _MAX_TIMESTAMP.unpack(start.ljust(_MAX_TIMESTAMP.size, b"\0"))

@@ -158,8 +158,9 @@ def _load_checked(
 ) -> LoadedLog:
     """Load the log, and load it again with recovery if it was not stopped cleanly after all.
 
-    The marker of a clean stop is outside this directory, and the directory may be a backup of a
-    running node. Its epoch checkpoint then lags behind the log, and recovery rebuilds it.
+    The marker of a clean stop is outside the metadata directory, so it can be present although that
+    directory is a backup of a running node. The directory's epoch checkpoint then lags behind the
+    log, and recovery rebuilds the checkpoint.
     """
     loaded = _load(settings, pool, ports, static)
     if settings.clean and _epochs_lag(loaded):

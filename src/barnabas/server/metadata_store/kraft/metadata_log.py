@@ -1,9 +1,9 @@
 """`MetadataLog`: the KRaft implementation of `MetadataStore`.
 
 It connects the Raft state machine, the log on disk (`LocalLog`) and the replay into images
-(`MetadataFold`). `QuorumDriver` runs the state machine and passes its effects to this class.
-`QuorumClient` and `QuorumFetcher` send requests to other nodes. `reads` and `voter_changes` serve
-other nodes' requests. All methods run on the event loop.
+(`MetadataFold`, the *fold*). `QuorumDriver` runs the state machine and passes its effects to this
+class. `QuorumClient` and `QuorumFetcher` send requests to other nodes. The attributes `reads` and
+`voter_changes` serve other nodes' requests. All methods run on the event loop.
 
 A change takes this path on the active controller:
 
@@ -89,7 +89,11 @@ T = TypeVar("T")
 DRAIN_S = 0.5
 """How long a leader that resigns waits for its last records to be committed."""
 EPOCH_SKIP = 500
-"""The least value of `QuorumSettings.epoch_skip`, which is drawn at random up to twice this."""
+"""The fewest epochs that a restarted voter skips if it stands before it has reached a leader.
+
+Its disk may be an old copy that has forgotten used epochs. The actual number
+(`QuorumSettings.epoch_skip`) is drawn at random, up to twice this.
+"""
 SYNC_CHECK_MS = 250
 STALLED_SYNC_TIMEOUTS = 2
 """A leader resigns when its log has not been synced for this many fetch timeouts."""
@@ -549,7 +553,7 @@ class MetadataLog:
         done()
 
     async def _note_truncation(self, offset: int) -> None:
-        """Log a truncation, and first keep a copy of the log if it removes committed records."""
+        """Log a truncation. If it removes committed records, first keep a copy of the files."""
         text = "the metadata log is truncated: its leader lacks the offsets from %d to %d"
         if offset >= self._once_committed:
             log.info(text, offset, self.end_offset - 1)

@@ -239,8 +239,9 @@ class MetadataReads:
     async def _read(self, offset: int, max_bytes: int, verdict: FetchVerdict) -> bytes:
         """Read records from `offset`, up to the written end of the log, synced or not.
 
-        Returns nothing if the epoch has changed since `verdict`. A new leader may have had this log
-        truncated, and the verdict would then not hold for the records.
+        `verdict` is the state machine's decision that this fetch may read. Returns nothing if the
+        epoch has changed since that decision, because a new leader may have made this node truncate
+        its log.
         """
         node, upper = self._driver.node, self._log.written_offset
         if offset >= upper or node.epoch != verdict.leader_epoch:

@@ -10,7 +10,7 @@ responses itself, and delegates the other effects to a `QuorumSink`.
 | storing | `_storing` | `Persist`, `Truncate`, `InstallSnapshot` | the change is durable |
 | stopped | `_stopped` | `stop`, a failed write, or an exception  | never                 |
 
-While it is storing, both queues wait. This is how the shell keeps Raft's rule that a node persists
+While it is storing, both queues wait. This is how the driver keeps Raft's rule that a node persists
 before it sends. The state machine emits `Persist` ahead of the request or response that reveals a
 new epoch or vote, so that message cannot leave until the write is durable. Events wait too, because
 the node's state in memory is ahead of its disk, and their responses would reveal it.
@@ -138,7 +138,7 @@ class QuorumDriver:
             await self.changed()
 
     def feed_first(self, event: Event) -> None:
-        """Queue an event ahead of the waiting ones, which must not be handled on the old state."""
+        """Queue an event ahead of the waiting ones, which must see the change that it makes."""
         if not self._stopped:
             self._events.appendleft(event)
             self._pump()

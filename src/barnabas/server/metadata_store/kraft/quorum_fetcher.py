@@ -148,8 +148,8 @@ class QuorumFetcher:
         """Fetch once. Returns whether the leader sent a usable response."""
         node, leader = self._node, self._leader_address()
         # While the leader is silent, every second fetch goes to another node, to ask for the
-        # leader. A new leader announces itself to voters, so they keep trying the old one for
-        # longer.
+        # leader. A voter keeps trying the old leader for longer, because a new leader would
+        # announce itself to it.
         insists = self._failures % 2 == 0 or (node.is_voter and self._failures < VOTER_ATTEMPTS)
         ask_leader = leader is not None and (insists or not self._others())
         address = leader if ask_leader else self._next_other()

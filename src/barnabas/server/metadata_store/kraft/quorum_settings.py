@@ -48,7 +48,8 @@ class MetadataLogSettings(NamedTuple):
     - `default_min_isr`: min.insync.replicas from the static configuration.
     - `clean`: whether the log directory was stopped cleanly.
     - `controller`: whether the node has the controller role, and so may stand for election.
-    - `rollback`: barnabas.metadata.rollback.enable.
+    - `rollback`: barnabas.metadata.rollback.enable, which lets a leader truncate records that this
+      node saw committed before it restarted.
     """
 
     directory: str

@@ -12,7 +12,7 @@ only if any two such majorities share a voter. The leader ensures this with thre
 Two more rules keep the quorum available. A node is added only when it has caught up as an observer.
 And a voter is not removed if the rest would have no running majority.
 
-The module also has the other side. Each controller reports its own endpoints to the leader, and
+The module also sends these requests. Each controller reports its own endpoints to the leader, and
 with controller.quorum.auto.join.enable asks to be added.
 """
 
@@ -313,7 +313,10 @@ class VoterChanges:
                 self._wake.set()
 
     async def _report(self) -> bool:
-        """Request the next change that this node's entry needs. Returns False to ask for a retry."""
+        """Send the leader the next request that this node's entry in the voter set needs.
+
+        Returns False if the caller should try again.
+        """
         node, own, latest = self._node, self._own(), self._history.latest
         role, cluster_id = node.role, node.settings.cluster_id
         voters = [] if latest.kraft_version == 0 or latest.record is None else latest.record.voters

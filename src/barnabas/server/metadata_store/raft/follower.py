@@ -130,7 +130,8 @@ def _following(
     if error != ErrorCode.NONE:
         return None
     role.fetched, role.suspected = True, False
-    # The node has learnt the current epoch from a leader, so it cannot reuse a forgotten one.
+    # A node on an old copy of its disk may have forgotten epochs, so its first election skips some.
+    # This node has learnt the current epoch from a leader, and no longer needs to.
     node.epoch_skip = 0
     node.restart_fetch_timer()
     return role
@@ -145,8 +146,8 @@ def _truncate(node: QuorumNode, theirs: OffsetAndEpoch) -> None:
     """
     offset = min(node.log.end_offset_for_epoch(theirs.epoch).offset, theirs.offset)
     if offset < (committed := max(node.committed, node.settings.keep_below)):
-        # Raft never elects such a leader, unless voters have lost data. This node may have the last
-        # copy of those records, so it stops and keeps them.
+        # The leader lacks committed records. Raft never elects such a leader, unless voters have
+        # lost data. This node may have the last copy of those records, so it stops and keeps them.
         raise QuorumError(
             f"leader {node.leader_id} lacks committed metadata from offset {offset} on (this node "
             f"has it up to {committed}). {LOST_VOTERS} "

@@ -63,8 +63,8 @@ class ReplicaProgress:
             if offset >= leader_end:
                 self.last_caught_up_ms = max(self.last_caught_up_ms, now_ms)
             elif 0 < self.leader_end_at_fetch <= offset:
-                # The replica has reached the leader's end as of its previous fetch. Under steady
-                # writes it may never reach the current end.
+                # The replica has reached the offset at which the leader's log ended at the
+                # replica's previous fetch. Under steady writes it may never reach the current end.
                 self.last_caught_up_ms = max(self.last_caught_up_ms, self.last_fetch_ms)
             self.leader_end_at_fetch = leader_end
         self.last_fetch_ms = max(self.last_fetch_ms, now_ms)

@@ -202,7 +202,11 @@ class QuorumNode:
         )
 
     def founds_cluster(self, candidate_end: OffsetAndEpoch) -> bool:
-        """Whether this is a new cluster's first election: both logs are empty, and that is allowed."""
+        """Whether this is a new cluster's first election.
+
+        It is if this node started on an empty disk, its log and the candidate's are both empty, and
+        `settings.bootstrap` allows a new cluster.
+        """
         empty = self.catching_up == EMPTY and candidate_end.offset == 0 == self.log.end_offset
         return empty and self.settings.bootstrap != "never"
 
@@ -445,8 +449,8 @@ class QuorumNode:
         Raises QuorumError if the message names a second leader for the current epoch.
         """
         if leader_id == self.own.id and not self.consistent(leader_id, epoch):
-            # The sender remembers that this node led, but this node has lost that with its disk. It
-            # must not lead on another node's word.
+            # The sender names this node as the leader, but this node has lost its disk and has no
+            # record of leading. It must not lead on another node's word.
             leader_id = NO_NODE
         endpoints = self.endpoints_of(leader_id, endpoints)
         if not self.consistent(leader_id, epoch):
@@ -562,8 +566,8 @@ class QuorumNode:
             # epoch, so it must not lead it again (invariant 4). It must not vote in it either.
             self._become(Resigned(election.epoch), durable=True)
         elif election.voted_for(own) and self.electable:
-            # It was a candidate and never led (that would be on disk), so it may resume the
-            # election.
+            # This node was a candidate in the epoch and never led, or quorum-state would name it as
+            # the leader. So it may resume the election.
             votes = Votes(self.voters.voters, own.id)
             self._become(Candidate(election.epoch, votes), durable=True)
             self.campaign()

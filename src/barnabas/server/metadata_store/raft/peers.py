@@ -314,8 +314,8 @@ def _voter_error(node: QuorumNode, sender_id: int, epoch: int) -> ErrorCode:
     if sender_id < 0 or sender_id == node.own.id or epoch - node.epoch > MAX_EPOCH_STEP:
         return ErrorCode.INVALID_REQUEST
     if isinstance(node.role, Leader) and node.role.state.alone:
-        # A leader always has the newest voter set, and this one is the only voter. So no other node
-        # can be a candidate or a leader.
+        # This node leads and is the only voter, and a leader always has the newest voter set. So no
+        # other node can be a candidate or a leader.
         return ErrorCode.INCONSISTENT_VOTER_SET
     return ErrorCode.NONE
 

@@ -43,7 +43,8 @@ MAX_BYTES: Final = 400 * 1024
 """The largest copy that is written; a larger one is left empty. A multi is also sent as soon as it
 reaches this size.
 """
-#: Clients choose names and counts. These limits keep them from filling ZooKeeper's heap.
+#: Clients choose the names of groups and members, and how many there are. These limits keep the
+#: copies from filling ZooKeeper's heap.
 MAX_NAME_LENGTH: Final = 500
 MAX_MEMBERS: Final = 10_000
 MAX_SUBSCRIPTIONS: Final = 100
@@ -209,7 +210,7 @@ async def _read_all(tree: Tree, paths: Iterable[str]) -> dict[str, bytes]:
 
 
 def _difference(there: Mapping[str, bytes], wanted: Mapping[str, bytes]) -> list[Operation]:
-    """The operations that turn the znodes in `there` into those in `wanted`.
+    """The operations that turn the existing znodes (the argument `there`) into those in `wanted`.
 
     `wanted` must list parents before their children.
     """

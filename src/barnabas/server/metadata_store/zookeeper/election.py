@@ -117,8 +117,9 @@ async def wait_for_death(connector: Connector, endpoint: Endpoint, silence_ms: i
     When `silence_ms` is None, a silent controller is left to the expiry of its ZooKeeper session.
 
     A mistake costs only an election, because the new epoch fences the old controller. Neither sign
-    counts until the port has accepted a connection once. A broker that cannot reach the next
-    controller either therefore does not depose it too, and a cut link costs just one election.
+    counts until the port has accepted a connection once. So a broker whose link to the others is
+    cut deposes at most one controller: it never reaches the successor's port, and so never suspects
+    the successor.
 
     Silence is measured by counting checks and not by the clock, so that a pause of this process is
     not blamed on the controller.

@@ -39,7 +39,7 @@ _UNFINISHED: Final = {
     "/migration": "a migration to KRaft has begun: finish it or roll it back",
     "/admin/reassign_partitions": "a reassignment is under way: start the cluster and let it end",
 }
-# Each root's ACL pattern type.
+# The znodes under which Kafka stores ACLs, each with its pattern type (3 literal, 4 prefixed).
 _ACL_ROOTS: Final = {"/kafka-acl": 3, "/kafka-acl-extended/prefixed": 4}
 _PERMISSIONS: Final = {"deny": 2, "allow": 3}
 _OPERATIONS: Final = {each.name.replace("_", "").lower(): each.value for each in Operation}

@@ -211,7 +211,8 @@ class LogWriter:
             # it was.
             await tree.retry(tree.client.sync)
             if await tree.retry(partial(read_head, tree)) != (end_offset, version + 1):
-                # Check the fence alone. It raises `Deposed` if a new controller has moved the head.
+                # Send only the check of /controller_epoch. It raises `Deposed` if a new controller
+                # has been elected, which would explain why the head has moved.
                 await self._write()
                 raise tree.lost(f"{HEAD} was changed by somebody else") from None
         self._head = Head(end_offset, version + 1)

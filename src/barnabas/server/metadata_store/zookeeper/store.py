@@ -78,7 +78,7 @@ _EVERYTHING: Final = frozenset({_SESSION, _OWN_ZNODE, BROKER_IDS, CONTROLLER, HE
 
 
 class _Contact(NamedTuple):
-    """The session in which a request to ZooKeeper was sent, and the time on both clocks."""
+    """The session in which a request was sent to ZooKeeper, and its monotonic and wall time."""
 
     session: int
     monotonic_ms: int
@@ -188,7 +188,8 @@ class ZooKeeperStore:
     def certain_session_ms(self) -> int:
         """For how many milliseconds this broker's session is sure to last.
 
-        Both clocks are checked, because only the wall clock advances while a machine is suspended.
+        Both the monotonic and the wall clock are checked, because only the wall clock advances
+        while a machine is suspended.
         """
         if not self._registered or self._confirmed.session != self.tree.client.session:
             return 0
@@ -319,7 +320,7 @@ class ZooKeeperStore:
         for task in self._tasks:
             task.cancel()
 
-    # The fold's callbacks (`FoldOwner`)
+    # Callbacks from `MetadataFold`, which replays the log into images (`FoldOwner`)
 
     def append_own(self, batch: bytearray, header: BatchHeader) -> None:
         """Queue a batch of the active controller."""
@@ -433,7 +434,7 @@ class ZooKeeperStore:
             await self._read_log()
 
     async def _read_log(self) -> Head:
-        """Read the entries up to the head into the fold, and watch the head. Returns the head."""
+        """Replay the log up to its head (its end offset), and watch and return the head."""
         tree, fold = self.tree, self._fold
         head = await metadata_log.read_head(tree, watch=True)
         if head.end_offset < self.high_watermark:

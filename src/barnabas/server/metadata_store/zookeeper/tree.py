@@ -78,7 +78,10 @@ class Tree:
                 await self.clock.sleep(RETRY_MS)
 
     async def reach(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Like `retry`, but syncs first, and raises ZooKeeperError after the connection timeout."""
+        """Like `retry`, but first waits until the server has caught up with the ensemble's leader.
+
+        Raises ZooKeeperError if there is still no connection after the connection timeout.
+        """
         timeout_ms = self.settings.connection_timeout_ms
         deadline_ms = self.clock.monotonic_ms() + timeout_ms
         while True:

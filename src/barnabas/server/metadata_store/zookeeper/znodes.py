@@ -29,7 +29,10 @@ OWN: Final = "barnabas"
 
 
 class Identity(NamedTuple):
-    """Describes a broker process in its znodes. Other brokers connect to the one named `listener`."""
+    """Describes a broker process in its znodes.
+
+    `listener` names the endpoint to which other brokers connect.
+    """
 
     broker_id: int
     incarnation_id: bytes
