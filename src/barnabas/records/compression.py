@@ -89,7 +89,8 @@ def _lz4_compress(data: Buffer, level: int) -> bytes:
         return _lz4_compress_fast(data)
     effort = min(level, LZ4_MAX_LEVEL)
     stream = cramjam.lz4.Compressor(level=effort, content_checksum=False, block_linked=False)
-    stream.compress(bytes(data))  # it accepts no memoryview; `bytes` are not copied
+    # The compressor accepts no memoryview. If `data` is already `bytes`, this makes no copy.
+    stream.compress(bytes(data))
     return bytes(stream.finish())
 
 

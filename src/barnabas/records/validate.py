@@ -253,7 +253,8 @@ def _replace(
         HEADER.pack_into(mended, 0, *changed)
         write_crc(mended, 0, len(mended))
         return WalkResult(0, None, [], mended)
-    # Kafka re-encodes records with the timestamps that it read; with append time these are all equal.
+    # Kafka re-encodes each record with the timestamp that it read. If the producer set
+    # LogAppendTime, all records are read with the same timestamp.
     same_time = header.log_append_time
     if same_time:
         changed = changed._replace(base_timestamp=latest)

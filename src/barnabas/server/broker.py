@@ -69,7 +69,8 @@ class NodeAddress(NamedTuple):
 class Broker:
     """The services behind the handlers of one node."""
 
-    #: Returns whether the node runs on a copy of another node's files, and its recorded rollbacks.
+    #: Returns the node's `OwnershipRecord`. That says whether the node runs on a copy of another
+    #: node's files, and when it has started from old files or old metadata.
     owned: Callable[[], OwnershipRecord] = OwnershipRecord
 
     def __init__(
@@ -294,8 +295,8 @@ class Broker:
             if not kept.done():
                 kept.set_result(in_time)
 
-        # As for acknowledgements, wait for at least one sweep interval, so that a timeout of 0 does
-        # not fail immediately.
+        # Wait for at least `SWEEP_INTERVAL_MS`, as a Produce does for its acknowledgements, so that
+        # a timeout of 0 does not fail immediately.
         patience = max(timeout_ms, SWEEP_INTERVAL_MS)
         timer = self.clock.call_later(patience, lambda: end(False))
         self._replica_manager.keep_log_starts(lambda: end(True))

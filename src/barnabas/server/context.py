@@ -67,8 +67,9 @@ class NodeContext:
         metadata.subscribe(lambda *_: self.published.fire())
         #: Serializes large metadata changes, so that a small change waits for at most one of them.
         self.large_change = asyncio.Lock()
-        #: A hook around `submit`, called with the submit function and the decision. The controller
-        #: role sets it to `Handover.submit`.
+        #: A hook around `submit`. It is called with the metadata store's submit function and with
+        #: `decide`. The controller role sets it to `Handover.submit`, which warns leaders before it
+        #: replaces them (`controller/handover.py`).
         self.around_submit: Callable[..., Awaitable[Any]] = lambda submit, decide: submit(decide)
         self.scheduler = scheduler
         self.slices = TimeSlicer(ports.clock, scheduler, ports.machine.relax_gc)
@@ -126,7 +127,7 @@ class NodeContext:
         on_failure = self._tasks.pop(task, None)
         self.slices.priorities.pop(task, None)
         if not task.cancelled() and task.exception() is not None:
-            # Even an import can lack a descriptor.
+            # Any task can fail for lack of a resource. Even an import needs a file descriptor.
             if resource := lacking(error := task.exception()):
                 log.error("a task has failed because the node is out of %s: %r", resource, error)
             else:

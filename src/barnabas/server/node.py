@@ -207,8 +207,8 @@ class Node:
             raise RuntimeError("the node is not started")
         return self._broker
 
-    # The properties below also work during the start, because the monitor reads them before any
-    # file is loaded.
+    # The properties below also work during the start, because the metrics and health port reads
+    # them before any file is loaded.
 
     @property
     def serves(self) -> bool:
@@ -334,8 +334,8 @@ class Node:
         if "broker" in roles:
             await self._start_broker(listeners, lifecycle)
         if "controller" in roles:
-            # Register only after the broker has. Otherwise a second process with this node.id could
-            # replace the first one's entry.
+            # Register the controller only after the broker has registered. Otherwise a second
+            # process with this node.id could replace the first one's controller registration.
             await lifecycle.register_controller(controllers)
 
     async def _find_cluster(self) -> None:
@@ -363,7 +363,7 @@ class Node:
             recall_last_run(manager.checked_clock, manager.live)
             return [] if self._metadata or home.offline else bootstrap_of(home)
 
-        # On the executor, it can wait for a descriptor.
+        # Read on the executor, because only there can a read wait for a free file descriptor.
         bootstrap = await ports.executor.run(recall)
         if home.offline is not None:
             raise home.offline
@@ -492,8 +492,9 @@ class Node:
     async def _departure(self, guard: MetadataGuard) -> OldCopyReport | None:
         """Record a rollback, if the metadata was restored or the files may be an old copy.
 
-        The cluster's history then departs from the one that clients have seen (`wire/lineage.py`).
-        Returns the report for the broker's registration, or None if there was no rollback.
+        After a rollback the cluster may lack records that clients have seen, and reuse their
+        offsets (`wire/lineage.py`). Returns the report for the broker's registration, or None if
+        there was no rollback.
         """
         ownership = self._ownership
         copied = any(home.copied for home in self._opened.logs)

@@ -32,8 +32,7 @@ _LZ4: Final = 3
 ZSTD: Final = 4
 
 GZIP_CHUNK: Final = 16 * 1024
-"""The input bytes for one gzip step. zlib copies unused input at each step, and this bounds that.
-"""
+"""The input bytes for one gzip step. It is small because zlib copies any unused input each time."""
 
 GZIP_STEP: Final = 256 * 1024
 """The most output bytes of one gzip step."""
@@ -132,8 +131,8 @@ def _gzip_member(data: memoryview, pos: int, out: _Inflated) -> int:
         if out.size + len(part) > out.limit:
             raise InflateLimit(f"gzip: more than {out.limit} bytes")
         out.add(part)
-        # At the end of the stream, both attributes can hold the leftover input if the last step
-        # filled its output exactly. So only one of them is counted.
+        # At the end of the stream, `unused_data` and `unconsumed_tail` can both hold the leftover
+        # input, if the last step filled its output exactly. So only one of them is counted.
         pos += len(chunk) - len(stream.unused_data if stream.eof else stream.unconsumed_tail)
     return pos
 

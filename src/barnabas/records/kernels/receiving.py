@@ -60,7 +60,7 @@ def timestamps_of(data: bytes, count: int, base: int) -> list[int]:
 class Events:
     """An iterator that decodes a batch's records one at a time.
 
-    Each record becomes a `kind`, which is a tuple type with the fields topic, partition, offset,
+    The argument `kind` is the tuple type of the results. Its fields are topic, partition, offset,
     timestamp, key, value and headers.
     """
 

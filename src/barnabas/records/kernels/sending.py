@@ -34,7 +34,7 @@ class Chooser(Protocol):
     """The part of a topic's partitioner that is needed for each record.
 
     `count` is the number of partitions, and `sticky` is the current partition for records that may
-    go anywhere. `of_null` is the result of `bound` for records without a key.
+    go anywhere. `of_null` is what the method `bound` returns for a record without a key.
     """
 
     count: int
@@ -142,8 +142,9 @@ class RowLists:
         return most
 
     def fitting(self, start: i64, end: i64, capacity: i64) -> i64:
-        """The row at which the records from `start` on exceed `capacity` bytes. One is always
-        taken.
+        """The end of the longest run of rows from `start` on that fits into `capacity` bytes.
+
+        The run includes at least one row, however large that is.
         """
         for row in range(start, end):
             capacity -= self.size(row)
@@ -193,7 +194,11 @@ class Content:
 
 @final
 class _Open:
-    """A batch that accepts records. `call` detects its first use since the last `touched`."""
+    """A batch that accepts records.
+
+    `call` is the value of `OpenBatches._call` when `extend` last added to this batch. It keeps
+    `OpenBatches.touched` from listing the batch twice.
+    """
 
     def __init__(self, batch: object, content: Content) -> None:
         self.batch = batch
@@ -323,8 +328,9 @@ class OpenBatches:
         return row
 
     def touched(self) -> list[tuple[Any, int]]:
-        """The batches that `extend` added to since the last call, each with its earlier record
-        count.
+        """The batches that `extend` has added to since `touched` was last called.
+
+        Each comes with the number of records that it had before those additions.
         """
         touched, self._touched = self._touched, []
         self._call += 1

@@ -161,7 +161,9 @@ class SegmentCheck:
         return self.damage
 
     def _is_foreign(self, batch: IntactBatch) -> bool:
-        """Whether the file was replaced: its first batch is valid, but has another fingerprint."""
+        """Whether the file was replaced: its first batch is valid, but lacks the CRC recorded for
+        it.
+        """
         known = self._segment.fingerprint if batch.base == self._base else 0
         return bool(known) and read_fingerprint(self._disk, self._segment) not in (0, known)
 

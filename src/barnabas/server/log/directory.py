@@ -1,4 +1,8 @@
-"""`LogDirectory`: one entry of `log.dirs`, with its lock, checkpoints and clean-shutdown marker."""
+"""`LogDirectory`: one entry of `log.dirs`, with its lock, checkpoints and clean-shutdown marker.
+
+A log directory also has a *journal*, which holds the newest small batches of all its logs until
+they are synced in their segments (`journal.py`).
+"""
 
 from __future__ import annotations
 
@@ -134,9 +138,9 @@ class LogDirectory:
         path = f"{self.path}/{names.CLEAN_SHUTDOWN}"
         data = read_file(self.disk, path, MAX_PROPERTIES_BYTES)
         if data is not None and self.disk.exists(f"{self.path}/{names.JOURNAL_GUARD}"):
-            # A clean stop removes the journal's guard directory, so this marker is stale. It comes
-            # from an older copy of the directory, or from an older release that refused to start
-            # here.
+            # The guard directory exists while the journal is in use, and a clean stop removes it.
+            # So this marker is stale. It comes from an older copy of the log directory, or from an
+            # older release that refused to start here.
             _remove_durably(self.disk, path)
             data = None
         self.clean = data is not None

@@ -147,8 +147,9 @@ class Flush:
         if self.offset in log.snapshots or self.offset <= log.log_start_offset:
             return False
         if closing:
-            # An empty snapshot is redundant if the log has no producers and no other snapshot. A
-            # roll that is not durable yet counts as a snapshot, because it will write one.
+            # A snapshot would be empty and redundant if the log has no producers and no other
+            # snapshot. A roll that is not durable yet counts as another snapshot, because the roll
+            # will write one.
             rolling = log.durable_offset < self.offset and len(log.bases) > 1
             return rolling or bool(log.producers.producers or log.snapshots)
         base, position = log.snapshot_position

@@ -16,7 +16,9 @@ from barnabas.server.log.lookup import WHOLE, pread_nowait
 
 WINDOW_BYTES: Final = 1000 * offset_index.WIDTH
 """The size of a window. It covers four megabytes of a log, or a gigabyte if the batches are large.
-A larger read would first have to check the page cache (`HostFile.pread_nowait`).
+
+It is kept small because `HostFile.pread_nowait` makes an extra check of the page cache before a
+larger read.
 """
 WINDOWS_MAX: Final = 128
 """The most windows that a node keeps for all its logs. They take a megabyte."""
@@ -73,7 +75,8 @@ class IndexWindows:
         windows = self._windows
         start = offset_index.entry_before(index, nbytes, target, pread_nowait)
         data = index.pread_nowait(min(WINDOW_BYTES, nbytes - start), start)
-        if data is None:  # the window is not cached, but the page with the entry may be
+        # The page cache lacks part of the window, but may still have the page with the entry.
+        if data is None:
             data = pread_nowait(index, min(WHOLE + offset_index.WIDTH, nbytes - start), start)
         if len(data) < offset_index.WIDTH:
             raise WouldBlock  # the file is truncated: the full lookup reports that

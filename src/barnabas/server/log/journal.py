@@ -156,8 +156,8 @@ def read_frames(data: bytes, on_hole: Callable[[int], None] = lambda _: None) ->
     """
     generation, at = generation_of(data), 0
     if data and not _end_of_frame(data, 0, generation):
-        # The first frame is broken, and its header may be the damaged part. Report it only if the
-        # file has more than zeros after it.
+        # The first frame is broken, perhaps in its length field. Report it only if something other
+        # than zeros follows it.
         length = int.from_bytes(data[CRC_BYTES : CRC_BYTES + 4], "big")
         if data[HEAD_BYTES + length if length < len(data) else 0 :].strip(b"\0"):
             on_hole(0)

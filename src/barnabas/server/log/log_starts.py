@@ -46,7 +46,9 @@ def decode_log_starts(data: bytes) -> tuple[dict[TopicPartition, int], bool]:
         for topic, partition, checksum, offset in _COPY.findall(text)
         if int(checksum) == _checksum(topic, int(partition), int(offset))
     }
-    if copies.keys() - entries.keys():  # an entry has a wrong name, perhaps another partition's
+    # A copy has no matching entry, so an entry's name is damaged. That entry might now name another
+    # partition, so trust only the copies.
+    if copies.keys() - entries.keys():
         return copies, True
     return entries | copies, entries != copies
 

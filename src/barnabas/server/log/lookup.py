@@ -1,8 +1,9 @@
 """Binary search in a file of sorted fixed-width entries, without holding the file in memory.
 
-Lookups are rare, because a reader that follows the end of a log needs none (`Log.marks`). So
-indexes are searched on disk, apart from the small cache in `index_windows.py`. A small file is read
-whole, and a larger one is probed about a dozen times.
+Lookups are rare, because a log remembers the file positions of recent offsets (`Log.marks`), and a
+reader that follows its end needs no others. So indexes are searched on disk, apart from the small
+cache in `index_windows.py`. A small file is read whole, and a larger one is probed about a dozen
+times.
 """
 
 from __future__ import annotations

@@ -7,7 +7,8 @@ A clean stop lets the next start skip recovery. It takes these steps:
 1. Recover the logs that are still unchecked since a crash, for up to `RECOVER_AT_STOP_MS`.
 2. Sync each open log's batches into its segments, then its indexes, producer snapshot and leader
    epochs (`flush.py`).
-3. In each directory, write the manifests and the checkpoints, and remove the journal.
+3. In each directory, write the checkpoints and each log's list of segments (`manifest.py`). Remove
+   the journal (`journal.py`), whose batches are now all in the segments.
 4. Write the clean-shutdown marker. It comes last, so a stop that is interrupted looks like a crash.
    A directory gets no marker if it has failed, or still has unchecked logs.
 """
@@ -417,8 +418,8 @@ class LogMaintenance:
 def _finishes_roll(log: Log) -> bool:
     """Whether a job is still finishing a roll of a log whose records are all synced.
 
-    A flush would not wait for that job, but the stop must. Both write the same producer snapshot
-    under the same temporary name.
+    A flush would not wait for that job, but the stop must. The job and the stop would otherwise
+    write the same producer snapshot under the same temporary name.
     """
     state = log.sync
     at_rest = log.offline is None and state.synced_offset >= log.end_offset and not log.has_pending

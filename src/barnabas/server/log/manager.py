@@ -20,8 +20,12 @@ In synced mode, a record that was acknowledged with acks=all survives a power cu
 - A replica counts towards the high watermark only what it has synced, in a segment or in the
   journal, without a gap.
 - The journal is overwritten or removed only after its batches are synced in their segments.
-- Recovery truncates a log at its first invalid batch, and a power cut can tear only unsynced
-  batches. Those all come after the acknowledged ones.
+- A power cut can tear only unsynced batches, and those all come after the acknowledged ones. So
+  recovery removes no acknowledged record when it truncates a log at a torn batch.
+
+Recovery does not truncate at every invalid batch. Below the offset up to which records are known to
+have been on disk (`keep_below` in `recovery.py`), an invalid batch is corruption. The valid batches
+that follow it are then kept, and the lost range is listed in `Log.damage` for repair.
 
 With acks=1, or in page-cache mode, an acknowledged record survives a crash of the process, but a
 power cut may take it from this replica. If a log turns out to end below records that must have been
@@ -120,7 +124,7 @@ class LogManager:
         The high watermark checkpoint keeps that offset until a repair removes the entry.
         """
         self.withdrawn: set[TopicPartition] = set()
-        """Replicas that must stay out of the ISR for now, and so are reported as lost."""
+        """Replicas that must stay out of the ISR for now. Their directory is reported as lost."""
         self.report_again: set[TopicPartition] = set()
         """Replicas whose directory must be reported to the controller even if it is unchanged."""
         self.cordoned: frozenset[str] = frozenset()
@@ -130,7 +134,7 @@ class LogManager:
         self.on_not_created: Callable[[TopicPartition, bytes], None] = lambda *_: None
         """Called with a partition and its topic id if a missing resource prevented its creation."""
         self.on_damage: Callable[[Log], None] = lambda _: None
-        """Called with a log that was opened with `damage`."""
+        """Called with a log in which recovery has found unreadable ranges (`Log.damage`)."""
         self.on_unreadable: Callable[[TopicPartition], None] = lambda _: None
         """Called with a partition whose recovery or truncation could not read its files."""
         self.writer = LogWriter(
@@ -407,8 +411,8 @@ class LogManager:
         full: bool = False,
         remote: RemotePart | None = None,
     ) -> None:
-        """Truncate `log` at `offset`, or with `full` restart it empty there (`restart_at` explains
-        `remote`). The log can be neither read nor appended to until `done` is called."""
+        """Truncate `log` at `offset`, or with `full` restart it empty there. `remote` describes any
+        earlier records in the object store. Reads and appends are barred until `done` is called."""
         log.block()
         key = (log.topic, log.partition)
         home = self.homes[key]

@@ -34,8 +34,9 @@ BATCH: Final = 16
 class _State(NamedTuple):
     """The state of a log that its manifest was written from.
 
-    If any field changes, the manifest is stale. It becomes wrong only if `layout` changes, which is
-    the log's path, its `replaced` count and its first base offset.
+    If any field changes, the manifest is stale. It becomes wrong only if `layout` changes. That
+    field holds the log's path, the number of times that its segments were replaced
+    (`Log.replaced`), and its first base offset.
     """
 
     layout: tuple[str, int, int]
@@ -180,7 +181,8 @@ def _listing(log: Log) -> dict[int, Listed]:
         if base in damaged:
             size += 1  # list more than the file has, so that the next start checks it again
         elif not segment.fingerprint and not segment.listed_size and log.durable_offset > base:
-            # Only for segments written in this run. Reading each older one would cost a seek.
+            # Read the fingerprint (the CRC of the first batch) only for segments written in this
+            # run. Each older segment would cost a seek.
             segment.fingerprint = read_fingerprint(log.disk, segment)
         start = log.log_start_offset if not listed and log.log_start_offset > base else 0
         listed[base] = Listed(

@@ -81,8 +81,8 @@ def recover_producers(
         one = _Replay(log, segment, start, kept, rewrite=segment.base_offset in rewritten)
         one.run(snapshot=segment.base_offset > start and segment.base_offset not in snapshots)
     log.producers.end_offset = end
-    # Drop expired producers. Compaction may have removed the last batch of one, so the replay could
-    # have found an older sequence, and the producer would be refused when it returns.
+    # Drop expired producers. Compaction may have removed such a producer's last batch. The replay
+    # would then have found an older sequence, and the producer's next batch would be refused.
     log.producers.expire(log.now_ms(), expiration_ms)
     if log.producers.producers or snapshots:
         _take_snapshot(log, end)
@@ -107,7 +107,7 @@ def _take_snapshot(log: Log, offset: int) -> None:
 
 
 def _sane(disk: Disk, segment: Segment, listed: Listed) -> bool:
-    """Whether the transaction index is well-formed, and matches the checksum in the manifest."""
+    """Whether a transaction index is well-formed, and has the checksum that `listed` records."""
     if not segment.has_txns:
         return not listed.txn_bytes
     data = read_file(disk, segment.path + names.TXN_INDEX, MAX_INDEX_BYTES) or b""
@@ -125,7 +125,7 @@ def _track(log: Log, header: BatchHeader, batch: bytes) -> txn_index.AbortedTxn 
 class _Replay:
     """Replays one segment into the producer state.
 
-    With `rewrite` it also rebuilds the transaction index from `trusted` on.
+    With `rewrite` it also rebuilds the transaction index, from the offset `trusted` on.
     """
 
     def __init__(

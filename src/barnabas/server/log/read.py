@@ -119,7 +119,9 @@ class ColdRead:
             replaced, stored = self._log.replaced, self._log.stored_offset
             result = await self._run(executor)
             if not result.data and self._log.stored_offset != stored:
-                continue  # batches after a gap may have moved from the tail to the file meanwhile
+                # The file had nothing at or above the offset. But later batches may have moved from
+                # the tail to the file during the read, so read again.
+                continue
             # Retry if the segments were replaced. Compaction removes aborted records and then their
             # index entries, so old records would not match a new transaction index.
             if self._log.replaced == replaced:
@@ -316,7 +318,7 @@ class _View:
     """A snapshot of what a read needs from a log, which is safe to use on the executor.
 
     `start` and `end` are the file positions of the offsets `offset` and `upper`, or -1 until they
-    are looked up. `stored` is the log's `stored_offset`.
+    are looked up. `stored` is the offset up to which the log's batches are in segment files.
     """
 
     __slots__ = (

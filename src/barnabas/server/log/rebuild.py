@@ -175,7 +175,8 @@ def _sound_entries(disk: Disk, segment: Segment, trusted: int, log: File, size: 
 
 def first_timestamp(file: File, size: int) -> int:
     """The max timestamp of a segment's first batch, or -1 if there is none."""
-    with suppress(LogDamaged):  # the scrubber or a read will report the damage
+    # A read or the background check for damage will report this.
+    with suppress(LogDamaged):
         for place in walk(file, 0, size, pread_blocking):
             return place[4]
     return -1

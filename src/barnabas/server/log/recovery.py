@@ -1,13 +1,20 @@
 """Opens a partition's directory as a `Log`, after a clean stop or after a crash.
 
-By this time the journal has been copied into the segments (`journal_restore.py`), so they hold
-everything that survived. Two offsets decide how they are treated:
+By this time the log directory's journal of recent small batches has been copied into the segments
+(`journal_restore.py`), so they hold everything that survived.
+
+The *manifest* is a file in the partition's directory that lists the segments which the log must
+have, each with its minimum size and the CRC of its first batch (`manifest.py`). It shows whether a
+segment was lost, cut short or replaced.
+
+Two offsets decide how the segments are treated:
 
 - Below the *recovery point*, batches, index entries, leader epochs and aborted transactions were
   all synced before the point was checkpointed (`flush.py`). They are trusted without being read.
 - Below `keep_below`, records are known to have been on disk. It is the highest of the recovery
-  point, the checkpointed high watermark, and the last base offset in the manifest (`manifest.py`).
-  The high watermark does not count after a crash in page-cache mode.
+  point, the checkpointed high watermark, and the last base offset in the manifest. The high
+  watermark does not count after a crash in page-cache mode (`barnabas.ack.mode`), which commits
+  records without syncing them.
 
 `open_log` takes these steps:
 
@@ -31,8 +38,8 @@ What an invalid batch in step 3 means depends on its offset:
   be torn and nothing after an unsynced batch counts as durable.
 - Below `keep_below` it is corruption, and the records after it may be the only copy. So the valid
   batches and segments that follow are kept, and the lost range is listed in `Log.damage` for repair
-  from other replicas. If nothing valid follows, the log is truncated there, and `Log.expected_end`
-  shows whether committed records are missing.
+  from other replicas. If no valid batch resumes at or below `keep_below`, the log is truncated at
+  the invalid one, and `Log.expected_end` shows whether committed records are missing.
 
 `keep_below`, the manifest and step 4 apply only if the caller passes `Expected`.
 
@@ -212,7 +219,8 @@ class _Opening:
         known = self.manifest.get(last.base_offset, Listed()).fingerprint
         lost_head = known and read_fingerprint(disk, last) != known
         if lost_head or max(self.manifest, default=0) > last.base_offset:
-            # The lost end may be refilled with different segments.
+            # The manifest lists records at the end of the log that are lost. They may be fetched
+            # again into segments with other base offsets, so the manifest must go.
             discard_manifest(disk, self.path)
         else:
             last.fingerprint = known
@@ -345,8 +353,9 @@ class _Opening:
             self.disk.open(segment.path + names.TIME_INDEX, create=True).close()
             return False
         if damaged and done.next_offset < self.keep_below and at + 1 < len(self.segments):
-            # The bad bytes are among committed records. If those continue in the next segment, keep
-            # it. Listing this segment's old size makes `find_gaps` report the loss.
+            # The bad bytes are among committed records. Keep the next segment if it continues those
+            # records. Listing this segment's old size in the manifest makes `find_gaps` report the
+            # loss.
             damaged = self.segments[at + 1].base_offset > self.keep_below
             self.manifest.setdefault(segment.base_offset, Listed(done.file_size))
             self.manifest = dict(sorted(self.manifest.items()))

@@ -15,9 +15,11 @@ def rename_folder(disk: Disk, path: str, target: str) -> None:
     """Rename a partition's directory. Durable once its parent is synced. Blocks. Raises `OSError`.
 
     Overlayfs cannot rename a directory that comes from a container's image, so its files are then
-    moved one by one. If the partition is being deleted, they are removed instead, because a move
-    would copy them. `partition.metadata` goes last, so that after a crash the remaining files still
-    have their topic id, and the next start treats them as it would the whole partition.
+    moved one by one. If the partition is being deleted, the files are removed instead, because
+    overlayfs would copy each file that is moved.
+
+    `partition.metadata` goes last. After a crash the remaining files then still have their topic
+    id, and the next start decides about them as it would about the whole partition.
     """
     try:
         disk.rename(path, target)

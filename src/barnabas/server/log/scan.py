@@ -26,10 +26,11 @@ from barnabas.server.log.segment import MIN_LENGTH, MIN_LENGTH_V2, OVERHEAD
 
 MAGIC_AT: Final = 16
 UNLIKELY_EPOCH_STEP: Final = 1024
-"""The smallest bit value that counts as a flipped bit in the last batch's leader epoch.
+"""The smallest change of the last batch's leader epoch that can count as a flipped bit.
 
-No later batch can confirm that epoch. It counts as damaged if it differs from the previous epoch in
-exactly one bit, worth this much or more.
+No later batch can confirm the last batch's epoch. So it counts as damaged if it differs from the
+previous epoch in exactly one bit, and that bit is worth at least this much. An example is 1029
+after 5.
 """
 BLOCK: Final = 1 << 20
 """Bytes per read, unless one batch is larger."""
@@ -195,8 +196,8 @@ class Scan:
                 continue
             base, last, nbytes, timestamp, batch_epoch = batch
             self._note(position, last, timestamp)
-            # At or above `keep_below`, a batch with a flipped epoch is kept for the scrubber to
-            # find, but its epoch is not recorded.
+            # At or above `keep_below`, a batch with a flipped bit in its epoch is kept, but the
+            # epoch is not recorded. The background check (`storage/scrubber.py`) finds it later.
             if batch_epoch > epoch and not self._has_flipped_epoch(blocks, position, size, batch):
                 epoch = batch_epoch
                 self.epochs.append((epoch, base))

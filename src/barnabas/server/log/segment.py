@@ -78,8 +78,8 @@ class Segment:
         self.size = 0
         #: A closed segment's size when the log was opened. A shorter file is damaged.
         self.listed_size = 0
-        #: The CRC of the first batch, as the manifest lists it, or 0 if unknown. It shows whether
-        #: the file was replaced by another.
+        #: The CRC of the first batch, or 0 if unknown. The partition's stored list of segments
+        #: (`manifest.py`) records it, to show whether the file was replaced by another.
         self.fingerprint = 0
         self.offset_bytes = 0
         self.time_bytes = 0
@@ -132,7 +132,8 @@ def read_fingerprint(disk: Disk, segment: Segment) -> int:
         with closing(disk.open(segment.file(names.LOG))) as file:
             head = file.pread(_FINGERPRINT.size, 0)
     except FileNotFoundError:
-        return 0  # the scrubber reports the missing file
+        # The background check for damage reports the missing file.
+        return 0
     base, checksum = _FINGERPRINT.unpack(head) if len(head) == _FINGERPRINT.size else (-1, 0)
     return checksum if base == segment.base_offset else 0
 

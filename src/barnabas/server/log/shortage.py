@@ -147,8 +147,8 @@ class Shortages:
                 error = next_error
         if error.errno is not None:
             error.filename = error.filename or path
-            # These are not `ReadFailed`: a subclass of `OSError` means that the file is missing or
-            # forbidden, and EROFS means that earlier writes have failed.
+            # Two kinds of error do not become `ReadFailed`. A subclass of `OSError` means that the
+            # file is missing or forbidden, and EROFS means that earlier writes have failed.
             if reading and type(error) is OSError and error.errno != errno.EROFS:
                 raise ReadFailed(error.errno, error.strerror, error.filename) from error
         raise error

@@ -17,8 +17,8 @@ syncing  syncing     the round ends; its durable offset rises
 
 A log can be written, and queued again, while it is syncing. A sync is needed in these cases:
 
-- Batches have bypassed the journal, and the log is in synced mode or has reached `flush.messages`
-  or `flush.ms`.
+- Batches have bypassed the log directory's journal, and the log is in synced mode
+  (`barnabas.ack.mode`) or has reached `flush.messages` or `flush.ms`.
 - A segment was rolled. Its indexes and producer snapshot are then made durable too.
 - A caller waits for a flush, for example before a checkpoint or before a journal file is reused.
 

@@ -71,7 +71,10 @@ def by_timestamp(log: Log, timestamp: int) -> Search:
 
 
 def by_max_timestamp(log: Log) -> Search:
-    """Like `by_timestamp`, for the first record with the log's largest timestamp (-3, KIP-734)."""
+    """Like `by_timestamp`, for the first record with the log's largest timestamp.
+
+    ListOffsets requests this with the special timestamp -3 (KIP-734).
+    """
     views = _views(log)
     disk = log.disk
 
@@ -108,7 +111,8 @@ class _View:
     def __init__(self, segment: Segment) -> None:
         self.path = segment.path
         self.mark = segment.mark
-        #: The batches of this segment that are in the journal, but not in its file yet.
+        #: The newest batches of this segment, which are not in its file yet. On disk they are only
+        #: in the log directory's journal (`journal.py`).
         self.unstored = b""
         self.base = segment.base_offset
         self.size = segment.size

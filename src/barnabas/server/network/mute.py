@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Mute:
-    """The timer that unmutes a connection. It runs only once `last` has set a duration."""
+    """The timer that unmutes a connection. It starts when the method `last` sets a duration."""
 
     __slots__ = ("_clock", "_connection", "_timer", "_until_ms")
 

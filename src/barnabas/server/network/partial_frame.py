@@ -48,7 +48,10 @@ class PartialFrame:
     def __init__(
         self, connection: Connection, memory: MemoryBudget, start: Buffer, trusted: int, tick: int
     ) -> None:
-        """Begin with the bytes of `start`. Up to `trusted` bytes may be allocated in advance."""
+        """Begin with the bytes of `start`.
+
+        `trusted` is how many bytes of the declared size may be allocated before they have arrived.
+        """
         self._connection = connection
         self._memory = memory
         self.data = bytearray()
@@ -56,8 +59,8 @@ class PartialFrame:
         self.starved = False
         #: The bytes that must arrive before the connection is read again (`Transport.expect`).
         self.expected = 1
-        # The tick from which `crawls` measures the frame's progress, and the bytes that it had
-        # then.
+        # The time from which `crawls` measures the frame's progress, and the bytes that had arrived
+        # by then. Time is counted in ticks, which are the listener's periodic checks.
         self._mark_tick, self._mark_filled = tick, have
         capacity = 4 + FRAME_FIRST_BYTES
         if have >= 4:
@@ -70,7 +73,8 @@ class PartialFrame:
         try:
             self._resize()
         except MemoryError:
-            self.release()  # the connection cannot, since it has no reference to this frame yet
+            # Release the memory here, because the connection has no reference to this frame yet.
+            self.release()
             raise ProtocolError(NO_MEMORY % self._capacity) from None
         memoryview(self.data)[:have] = start
         self.starved = have == capacity
@@ -88,7 +92,7 @@ class PartialFrame:
             try:
                 self._resize()
             except MemoryError:
-                # The event loop closes the connection, and uvloop does not log why.
+                # Log the reason here, because uvloop closes the connection without logging one.
                 peer = self._connection.peer[:2]
                 log.error("closing connection from %s:%s: %s", *peer, NO_MEMORY % self._capacity)
                 raise

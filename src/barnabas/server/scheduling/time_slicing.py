@@ -75,7 +75,10 @@ class TimeSlicer:
             del self._watchers[task]
 
     def expect(self, elements: int) -> None:
-        """Announce a loop over `elements` items. `each` and `map` do this for collections."""
+        """Report a coming loop over `elements` items to the callback that `watched` registered.
+
+        `each` and `map` do this themselves for collections.
+        """
         if self._watchers and (count := self._watchers.get(current_task())):
             count(elements)
 

@@ -133,8 +133,9 @@ def metadata_log_files(directory: LogDirectory) -> list[str]:
 def bootstrap_of(directory: LogDirectory) -> list[Message]:
     """The cluster's first metadata records, from `bootstrap.checkpoint`. Blocks.
 
-    Without that file they are those of a new cluster. They are read only while the metadata log is
-    still empty, so a damaged file is an error.
+    Without that file, the result is the default records of a new cluster. The file is read only
+    while the metadata log is still empty, so the records are needed, and a damaged file is an
+    error.
     """
     path = f"{directory.path}/{BOOTSTRAP_CHECKPOINT}"
     data = read_file(directory.disk, path)
@@ -209,7 +210,10 @@ def is_whole_quorum(config: BrokerConfig) -> bool:
 
 
 def need_empty(directory: LogDirectory) -> None:
-    """Raise `BadDirectory` if a directory has partitions, which a new cluster would set aside."""
+    """Raise `BadDirectory` if an unformatted directory already has partitions.
+
+    A new cluster would not know them, and would set them aside as strays.
+    """
     for name in directory.disk.list_dir(directory.path):
         if name != METADATA_DIRECTORY and names.parse_partition(name) is not None:
             raise BadDirectory(

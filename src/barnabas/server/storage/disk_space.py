@@ -39,11 +39,13 @@ CHECK_INTERVAL_MS: Final = 1_000
 #: The interval of measurements if the reserve is 0. Only the low-space warning needs them then.
 WARNING_INTERVAL_MS: Final = 60_000
 LOW_PART: Final = 10
-#: A volume is low on space below a tenth of its size (`LOW_PART`), or below this if it is less.
+#: A volume is low on space when less than a tenth of it (`LOW_PART`) is free. On a large volume,
+#: that threshold is capped at this many bytes.
 LOW_BYTES: Final = 10 << 30
 #: A volume gets ballast when it is low on space, or has less free space than this.
 BALLAST_BELOW: Final = 1 << 30
-#: A volume also gets ballast once its `Volume.charged` exceeds this, because it may have a quota.
+#: A volume also gets ballast once appends have been charged more than this many bytes
+#: (`Volume.charged`), because the node may be approaching a disk quota that it cannot see.
 BALLAST_AFTER: Final = 16 << 20
 ADVICE: Final = "Delete topics or records, shorten their retention, or enlarge the volume."
 

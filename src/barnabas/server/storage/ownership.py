@@ -82,14 +82,16 @@ class OwnershipRecord(NamedTuple):
     Attributes:
         place: Where the node last ran.
         store: The URL of the object store that the node has written to.
-        borrowed: True for a copy that has no object store of its own.
+        borrowed: True for a copy whose configured object store may be the original's.
         takes_store: True if the operator allows the next start to use an object store that is not
             marked as this cluster's.
         voters: The new addresses of copied voters.
         copy_id: A random id that identifies a copy until it is adopted.
-        put_back: True if the files may be an old copy, and the controller has not yet skipped the
-            ids and epochs that may have been used since.
-        rollbacks: The latest starts from old files or old metadata, oldest first.
+        put_back: True if the files may be an old copy. Clients may then hold producer ids and
+            leader epochs that were issued after the copy was made. The broker's next registration
+            asks the controller to skip past those, and then this is cleared.
+        rollbacks: A record of each time that the node started from old files or restored metadata,
+            and so may have lost writes. The last `MAX_ROLLBACKS` are kept, oldest first.
     """
 
     place: NodeLocation | None = None
@@ -102,7 +104,11 @@ class OwnershipRecord(NamedTuple):
     rollbacks: tuple[Departure, ...] = ()
 
     def adopted(self) -> OwnershipRecord:
-        """The state after `barnabas adopt`: the copy replaces its original, but may be older."""
+        """The record after `barnabas adopt`.
+
+        The node no longer counts as a copy. Its files may still be older than the original's, so
+        `put_back` is set.
+        """
         return self._replace(place=None, borrowed=False, copy_id="", put_back=True)
 
 

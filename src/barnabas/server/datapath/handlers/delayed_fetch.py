@@ -14,8 +14,8 @@ reads recent records from the log's tail in memory (`datapath/log/tail.py`). The
 * Some records are not in the page cache (`cold`): a task reads them on the executor. `reading` is
   set while either task runs, and changes to partitions then start no new pass.
 * There are enough records, or an error to report (`enough`): `finish` builds the response.
-* Otherwise the fetch is parked. A change to a partition can start another pass, and the end of
-  `max_wait_ms` starts the last one.
+* Otherwise the fetch is parked, which means that it waits. A change to a partition can start
+  another pass, and the end of `max_wait_ms` starts the last one.
 """
 
 from __future__ import annotations
@@ -620,7 +620,10 @@ def _in_tail(log: Log, offset: int) -> bool:
 
 
 def _bytes_waiting(log: Log, offset: int, upper: int) -> int | None:
-    """Like `bytes_between`, but without a call to plain Python if the offset is in the log's tail."""
+    """The size of the batches from `offset` up to `upper`, or None if they span segments.
+
+    An offset in the log's tail is handled here, to save the call to the uncompiled `bytes_between`.
+    """
     if log.log_start_offset <= offset <= log.written_offset and log.access.serves:
         if offset == upper:
             return 0
@@ -643,7 +646,7 @@ def _in_order(session: FetchSession, found: dict[FetchPartition, FetchResult]) -
 
 
 def _is_up_to_date(hosted: HostedPartition, partition: FetchPartition) -> bool:
-    """Whether a consumer has read to the leader's high watermark, and has nothing else to learn."""
+    """Whether a consumer is at the leader's high watermark, and needs no new offsets or epoch."""
     replica = hosted.replica
     return (
         partition.offset == replica.high_watermark == partition.high_watermark

@@ -5,13 +5,14 @@ a log to open, `server/handlers/produce.py` runs the remaining steps in a task.
 
 1. `find` looks up the partitions and checks the client's permissions.
 2. `begin_transaction` selects the batches that the transaction coordinator has to verify.
-3. `append` checks each batch and appends it in memory. `settle` then makes the request wait at the
-   batch's partition.
+3. `append` checks each batch and appends it in memory. `settle` then queues the request at the
+   batch's partition, to wait there until the batch may be acknowledged.
 4. `complete` responds if there is nothing to wait for. Otherwise the last call of `reached` does.
 
 When a batch is acknowledged depends on `acks` and on the topic's `barnabas.ack.mode`. "Written"
-means that the batch is in the journal or a segment file, and survives a crash of the process.
-"Synced" means that it also survives a power cut.
+means that the batch is in a segment file or in the log directory's journal
+(`datapath/log/journaling.py`), and survives a crash of the process. "Synced" means that it also
+survives a power cut.
 
 | acks | synced mode (the default)              | page-cache mode                         |
 |------|----------------------------------------|-----------------------------------------|
@@ -84,7 +85,10 @@ _UNKNOWN: Final = Appended(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 @final
 class DelayedProduce:
-    """One Produce request in progress. It is the `Waiter` at each partition that it waits for."""
+    """One Produce request in progress.
+
+    It queues itself as a `Waiter` at each partition that it waits for, which then calls `reached`.
+    """
 
     __slots__ = (
         "acks",
@@ -192,8 +196,9 @@ class DelayedProduce:
     def begin_transaction(self) -> list[ProducedBatch]:
         """Authorise the request's transaction, and return the batches that need verification.
 
-        These are the batches for partitions where the transaction is not open yet. Each gets a
-        verification guard (KIP-890), and the caller verifies them with the coordinator.
+        These are the batches for partitions where the transaction is not open yet. The caller
+        verifies them with the coordinator. Each gets a verification guard (KIP-890), a token by
+        which the append can tell that the verification still applies.
         """
         batches = [batch for batch in self.batches if batch.transactional]
         if not batches:

@@ -174,7 +174,8 @@ def _update(partition: FetchPartition, wanted: WantedPartition) -> None:
     partition.max_bytes = wanted.max_bytes
     epoch = wanted.leader_epoch
     if epoch > partition.leader_epoch:
-        partition.high_watermark = -1  # the client may have ignored the last response
+        # The client may have ignored the last response, so send it the high watermark again.
+        partition.high_watermark = -1
     partition.leader_epoch = epoch if epoch >= 0 else NO_LEADER_EPOCH
     partition.follower_log_start = wanted.log_start_offset
     partition.follower_committed = wanted.high_watermark

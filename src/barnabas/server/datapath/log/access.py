@@ -29,13 +29,13 @@ class Work(Enum):
     SERVE = auto()
     """Append, read, upload, or use the log's epochs and producer state."""
     JOURNAL = auto()
-    """Write batches to the directory's journal first, and to the segment later."""
+    """Write batches to the file that a directory's logs share, and to the segment later."""
     REWRITE = auto()
     """The step of a repair that replaces segments."""
     RETAIN = auto()
     """Delete the oldest segments."""
     CHECKPOINT = auto()
-    """Write the log's recovery point, snapshots, epochs or manifest."""
+    """Write the log's recovery point, snapshots, epochs or manifest (its list of segments)."""
     SCRUB = auto()
     """Read the log's files to check them for damage."""
 
@@ -55,7 +55,7 @@ BARRED_BY: Final[dict[Work, tuple[Work, ...]]] = {
 }
 """For each kind of work, the kinds that block it.
 
-A kind is blocked only by kinds that are listed above it, so no two can wait for each other.
+A kind is blocked only by kinds that come before it in `Work`, so no two can wait for each other.
 """
 
 

@@ -34,9 +34,9 @@ class Overlap(Exception):
 def append_fetched(log: Log, data: bytes, leader_epoch: int, start: int = 0, stop: int = -1) -> int:
     """Append the complete batches in `data[start:stop]`, and return the number of bytes appended.
 
-    `data` is the response to a fetch that was sent in `leader_epoch`. A `stop` of -1 means its end.
-    Batches of a later epoch are left out, because the leader may have been truncated while it sent
-    them.
+    `data` is the response to a fetch that was sent in `leader_epoch`. A `stop` of -1 means the end
+    of `data`. Batches of a later epoch are left out, because the leader's log may have been
+    truncated and rewritten while the response was being sent.
 
     Raises `Overlap` before anything is appended, `CorruptRecord` after appending the valid batches
     in front of an invalid one, and `StorageError`.

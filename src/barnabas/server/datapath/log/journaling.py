@@ -14,9 +14,10 @@ A journal has two files that are used alternately. Each file goes through these 
 | retiring | `retiring`              | its batches are in their segments, and are synced there  |
 | voiding  | `_to_void`, then a job  | its first frame is synced with the generation `VOID`     |
 
-The generation is a number in every frame that rises with each switch of files. It separates new
-frames from those left over from the file's last use. If a file only has batches of logs that are
-not synced (page-cache mode), it is free as soon as the segments have them.
+A file's first frame is a header, which records the file's generation and how much of the file is
+synced. The generation is a number in every frame that rises with each switch of files. It separates
+new frames from those left over from the file's last use. If a file only has batches of logs that
+are not synced (page-cache mode), it is free as soon as the segments have them.
 
 Invariants:
 
@@ -29,8 +30,8 @@ Invariants:
 * At most one job runs on the executor (`_busy`). A sync covers all frames written before it, so a
   slower disk gets more frames for each sync.
 
-A guard directory next to the files (`names.JOURNAL_GUARD`) makes Kafka and older releases refuse
-the log directory, because they would not restore the journal.
+Kafka and older releases of Barnabas would not restore the journal. So an empty directory next to
+the files, the *guard* (`names.JOURNAL_GUARD`), makes them refuse the log directory.
 
 All methods run on the event loop.
 """
@@ -77,7 +78,9 @@ def make_files(disk: Disk, directory: str) -> None:
 
 def _erase(file: File) -> None:
     file.pwritev(first_frame(), 0)
-    file.sync()  # before the truncation, since the old first frame recorded a larger size
+    # Sync before truncating. Otherwise a crash could leave a file that is shorter than the size in
+    # its old first frame, and so looks damaged.
+    file.sync()
     file.truncate(EMPTY_FRAME_BYTES)
 
 
@@ -268,7 +271,7 @@ class Journal:
             )
 
     def _is_urgent(self) -> bool:
-        """Whether the retiring file is needed soon, for `clear` or because the other is half full."""
+        """Whether the retiring file is needed soon: `clear` waits, or the other is half full."""
         return bool(self._to_clear) or 2 * self._files[0].end > self._capacity
 
     def _go_on(self) -> None:
@@ -332,7 +335,8 @@ class Journal:
                 self._go_on()
 
         for file in files:
-            # On failure the job opens the file, and waits or reports the error.
+            # If the file cannot be opened here, the job tries again. It can wait for a file
+            # descriptor, and reports any other error.
             with suppress(OSError):
                 opened[file.path] = pool.pin(file.path)
             new_names, file.named = new_names or not file.named, True

@@ -29,8 +29,8 @@ Invariants:
 * `durable_offset` never passes an unsynced batch that bypassed the journal, even if later batches
   are synced in the journal.
 
-acks=1 and followers' fetches use `written_offset`. The high watermark uses `durable_offset` in
-synced mode, and `written_offset` in page-cache mode.
+acks=1 and followers' fetches use `written_offset`. The topic's `barnabas.ack.mode` decides what the
+high watermark uses: `durable_offset` in synced mode, and `written_offset` in page-cache mode.
 
 `append` touches no file, so it never blocks. It decides everything else: rolls, index entries,
 producer state and leader epochs. The bytes then wait in pieces (`Pending`), one for each segment,
@@ -231,8 +231,7 @@ class Log:
         """The content of the file `leader-epoch-checkpoint`. A missing file counts as empty."""
         self.latest_epoch = -1
         self.snapshot_position = (-1, 0)
-        """The segment base offset and position of the newest producer snapshot that a checkpoint
-        took.
+        """Where the last checkpoint's producer snapshot was taken: (segment base offset, position).
         """
         self.snapshots: list[int] = []
         """Offsets of the `.snapshot` files, ascending."""
@@ -309,8 +308,10 @@ class Log:
     def append_from(
         self, data: bytes, at: int, base: int, epoch: int, front: bytes, rest: Buffer
     ) -> None:
-        """Like `append`, but reads the header's fields from `data` at `at`, except `base` and
-        `epoch`.
+        """Like `append`, but for a batch whose header has not been parsed.
+
+        The header begins at position `at` of `data`. The arguments `base` and `epoch` replace its
+        base offset and leader epoch.
 
         The stored bytes are `front` followed by `rest`, so that a leader need not copy a batch to
         give it its offset. A control batch must be entirely in `rest`.
@@ -445,7 +446,7 @@ class Log:
         synced_before = self.syncs
         self._adopt(config)
         # The journal's syncs do not cover what was written earlier in page-cache mode. So the next
-        # write goes to the segment, whose sync does.
+        # write goes straight to the segment, and the segment's sync covers the earlier bytes too.
         self._pending.direct |= self.syncs and not synced_before
         self._index_interval = config.index_interval_bytes
         # The next append takes the slow path, which recomputes the roll thresholds.

@@ -1,4 +1,9 @@
-"""The parts of a log that are not yet written or synced."""
+"""The parts of a log that are not yet written or synced.
+
+Small batches are first written to the journal, which all logs of a directory share
+(`journaling.py`), and to their segment later. A log's `Tail` keeps its newest batches in memory
+(`tail.py`).
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
 """Tails: the newest written batches of each log, kept in memory within one limit for the node.
 
-Readers at the end of a log are served from its tail, without reading a file. For batches that are
-in the journal but not in their segment yet, the tail is the only place to read them. So `TailCache`
-has the writer store such batches in their segments before it evicts them.
+Readers at the end of a log are served from its tail, without reading a file. Small batches are
+written to the log directory's journal first (`journaling.py`), and can be read only from the tail
+until they are in their segment. So `TailCache` has the writer store such batches in their segments
+before it evicts them.
 
 Only writes fill a tail, so a reader that is far behind evicts nothing. A tail lies within the
 active segment and after the last abort marker. Its readers therefore need no index, and have no

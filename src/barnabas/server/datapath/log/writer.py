@@ -64,16 +64,20 @@ LITTLE_BYTES: Final = 4 * 1024
 A single record then does not wait for the megabytes that other logs have appended.
 """
 DUE_BYTES: Final = 16 * 1024
-"""A round writes this many bytes from tails to segments, plus twice what it added to the tails.
+"""The bytes of due logs that a round writes from their tails to their segments.
 
-The limit keeps rounds short. All logs fall due at the same time, and a record that is produced
+The round may also write twice as many bytes as it has just added to the tails. The limit keeps
+rounds short. That matters because all logs fall due at the same time, and a record that is produced
 meanwhile has to wait for several rounds.
 """
 SHARED_MS: Final = 1000
 """For this long after several logs used the disk together, even a single log uses the journal."""
 SLOW_WRITE_MS: Final = 5
 SLOW_BYTES_PER_MS: Final = 32 * 1024
-"""A round is slow if its writes on the event loop take `SLOW_WRITE_MS` longer than at this rate."""
+"""The expected speed of writes on the event loop.
+
+A round counts as slow if its writes take `SLOW_WRITE_MS` longer than this speed predicts.
+"""
 COOL_DOWN_MS: Final = 1000
 """After two slow rounds in a row, all rounds go to the executor for this long."""
 
@@ -333,7 +337,7 @@ class LogWriter:
         return True
 
     def _start_journal(self, log: Log) -> Journal:
-        """Create a directory's journal, using at most a quarter of the volume's reserve."""
+        """Create a directory's journal. It takes at most a quarter of the space kept in reserve."""
         capacity = min(self.journal_capacity, log.volume.reserve // 8 or CAPACITY)
         executor = self._executor.dedicated()
         generation = RANDOM_GENERATIONS + self._random_below(RANDOM_GENERATIONS)
@@ -409,7 +413,7 @@ class LogWriter:
             pieces = log.take()
             nbytes += pieces[0].end_position - pieces[0].position + LITTLE_BYTES
             try:
-                # No piece here ends a segment.
+                # `synced` matters only when a segment is rolled, and a roll is never written here.
                 write_pieces(self._disk, self._pool.get, pieces, synced=False)
             except Exhausted:
                 left.append((log, pieces, _in_order(log)))
@@ -445,7 +449,8 @@ class LogWriter:
                 total += piece.end_position - piece.position
             path = pieces[0].segment.path + names.LOG
             if not pieces[0].new and len(files) < self._max_pinned:
-                # On failure the job opens the file, and waits or reports the error.
+                # If the file cannot be opened here, the job tries again. It can wait for a file
+                # descriptor, and reports any other error.
                 with suppress(OSError):
                     files[path] = self._pool.pin(path)
         self._writing_bytes += total

@@ -40,8 +40,8 @@ clears the flag. The property `ended` returns `_ended`. The properties `closed` 
 synonyms, and both return `_closed`.
 
 Invariant: every byte in `_frame`, `_uncut` and `backlog`, and the frame of every pending Produce,
-is counted in `memory`. That budget belongs to the connection's traffic class, so the class can
-change (`promote`) only while the connection holds no memory.
+is counted in `memory`. Each traffic class (client, replica or controller) has its own such budget,
+so the connection's class can change (`promote`) only while the connection holds no memory.
 """
 
 from __future__ import annotations
@@ -192,8 +192,8 @@ class Connection:
         self.local = ("", 0)
         #: The long-polling request, such as a Fetch, that is abandoned if the client disconnects.
         self.parked: Parked | None = None
-        #: The partitions of the last Fetch without a session, kept for reuse
-        #: (`fetch_sessions.TakeKeptSession`).
+        #: Returns the partitions of the last Fetch without a session, so that the next Fetch can
+        #: reuse them. It is a `TakeKeptSession` (`datapath/replicas/fetch_sessions.py`).
         self.last_fetch: Callable[[tuple[int, int] | None], Any] | None = None
         #: Called when the socket is lost. The controller uses it to watch heartbeat connections.
         self.on_lost: Callable[[], None] | None = None
@@ -237,7 +237,10 @@ class Connection:
             self.responses.promote(self.memory)
 
     def restrict(self, first_login_bytes: int | None = None) -> None:
-        """Serve only login requests until `admit`. A first login also limits the frame size."""
+        """Serve only login requests until `admit` is called.
+
+        For a connection's first login, `first_login_bytes` limits the size of a frame meanwhile.
+        """
         self._table = self._context.login_table
         if first_login_bytes is not None:
             self._logging_in = True
@@ -620,7 +623,7 @@ class Connection:
         request.forget_frame()
 
     def release(self, request: Request) -> None:
-        """Let later Produce requests start, because an exclusive one has now appended its records."""
+        """Let later Produce requests start, because `request` has now appended its records."""
         request.exclusive = False
         self._pending_other = any(each.exclusive for each in self.pending)
         if self.backlog and not self._closed:
@@ -664,7 +667,11 @@ class Connection:
             self.update_reading()
 
     def _drain_backlog(self) -> None:
-        """Start requests from the backlog until one has to wait. `_draining`: more follow soon."""
+        """Start requests from the backlog until one has to wait.
+
+        After `REQUESTS_AT_ONCE` requests it sets `_draining`, and continues in the next iteration
+        of the event loop.
+        """
         backlog, left = self.backlog, REQUESTS_AT_ONCE
         if self._draining:
             return
@@ -732,8 +739,8 @@ class Connection:
     def mute(self, ms: int | None) -> None:
         """Stop reading and starting requests for `ms`, or until `unmute` if `ms` is None.
 
-        None is for a new connection. The event loop always reads a new connection, so its pause
-        begins when its first bytes arrive.
+        None is passed for a connection that has just been accepted. The event loop always starts
+        reading such a connection, so the socket is paused only when its first bytes arrive.
         """
         if self._closed or self._left:
             return

@@ -6,11 +6,12 @@ for acks=all could keep a follower's Fetch from being read. A budget counts thre
 | counter  | what it counts                                  | over the limit                     |
 |----------|-------------------------------------------------|------------------------------------|
 | `used`   | frames that are incomplete or not yet started   | a frame that has to grow waits     |
-| `parked` | frames of Produce requests that wait for acks   | `crowded`: all such frames wait    |
+| `parked` | frames of Produce requests that wait for acks   | `crowded` is set                   |
 | `unsent` | responses that clients have not read            | Fetch responses become smaller     |
 
 A frame is a request's bytes. Its buffer grows as the bytes arrive
-(`server/network/partial_frame.py`), and its connection is paused while it waits for memory.
+(`server/network/partial_frame.py`), and its connection is paused while it waits for memory. While
+`crowded` is set, no further frame is granted memory, whatever `used` is.
 
 These rules keep the waits from lasting for ever:
 

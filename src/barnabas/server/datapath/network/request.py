@@ -115,8 +115,9 @@ class Request:
         #: How long the client allows the request to wait. This time does not make it a slow
         #: request.
         self.patience_ns = 0
-        #: Whether later requests must wait until this one is answered. False for a Produce, except
-        #: while a task is still appending it, and for a Heartbeat or commit on the fast path.
+        #: Whether later requests must wait until this one is answered. It is false for a Produce,
+        #: unless a task is still appending its batches. It is also false for a Heartbeat or
+        #: OffsetCommit that `server/coordinators/fast_path.py` handles.
         self.exclusive = api_key != 0
         self.payload: Payload | None = None
         self.settled = False

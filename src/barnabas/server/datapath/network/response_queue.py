@@ -6,7 +6,8 @@ The queue also protects the node from clients that do not read their responses:
   transport's write buffer.
 * `capacity`, the size limit of a Fetch response, starts small. It grows while the client reads each
   response before it sends its next Fetch, and is reset when the client does not.
-* A large response may have to wait for the scheduler, so that it does not delay small ones.
+* A large response may have to wait for the scheduler (`server/scheduling/scheduler.py`), so that it
+  does not delay other clients' small ones.
 """
 
 from __future__ import annotations
@@ -79,15 +80,16 @@ class ResponseQueue:
         self._shared: list[Body] = []
         #: The size limit of a Fetch response. It starts small and grows while the client keeps up.
         self.capacity = FETCH_FIRST_BYTES
-        #: Positive while the client keeps up with large responses. It counts down the responses for
-        #: which `look` skips its check, which is made again at 1.
+        #: Positive while the client keeps up with large responses, and otherwise 0. While it is
+        #: above 1, `look` may count it down instead of asking the kernel for unread bytes.
         self._spared = 0
         #: The size of the largest response since the last `look`; small ones are ignored.
         self.large = 0
         self.transport: Transport | None = None
         #: Whether the transport's write buffer is full because the client is not reading.
         self.blocked = False
-        #: Whether the unsent bytes may include a large response from `response_limiter.py`.
+        #: Whether the unsent bytes may include a large response whose memory is limited by
+        #: `server/requests/response_limiter.py`.
         self.gated = False
         #: The requests that were answered since the last flush.
         self.done: list[Request] = []
@@ -262,8 +264,8 @@ class ResponseQueue:
     def _recount(self) -> None:
         """Poll until the write buffer is empty, and then release the unsent bytes from the budget.
 
-        The event loop reports unsent data only from 64 KiB on (`block`), but it keeps a whole
-        response in memory while a single byte of it is unsent.
+        Polling is needed because the event loop reports a backed-up write buffer (`block`) only
+        from 64 KiB on. Yet it keeps a whole response in memory while a single byte of it is unsent.
         """
         transport = self.transport
         if self.blocked or transport is None:

@@ -40,9 +40,10 @@ ACKS_ALL: Final = -1
 #: The largest uncompressed batch that is checked on the event loop. With compiled kernels that
 #: takes 3 ms at worst.
 CHECK_INLINE_BYTES: Final = 2 * 1024 * 1024
-#: Limits on slow checks, which decompress a batch or examine its records one by one. Outside time
-#: slices, the event loop spends at most `SLOW_CHECK_BURST_NS` on them in a row, and at most
-#: `SLOW_CHECK_SHARE` times as long as on everything else.
+#: Limits on slow checks, which decompress a batch or examine its records one by one. The event loop
+#: spends at most `SLOW_CHECK_BURST_NS` on them in a row. Over time it spends at most
+#: `SLOW_CHECK_SHARE` times as long on them as on everything else. Requests that already yield to
+#: the event loop between time slices are exempt.
 SLOW_CHECK_BURST_NS: Final = 5_000_000
 SLOW_CHECK_SHARE: Final = 4
 
@@ -63,8 +64,8 @@ class Appending:
         self.unchecked_log = LimitLog(node.clock, STORED_UNCHECKED)
         #: Ensures that only one batch at a time is decompressed into a large amount of memory.
         self.large_batch = asyncio.Lock()
-        #: Whether records are checked on the event loop. Uncompiled kernels are too slow for that,
-        #: so they check only the header here.
+        #: Whether records are checked on the event loop. The loops in `records/kernels/` are too
+        #: slow for that if they are uncompiled, so only the header is then checked here.
         self._reads_records: bool = node.ports.machine.compiled_kernels
         self._check: Callable[..., int] = (
             checking.check_batch if self._reads_records else checking.check_header

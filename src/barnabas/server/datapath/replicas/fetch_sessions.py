@@ -255,7 +255,9 @@ class FetchSessionCache:
         kept.
         """
         for key in [each.key for each in session.dirty if each.hosted is None]:
-            session.forget(key)  # unknown topics can have names of any length
+            # Keep no unknown topic, because its name could be of any length and so take any amount
+            # of memory.
+            session.forget(key)
         size = len(session.partitions)
         if session.terms is None or 4 * (self.kept_partitions + size) > self.partitions_max:
             session.close()

@@ -80,9 +80,9 @@ class FollowerFetch:
     def diverges(self, hosted: HostedPartition, wanted: FetchPartition, end: int) -> None:
         """Handle a follower whose log differs from the leader's from the offset `end` on.
 
-        A follower refuses to truncate records that it knows to be committed. In that case it has to
-        become the leader, unless this leader also has records after `end` that are or may be
-        committed.
+        A follower refuses to truncate records that it knows to be committed. This leader then
+        begins to hand the leadership to that follower, unless its own log has records after `end`
+        that are or may be committed.
         """
         replica, committed = hosted.replica, wanted.follower_committed
         at_stake = max(replica.high_watermark, replica.epoch_start_offset) > end

@@ -5,7 +5,8 @@
 1. `FollowerSession.request` encodes a Fetch with the partitions that have changed.
 2. `read_response` finds each partition's records in the response, without copying them.
 3. `FollowerSession.take` appends the records, and adopts the leader's high watermark.
-4. `Appends.safe` waits until the records are safe: synced, or in page-cache mode written.
+4. `Appends.safe` waits until the records are safe. That means synced to disk, or only written if
+   the topic's `barnabas.ack.mode` is page-cache mode.
 
 The last step matters because the leader takes the next fetch offset as an acknowledgement. A
 follower must therefore not fetch beyond records that it could still lose.
@@ -147,7 +148,11 @@ def _skip_tags(reader: Reader) -> None:
 
 @final
 class Appends:
-    """Waits until the appends of one response are safe. It is the `Waiter` at their partitions."""
+    """Waits until the appends of one response are safe.
+
+    It queues itself as a `Waiter` at each partition that was appended to, which then calls
+    `reached`.
+    """
 
     __slots__ = ("deadline_ms", "done", "left")
 
@@ -183,7 +188,10 @@ class Fetcher(Protocol):
         """Whether to leave a throttled partition out of the request. If so, it has been paused."""
 
     def goes_on(self, followed: Followed, fetched: Fetched, /) -> bool:
-        """Handle an error or a divergence, or check a log that may be stale (`Log.unconfirmed`).
+        """Handle an error or a divergence, or check a log that may be stale.
+
+        A log may be stale (`Log.unconfirmed`) if it had records when it was opened, and has not
+        caught up with a leader yet.
 
         Returns False if the partition was paused, so that its records must not be appended.
         """

@@ -14,13 +14,14 @@ leader reports its high watermark. It releases whatever was waiting:
 | acks=all                         | `_acks`                  | the high watermark |
 | consumers, readers in the node   | `_readers`, `_watchers`  | the high watermark |
 
-The high watermark never passes this replica's `safe_offset`. In synced mode that is what the
-replica has synced, so acks=all survives a power cut of all nodes. In page-cache mode it is what the
-replica has written, as in Kafka. Followers get records as soon as they are written, so their syncs
-overlap the leader's.
+The high watermark never passes this replica's `safe_offset`. In synced mode (the default of
+`barnabas.ack.mode`) that is what the replica has synced, so acks=all survives a power cut of all
+nodes. In page-cache mode it is what the replica has written, as in Kafka. Followers get records as
+soon as they are written, so their syncs overlap the leader's.
 
 A leader that may have been replaced (`datapath/state/lease.py`) acknowledges even acks=1 only up to
-the high watermark. A successor has those records, and would truncate the rest.
+the high watermark. A cleanly elected successor has the records below the high watermark, but may
+lack the later ones.
 
 Invariant: every waiter is called exactly once. It gets no error when its offset is reached. It gets
 an error when its deadline passes (`expire`), when this node stops leading, or on `stop`.
@@ -113,7 +114,8 @@ class HostedPartition:
         has_lease: Callable[[], bool] = lambda: True,
         keeps_lead: Callable[[], bool] = lambda: True,
     ) -> None:
-        #: Returns whether the broker is sure that it has not been fenced (`Lease.held`).
+        #: Returns whether the broker is sure that it has not been fenced for missed heartbeats
+        #: (`Lease.held`).
         self.has_lease = has_lease
         #: Returns whether the broker is also sure that it has not been replaced as a leader.
         self.keeps_lead = keeps_lead

@@ -52,10 +52,11 @@ class ProducedBatch:
         #: The partition to append to. None until it is found, and again once the batch is refused.
         self.hosted: HostedPartition | None = None
         self.refusal: Appended | None = None
-        #: For a transactional batch. `authorized`: the client may use the request's transactional
-        #: id. `verified`: the append requires a guard (transaction.partition.verification.enable).
-        #: `guard`: the verification that was started, or None if the transaction is already open at
-        #: the partition.
+        #: Three fields describe a transactional batch. `authorized` says that the client may use
+        #: the request's transactional id. `verified` says that the coordinator must confirm the
+        #: transaction before the append (transaction.partition.verification.enable). `guard` is the
+        #: verification that was started, or None if the transaction is already open at the
+        #: partition.
         self.authorized = False
         self.verified = True
         self.guard: Verification | None = None
@@ -92,7 +93,7 @@ class ProducedBatch:
 
     @property
     def producer_id(self) -> int:
-        """The producer id. As for the next two properties, the bytes must have a complete header."""
+        """The producer id. This and the next two properties require a complete header."""
         return int(read_i64_be(self.data, self.start + layout.PRODUCER_ID_OFFSET))
 
     @property

@@ -2,9 +2,12 @@
 
 Without a lease, a leader may have been replaced without knowing it, and its successor would
 truncate the records that only the old leader has. Such a leader therefore acknowledges only
-committed records, even with acks=1, because every possible successor has those.
+committed records, even with acks=1, because a cleanly elected successor has those. After an unclean
+election even committed records can be lost. So if the topic allows one and a replica is outside the
+ISR, a leader without a lease refuses produced batches (`datapath/replicas/appending.py`).
 
-Each heartbeat response grants a term, which is a duration. The lease is in one of these states:
+Each heartbeat response carries a *grant*: a duration (the *term*) and a metadata offset. The lease
+is in one of these states:
 
 | state        | fields                              | `held` | `keeps_lead` |
 |--------------|-------------------------------------|--------|--------------|
@@ -17,9 +20,9 @@ Each heartbeat response grants a term, which is a duration. The lease is in one 
   up to the grant's offset, because that metadata may name other leaders.
 * The caller requests probation if it has doubts about the grant. After a lapse, the lease then
   counts only when grants have followed each other without a gap for `probation_ms`.
-* A lease rules out only fencing. Before the controller moves a leader by choice, it sends a warning
-  with the grant (`server/controller/handover.py`). The warning applies immediately, and lasts until
-  a grant without it has been applied.
+* A lease rules out only fencing for missed heartbeats. Before the controller moves a leader by
+  choice, it sends a warning with the grant (`server/controller/handover.py`). The warning applies
+  immediately, and lasts until a grant without it has been applied.
 * `end` gives the lease up.
 
 Invariant: a term is counted from when the heartbeat was sent, never from when its response arrived.
@@ -27,6 +30,16 @@ So the lease ends before the controller's session for this broker does.
 
 A lease that ends too early costs some latency but no availability, so any doubt ends it. Failover
 never waits for a lease.
+
+In particular, the controller fences a broker whose port refuses connections without regard to a
+running lease (`server/controller/fast_fencing.py`). That is safe because a refusal, at an address
+that has accepted connections before, shows that the process is gone. A dead process acknowledges
+nothing, and its lease ends with it.
+
+The refusal can mislead, as when a firewall begins to reject connections to a live broker. Until
+that broker learns that it is fenced, or its lease lapses, it may acknowledge acks=1 writes that are
+then lost. Writes with acks=all stay safe. They wait for the whole ISR, and such a fencing defers
+its unclean elections for a session timeout, which outlasts the lease.
 """
 
 from __future__ import annotations
@@ -39,7 +52,10 @@ USED_SHARE: Final = 0.9
 
 
 class Instant(NamedTuple):
-    """A time on both clocks. Both are needed, since only the wall clock runs during a suspend."""
+    """A time on the monotonic clock and on the wall clock.
+
+    Both are needed, because only the wall clock runs while the machine is suspended.
+    """
 
     monotonic_ms: int
     wall_ms: int
@@ -82,7 +98,7 @@ class Lease:
         return Instant(self._monotonic_ns() // 1_000_000, self._wall_ns() // 1_000_000)
 
     def held(self) -> bool:
-        """Whether the broker is sure that it has not been fenced."""
+        """Whether the broker is sure that it has not been fenced for missed heartbeats."""
         end = self._end
         return (
             self._trusted
@@ -91,7 +107,7 @@ class Lease:
         )
 
     def keeps_lead(self) -> bool:
-        """Whether the broker is sure that none of its partitions has another leader."""
+        """Whether the lease is held, and the controller has not warned of a leader change."""
         return not self._handing_over and self.held()
 
     def offer(

@@ -23,7 +23,10 @@ BATCHES_KEPT: Final = 5
 """The batches remembered for each producer: as many as an idempotent one may have in flight."""
 
 RECENT_PRODUCERS: Final = 20_000
-"""A snapshot includes earlier batches only for this many producers, those that wrote last."""
+"""A snapshot includes all remembered batches only for this many of the most recent producers.
+
+For any other producer it includes only the last batch.
+"""
 
 SNAPSHOT_VERSION: Final = 1
 _PREFIX: Final = Struct(">hI")

@@ -79,7 +79,8 @@ class ProducerStates:
         self._producers: dict[int, ProducerEntry] = {}
         self._verifications: dict[int, Verification] = {}
         self._any_transaction = False
-        """Whether the partition has ever had a transaction. Most have not, and can skip the rest.
+        """Whether the partition has ever had a transaction. If not, `first_unstable_offset` returns
+        early.
         """
         # Transactions begin in offset order, so insertion order is order by first offset.
         self._open: OrderedDict[int, int] = OrderedDict()
@@ -308,7 +309,8 @@ class ProducerStates:
         entry.end_transaction(epoch, coordinator_epoch, timestamp)
         self.end_offset = offset + 1
         verification = self._verifications.get(producer_id)
-        # A version 2 producer may have begun its next transaction under the marker's epoch.
+        # Keep a verification that has the marker's epoch. With transactions of version 2, it
+        # belongs to the producer's next transaction.
         if verification is not None and not (
             verification.supports_epoch_bump and verification.epoch == epoch
         ):

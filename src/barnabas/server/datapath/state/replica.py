@@ -83,9 +83,9 @@ class Follower:
         if offset >= leader_end:
             self.caught_up_ms = now_ms
         elif offset >= self.leader_end:
-            # The follower has reached the leader's end as of its previous fetch. If it was already
-            # there then, it has been caught up until now, because a fetch session does not repeat
-            # idle partitions.
+            # The follower has reached the offset at which the leader's log ended at the previous
+            # fetch. If the follower was already at that offset then, it counts as caught up until
+            # now, because a fetch session does not repeat idle partitions.
             waited = self.end_offset >= self.leader_end
             self.caught_up_ms = max(self.caught_up_ms, now_ms if waited else self.fetched_ms)
         self.end_offset = offset
@@ -243,10 +243,10 @@ class Replica:
         return proposes
 
     def admit(self, follower_id: int) -> bool:
-        """Propose a follower for the ISR that has committed records which this leader lacks.
+        """Propose a follower for the ISR because it has committed records that this leader lacks.
 
-        Returns True if there is a new `proposed_isr`. The follower's fetches are not recorded, so
-        nothing more is committed from here on.
+        Once it is in the ISR, it can be elected in this leader's place. Its fetches are not
+        recorded, so the high watermark stops rising. Returns True if there is a new `proposed_isr`.
         """
         if self.proposed_isr is not None:
             return False

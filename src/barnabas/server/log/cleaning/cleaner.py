@@ -303,7 +303,7 @@ class LogCleaner:
         self._watch_space(run)
 
     def _watch_space(self, run: _Run) -> None:
-        """Abort a cleaning before its copies use up the disk reserve."""
+        """Abort a cleaning before its new segments use up the free space that the node reserves."""
         if run.ended:
             return
         if run.log.volume.usable < run.log.volume.replica_floor:
@@ -321,8 +321,9 @@ class LogCleaner:
             if self._fits(run, group):
                 self._swap(run, group)
                 return
-            # Skip the later groups too. This group's `.cleaned` files stay until the run ends, and
-            # after a crash a start discards every `.swap` file above a `.cleaned` one.
+            # Skip the later groups too, because their swaps would not be crash-safe. This group's
+            # `.cleaned` files stay until the run ends, and a start after a crash discards every
+            # `.swap` file whose offset is above that of a `.cleaned` file.
             run.spoiled = True
             run.groups.clear()
         if run.ended:

@@ -84,8 +84,9 @@ class _Cleaning:
         plan = self._plan
         newest = OffsetMap(self._slots(), plan.load_factor, plan.first_dirty)
         aborted = self._aborted()
-        # Leave out transactions that were aborted before the dirty part. Their markers are not read
-        # here, so the producer's next transaction would count as aborted too.
+        # Leave out transactions that were aborted before the dirty part. Building the map does not
+        # read their markers, so they would stay open, and the producer's next transaction would
+        # count as aborted too.
         ahead = [txn for txn in aborted if txn.last_offset >= plan.first_dirty]
         self._build_map(newest, CleanedTransactions(ahead))
         end = newest.latest + 1

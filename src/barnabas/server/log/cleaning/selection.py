@@ -52,7 +52,7 @@ class Candidate(NamedTuple):
 
 
 def first_dirty(facts: LogState) -> int:
-    """The offset at which the last cleaning ended, or the log start if that is outside the log."""
+    """The offset at which the last cleaning ended. If the log lacks that offset, the log start."""
     checkpoint = facts.start if facts.checkpoint is None else facts.checkpoint
     return checkpoint if facts.start <= checkpoint <= facts.end else facts.start
 
