@@ -79,8 +79,8 @@ async def _count_brokers(admin: Admin, topic: str) -> int:
 async def _is_missing(admin: Admin, name: str) -> bool:
     """Whether the topic is known not to exist.
 
-    Returns False if the admin client may not describe the topic, because the client that uses the
-    topic may log in as a different user.
+    Returns False if the admin client lacks the permission to describe the topic. The client that
+    uses the topic may log in as a different user, who does have access.
     """
     try:
         await admin.describe_topics([name])
@@ -117,7 +117,10 @@ class CompactedTopic:
         self._consumer: Consumer[bytes, bytes] = Consumer({**settings, **reading})
         self._reader: asyncio.Task[None] | None = None
         self.login_error: AuthenticationFailed | None = None
-        """The error while the consumer's login is refused. An idle producer would not notice it."""
+        """The login error while brokers refuse the consumer's login, and otherwise None.
+
+        It comes from the consumer, because an idle producer would not notice the refusal.
+        """
         self.forget: Callable[[], None] | None = None
         """An optional callback that discards the state built from the records.
 
@@ -230,7 +233,11 @@ class CompactedTopic:
         return [ends[name].offset for name in self.partitions]
 
     async def _rewind_if_rolled_back(self, epochs: dict[tuple[str, int], int]) -> None:
-        """Read the topic again from its beginning if a jump in a leader epoch shows a rollback."""
+        """Read the topic again from its beginning if the brokers' disks were rolled back.
+
+        A rollback to an older copy of the disks shows as a large jump in a partition's leader
+        epoch.
+        """
         async with self._rewinding:
             steps = (epoch - self._epochs.get(name, epoch) for name, epoch in epochs.items())
             if self.forget is not None and max(map(abs, steps), default=0) > ROLLBACK_EPOCHS // 2:

@@ -134,8 +134,8 @@ class Connection:
         self.peer_certificate: bytes | None = None
         self._responses = 0
         self._peer_closed = False
-        #: When the next login is due, in monotonic ms. Requests wait in `_awaiting_login` during
-        #: it.
+        #: When the next login is due, in monotonic ms. During that login, requests wait in
+        #: `_awaiting_login`.
         self._reauthenticate_ms: int | None = None
         self._reauthenticating: asyncio.Task[None] | None = None
         self._awaiting_login: list[tuple[Callable[[], None], Callback]] | None = None
@@ -174,8 +174,8 @@ class Connection:
             self.close()
             raise CannotConnect(f"{host}:{port} did not answer within {setup_s:g} s") from None
         except (OSError, ClientError, KafkaError, ValueError, OverflowError, RuntimeError) as error:
-            # The last three cover host names and ports that the resolver rejects, and an
-            # interpreter that is shutting down.
+            # ValueError and OverflowError come from a host name or port that the resolver rejects.
+            # RuntimeError comes from an interpreter that is shutting down.
             self.close()
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
             if not reason.startswith(f"{host}:{port}"):
@@ -229,7 +229,8 @@ class Connection:
         try:
             await self._log_in()
         except (LoginFailed, OSError, ClientError, KafkaError, ValueError) as error:
-            # A new connection logs in again, and reports the error if it persists.
+            # Only close this connection. The next one logs in again, and reports the error if it
+            # persists.
             self._fail(
                 ConnectionLost(f"{self.host}:{self.port}: re-authentication failed: {error}")
             )
@@ -244,7 +245,7 @@ class Connection:
     def closed_on_first_request(self) -> bool:
         """Whether the node closed the connection at the first request after ApiVersions.
 
-        A listener that requires a login does that to a client without one.
+        A listener that requires a login does this to a client that has not logged in.
         """
         return self._error is not None and self._responses == 1 and self._peer_closed
 
@@ -481,7 +482,7 @@ class Connection:
             self._expect(max(self._exchange.frames.missing, 1))
         for call, message in replies:
             call.timer.cancel()
-            # Some responses have no such field.
+            # Some response types have no `throttle_time_ms` field.
             throttle_ms: int = getattr(message, "throttle_time_ms", 0)
             if throttle_ms > 0:
                 self._throttled(throttle_ms)

@@ -37,9 +37,9 @@ class ConsumerCounters:
     """
 
     taken: int = 0
-    """Records returned in lists and batches, or given to `process`."""
+    """The number of records that were returned in lists and batches, or given to `process`."""
     iterated: int = 0
-    """Records returned by iterations that have ended."""
+    """The number of records that were returned one by one, by iterators that have ended."""
     cursors: set[Cursor] = field(default_factory=set)
     rebalances: int = 0
     commits: int = 0

@@ -46,7 +46,10 @@ class Joining:
         has_joined: Callable[[], bool],
         has_coordinator: Callable[[], bool] | None = None,
     ) -> None:
-        """`has_coordinator` is None for the kinds of group whose first rebalance has no delay."""
+        """Pass `has_coordinator=None` for a kind of group whose first rebalance has no delay.
+
+        Explicit timeouts are then never extended.
+        """
         self._has_coordinator = has_coordinator
         self._delay_ends_ms: int | None = None
         self._clock = clock
@@ -78,7 +81,10 @@ class Joining:
         return self._is_on
 
     def timeout_blocking(self, timeout_ms: int | None, is_open: Callable[[], bool]) -> int:
-        """Block for the join, by the module's rules, and return the call's remaining timeout."""
+        """Block while the consumer joins, and return what is left of the call's timeout.
+
+        The module's docstring says how long this waits.
+        """
         if timeout_ms is not None and not self._is_on:
             return timeout_ms
         began = self._clock.monotonic_ms()
@@ -116,7 +122,7 @@ class Joining:
         return max(began + timeout_ms - self._clock.monotonic_ms(), least)
 
     def returns(self, found: object) -> None:
-        """Record what a read with a timeout returns, so that `closes` can warn if it was too early."""
+        """Note the result of a read, so that `closes` can warn if it timed out before the join."""
         self._was_too_early = not found and self.goes_on()
 
     def closes(self) -> None:

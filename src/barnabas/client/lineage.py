@@ -86,7 +86,8 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
     if not any(described.id):  # Kafka before 2.8 has no topic ids
         position = position._replace(history=current)
     if position.history != current:
-        # A restore changes both the timestamp lookup and the leader epoch, so ignore them.
+        # The topic may have been restored. A restore changes the leader epoch, and the result of
+        # the lookup by timestamp (`position.lookup`), so ignore both.
         position = position._replace(lookup=None, leader_epoch=None)
         try:
             lineage = await read_lineage(admin)
@@ -104,7 +105,8 @@ async def locate(admin: Admin, topic: str, position: Position) -> Verdict:
         _, written = await _epoch_end(admin._calls().cluster, name, epoch) if epoch >= 0 else (0, 0)
         if position.valid_ms is None or position.offset > written:
             return Verdict(Kinship.FOREIGN, None, f"the partition ends at offset {end}")
-        # The record was written with acks=1 and is not committed yet, so it can't be fetched.
+        # The record before the position was written with acks=1 and is not committed yet. It can't
+        # be fetched, so skip the check of its timestamp.
         position = position._replace(timestamp_ms=None)
     if 0 <= epoch < (position.leader_epoch or 0):
         return Verdict(Kinship.FOREIGN, None, f"the log was rolled back to leader epoch {epoch}")
@@ -148,8 +150,9 @@ async def lost_to_rollbacks(
 ) -> list[tuple[str, Position]]:
     """Return the (topic, position) pairs that lie past a recorded rollback's point of departure.
 
-    Of a position's optional fields, only `valid_ms` is used. If there has never been a rollback,
-    this costs one request.
+    Only rollbacks that were noticed after a position's `valid_ms`, a time at which it was still
+    valid, count. Its other optional fields are not used. If there has never been a rollback, this
+    costs one request.
     """
     if positions:
         await cluster.retrying(lambda: cluster.refresh(sorted({topic for topic, _ in positions})))
@@ -201,10 +204,11 @@ async def _epoch_end(cluster: Cluster, name: tuple[str, int], epoch: int) -> tup
 
 
 async def _lookup_differs(admin: Admin, name: tuple[str, int], position: Position) -> bool:
-    """Whether a lookup by timestamp contradicts the result stored in `position.lookup`.
+    """Whether repeating a lookup by timestamp contradicts its earlier result, `position.lookup`.
 
     Retention and compaction can only move the result to a later offset. A later offset is therefore
-    evidence only if neither can have removed the original record.
+    evidence of a rollback only if neither of them can have removed the record that was found
+    earlier.
     """
     if position.lookup is None or position.timestamp_ms is None:
         return False
@@ -279,9 +283,10 @@ async def read_entries(admin: Admin) -> dict[bytes | None, bytes | None]:
 
 
 async def copy_ids(cluster: Cluster) -> set[str]:
-    """Return the copy ids of the brokers that run on copied log directories.
+    """Ask the brokers whether they run on a copy of another node's directory.
 
-    Raises `ClientError` if no broker responds.
+    Each one that does reports an id of its copy, and those ids are returned. Raises `ClientError`
+    if no broker responds.
     """
     return {each.decode(errors="replace") for each in await _query_brokers(cluster, COPY_ID)}
 

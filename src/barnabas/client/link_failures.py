@@ -12,8 +12,8 @@ from barnabas.ports import Clock
 FORGET_MS: Final = 15_000
 #: How long connecting must fail before it is reported. Until then the node may be restarting.
 PERSISTS_MS: Final = 2_000
-#: The maximum number of subjects per kind of failure. Without a limit, unauthenticated peers could
-#: add any number of subjects through refused logins.
+#: The maximum number of subjects, such as peers or nodes, that are tracked per kind of failure.
+#: Without a limit, unauthenticated peers could add any number of subjects through refused logins.
 MAX_SUBJECTS: Final = 64
 
 

@@ -103,7 +103,11 @@ def clock_request() -> ApiVersionsRequest:
 
 
 def clock_reading(response: ApiVersionsResponse) -> tuple[int, int] | None:
-    """Return the broker's wall-clock and steady time in ms, or None if it is Apache Kafka."""
+    """Return the broker's wall-clock time and steady time in ms, or None if it is Apache Kafka.
+
+    Steady time is wall-clock time that ignores a recent jump ahead (see
+    `server/log/checked_clock.py`).
+    """
     payload = find_tag(response.unknown_tags, CLOCK)
     if payload is None or len(payload) < CLOCK_READING.size:
         return None

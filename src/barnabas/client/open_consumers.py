@@ -129,8 +129,8 @@ def _close_all() -> None:
     This runs after the other exit handlers, which may still use a consumer, and in which the
     producers deliver their records.
     """
-    # If a producer lost records at exit, don't close the consumers. They would commit offsets past
-    # the input of those records.
+    # If a producer failed to deliver records at exit, don't close the consumers. Closing would
+    # commit the offsets of the input from which the lost records were made.
     if not fails_at_exit():
         for runtime in list(_open):
             _dismiss(runtime)

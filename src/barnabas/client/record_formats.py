@@ -206,7 +206,8 @@ class RecordDecoder:
 def names_a_schema(data: bytes, context: Context) -> bool:
     """Whether `data` starts with a schema registry's framing and a schema id other than 0.
 
-    No schema has the id 0, and a small Long would otherwise look like a record with that id.
+    No schema has the id 0. A small 64-bit integer begins with zero bytes, and would otherwise look
+    like data with that id.
     """
     try:
         return unframed(data, context)[0] != 0

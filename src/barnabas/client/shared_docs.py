@@ -12,10 +12,11 @@ _POINTER = re.compile(r"As `barnabas\.\w+\.(\w+)`\.\s*(.*)", re.DOTALL)
 
 
 def docs_from(source: type) -> Callable[[C], C]:
-    """A class decorator that expands each docstring "As `barnabas.Class.method`. A note."
+    """Return a class decorator that copies method docstrings from the class `source`.
 
-    The result is the docstring of that method of `source` without `await` and `async`, with the
-    note after its first paragraph.
+    It replaces each docstring of the form "As `barnabas.Class.method`." with the docstring of that
+    method of `source`, without the words `await` and `async`. Any text after the "As ..." sentence
+    is kept, and becomes the second paragraph.
     """
 
     def expand(cls: C) -> C:

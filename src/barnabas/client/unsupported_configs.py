@@ -142,9 +142,9 @@ Cloud providers hand out one file for all kinds of clients and for the schema re
 
 
 def settled(given: Mapping[str, object], elsewhere: UnsupportedConfigs) -> dict[str, object]:
-    """Return `given` without the ignored settings that `elsewhere` lists.
+    """Return the settings in `given`, without the unsupported ones that `elsewhere` lists.
 
-    Raises `ValueError` if one of them has a value that is not supported.
+    Raises `ValueError` if an unsupported setting has a value that cannot be ignored.
     """
     left: dict[str, object] = {}
     for name, value in given.items():

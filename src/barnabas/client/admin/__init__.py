@@ -1,7 +1,7 @@
 """The admin client, with one module for each subject, such as `topics`, `configs` or `acls`.
 
 Each of those modules has a mixin with the public calls, and `api.Admin` combines the mixins.
-`blocking` is generated from it.
+The module `blocking` is generated from `api.Admin`.
 
 A call only builds its request and reads the response. `calls` sends the requests and retries them,
 `routes` finds the node for each item, and `progress` tracks which items are done. Begin with

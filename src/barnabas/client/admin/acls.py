@@ -102,7 +102,7 @@ class Acls(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By ACL.
+            AdminError: Some ACLs were not created. Its `failures` are keyed by `AclBinding`.
 
         Example:
             acl = AclBinding(AclResourceType.TOPIC, "orders", "User:alice", Operation.READ)
@@ -127,7 +127,7 @@ class Acls(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By filter.
+            AdminError: Some filters failed. Its `failures` are keyed by `AclBindingFilter`.
 
         Example:
             deleted = await admin.delete_acls([AclBindingFilter(principal="User:alice")])

@@ -244,7 +244,8 @@ class ClusterCalls(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By feature. An error of the whole request is reported for each.
+            AdminError: The update failed. Its `failures` are keyed by feature name. If the whole
+                request failed, every feature has that error.
 
         Example:
             await admin.update_features({"group.version": FeatureUpdate(1)}, validate_only=True)

@@ -173,7 +173,8 @@ class Configs(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By resource.
+            AdminError: Some resources could not be described. Its `failures` are keyed by
+                `ConfigResource`.
 
         Example:
             topic = ConfigResource(ResourceType.TOPIC, "orders")
@@ -217,7 +218,8 @@ class Configs(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By resource.
+            AdminError: The changes of some resources failed. Its `failures` are keyed by
+                `ConfigResource`.
 
         Example:
             topic = ConfigResource(ResourceType.TOPIC, "orders")

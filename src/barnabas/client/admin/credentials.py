@@ -65,7 +65,8 @@ class Credentials(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By user, for example RESOURCE_NOT_FOUND.
+            AdminError: Some users could not be described, for example with RESOURCE_NOT_FOUND. Its
+                `failures` are keyed by user name.
 
         Example:
             credentials = await admin.describe_user_scram_credentials()
@@ -101,7 +102,7 @@ class Credentials(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By user.
+            AdminError: The changes of some users failed. Its `failures` are keyed by user name.
             ValueError: A password is empty, or `iterations` is out of range.
 
         Example:

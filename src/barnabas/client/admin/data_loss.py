@@ -161,7 +161,7 @@ async def _broker_configs(admin: Admin, resource: ConfigResource) -> list[_Entri
 def _move(
     resource: ConfigResource, topic: _Entries, broker: _Entries, changes: Sequence[ConfigChange]
 ) -> tuple[_Policy, _Policy]:
-    """A topic's policy on one broker, before and after the changes."""
+    """Return a topic's `_Policy` on one broker, before and after the changes."""
     now = _KAFKAS_DEFAULTS | {name: e.value for name, e in topic.items() if e.value is not None}
     if resource.kind is ResourceType.TOPIC:
         defaults = _defaults(broker)
@@ -179,9 +179,9 @@ def _defaults(
     changes: Iterable[ConfigChange] = (),
     level: ConfigSource = ConfigSource.UNKNOWN,
 ) -> dict[str, str]:
-    """Return the topic defaults that follow from a broker's configs.
+    """Return the topic defaults that follow from a broker's configs, after `changes` to them.
 
-    `changes` are applied first, at the config source `level`.
+    `level` says where the changes are made: on this broker, or in the defaults of all brokers.
     """
     layers: dict[str, dict[ConfigSource, str | None]] = {
         name: {each.source: each.value for each in entry.synonyms if each.name == name}

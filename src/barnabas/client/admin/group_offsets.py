@@ -75,7 +75,8 @@ class GroupOffsets(Groups):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By group.
+            AdminError: The offsets of some groups could not be read. Its `failures` are keyed by
+                group id.
 
         Example:
             offsets = (await admin.list_consumer_group_offsets(["billing"]))["billing"]
@@ -116,7 +117,8 @@ class GroupOffsets(Groups):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition; UNKNOWN_MEMBER_ID if the group has members.
+            AdminError: Some commits failed. Its `failures` are keyed by (topic, partition). The
+                error is UNKNOWN_MEMBER_ID if the group has members.
 
         Example:
             await admin.alter_consumer_group_offsets("billing", {("orders", 0): 0})
@@ -162,7 +164,8 @@ class GroupOffsets(Groups):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition, for example GROUP_SUBSCRIBED_TO_TOPIC or GROUP_ID_NOT_FOUND.
+            AdminError: Some partitions failed, for example with GROUP_SUBSCRIBED_TO_TOPIC or
+                GROUP_ID_NOT_FOUND. Its `failures` are keyed by (topic, partition).
 
         Example:
             await admin.delete_consumer_group_offsets("billing", [("orders", 0)])
@@ -201,7 +204,8 @@ class GroupOffsets(Groups):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By group, for example NON_EMPTY_GROUP or GROUP_ID_NOT_FOUND.
+            AdminError: Some groups failed, for example with NON_EMPTY_GROUP or GROUP_ID_NOT_FOUND.
+                Its `failures` are keyed by group id.
 
         Example:
             await admin.delete_consumer_groups(["billing"])
@@ -236,7 +240,8 @@ class GroupOffsets(Groups):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By instance id or member id.
+            AdminError: Some members could not be removed. Its `failures` are keyed by instance id,
+                or by member id for a member that has no instance id.
 
         Example:
             await admin.remove_members_from_consumer_group("billing")

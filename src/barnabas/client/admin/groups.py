@@ -132,7 +132,7 @@ class Groups(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By broker.
+            AdminError: Some brokers failed. Its `failures` are keyed by broker id.
 
         Example:
             idle = await admin.list_groups(states=["Empty"])
@@ -172,8 +172,9 @@ class Groups(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By group: GROUP_ID_NOT_FOUND, or INCONSISTENT_GROUP_PROTOCOL if its members
-                are not consumers.
+            AdminError: Some groups failed. Its `failures` are keyed by group id. An unknown group
+                gives GROUP_ID_NOT_FOUND, and a group whose members are not consumers gives
+                INCONSISTENT_GROUP_PROTOCOL.
 
         Example:
             members = (await admin.describe_consumer_groups(["billing"]))["billing"].members
@@ -210,7 +211,8 @@ class Groups(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By group, for example GROUP_ID_NOT_FOUND.
+            AdminError: Some groups failed, for example with GROUP_ID_NOT_FOUND. Its `failures` are
+                keyed by group id.
 
         Example:
             state = (await admin.describe_classic_groups(["billing"]))["billing"].state

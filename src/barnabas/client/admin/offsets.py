@@ -45,13 +45,13 @@ class Offsets(Area):
         """Look up an offset in each partition. It is -1 if no record matches.
 
         Args:
-            wanted: By (topic, partition), an `OffsetSpec`, or a time in ms since the epoch to find
-                the first record at or after it.
+            wanted: What to look up for each (topic, partition). This is an `OffsetSpec`, or a time
+                in ms since the epoch, which finds the first record at or after that time.
             read_committed: Make LATEST the last stable offset, before any open transaction.
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition.
+            AdminError: Some lookups failed. Its `failures` are keyed by (topic, partition).
 
         Example:
             ends = await admin.list_offsets({("orders", 0): OffsetSpec.LATEST})

@@ -72,7 +72,8 @@ class Quotas(Area):
         Args:
             entity: Names by type ("user", "client-id", "ip"). The name None matches the default
                 entity, and `ANY_NAME` matches all.
-            strict: Leave out entities that also have other types.
+            strict: Leave out entities that also have a type that the filter does not name, such as
+                a user with a client id when the filter has only "user".
             timeout_ms: The time limit of the whole call.
 
         Raises:
@@ -112,7 +113,8 @@ class Quotas(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By entity, as a frozenset of (type, name).
+            AdminError: The changes of some entities failed. Its `failures` are keyed by entity, as
+                a frozenset of (type, name) pairs.
             ValueError: An entity is given twice.
 
         Example:

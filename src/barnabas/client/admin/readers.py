@@ -1,4 +1,4 @@
-"""Finds the groups that would see records twice if dead letters were re-driven to their topic."""
+"""Finds the groups that would see records twice if dead letters were sent back to their topic."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ _TIMEOUT_MS: Final = 10_000
 
 
 async def other_readers(admin: Admin, failed_in: Mapping[str, Set[str | None]]) -> list[str]:
-    """Return a warning for each topic that other groups read, and one if some can't be checked.
+    """Return a warning for each topic that other groups read too.
 
     `failed_in` maps each topic to the groups in which its records failed. A group counts as reading
-    a topic if it has offsets or an assignment in that topic.
+    a topic if it has offsets or an assignment in that topic. One more warning is added if some
+    groups could not be checked.
     """
     if not failed_in:
         return []

@@ -25,7 +25,10 @@ from barnabas.wire.partitions import TopicPartition
 
 
 class ElectionType(IntEnum):
-    """PREFERRED elects the first replica. UNCLEAN may elect one that lacks records."""
+    """The kind of leader election.
+
+    PREFERRED elects a partition's first replica. UNCLEAN may elect a replica that lacks records.
+    """
 
     PREFERRED = 0
     UNCLEAN = 1
@@ -58,7 +61,8 @@ class Replicas(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition, for example ELECTION_NOT_NEEDED.
+            AdminError: Some elections failed, for example with ELECTION_NOT_NEEDED. Its `failures`
+                are keyed by (topic, partition).
 
         Example:
             elected = await admin.elect_leaders(ElectionType.PREFERRED)
@@ -103,7 +107,7 @@ class Replicas(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition.
+            AdminError: Some partitions failed. Its `failures` are keyed by (topic, partition).
 
         Example:
             await admin.alter_partition_reassignments({("orders", 0): [1]})

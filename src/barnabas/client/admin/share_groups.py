@@ -45,9 +45,9 @@ from barnabas.wire.share_tags import GivenUp, find_given_up
 class ShareOffset:
     """A share group's progress in one partition.
 
-    All records below `start_offset` are finished. It is None until a member has fetched from the
-    partition. Apache Kafka stores it lazily, so on Kafka it may be behind the first unfinished
-    record.
+    All records below `start_offset` are finished. `start_offset` is None until a member has fetched
+    from the partition. Apache Kafka stores this offset lazily, so on Kafka it may be behind the
+    first unfinished record.
 
     `lag` counts the unfinished records from `start_offset` on, and is None if the broker does not
     know it.
@@ -82,7 +82,8 @@ class ShareGroups(GroupOffsets):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By group; GROUP_ID_NOT_FOUND also for a group of another type.
+            AdminError: Some groups failed. Its `failures` are keyed by group id. An unknown group,
+                or a group of another type, gives GROUP_ID_NOT_FOUND.
 
         Example:
             members = (await admin.describe_share_groups(["workers"]))["workers"].members
@@ -115,7 +116,8 @@ class ShareGroups(GroupOffsets):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By group, also if one of its partitions cannot be read.
+            AdminError: Some groups failed. Its `failures` are keyed by group id. A group fails if
+                even one of its partitions cannot be read.
 
         Example:
             lag = (await admin.list_share_group_offsets(["workers"]))["workers"]["jobs", 0].lag
@@ -151,7 +153,8 @@ class ShareGroups(GroupOffsets):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition; NON_EMPTY_GROUP if the group has members.
+            AdminError: Some partitions failed. Its `failures` are keyed by (topic, partition). The
+                error is NON_EMPTY_GROUP if the group has members.
 
         Example:
             await admin.alter_share_group_offsets("workers", {("jobs", 0): 0})
@@ -196,7 +199,8 @@ class ShareGroups(GroupOffsets):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By topic, for example NON_EMPTY_GROUP or GROUP_ID_NOT_FOUND.
+            AdminError: Some topics failed, for example with NON_EMPTY_GROUP or GROUP_ID_NOT_FOUND.
+                Its `failures` are keyed by topic name.
 
         Example:
             await admin.delete_share_group_offsets("workers", ["jobs"])

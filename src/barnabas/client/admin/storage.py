@@ -41,8 +41,9 @@ HIGH_WATERMARK: Final = -1
 class StoredReplica:
     """A replica in a log directory, with its `size` in bytes and its `lag` in offsets.
 
-    A `future` replica replaces the one in another directory when it has caught up. `remote_size` is
-    the partition's bytes in tiered storage, which only a Barnabas leader reports.
+    `future` marks a copy that is being moved into this directory. When the copy has caught up, it
+    replaces the original replica. `remote_size` is the partition's bytes in tiered storage, which
+    only a Barnabas leader reports.
     """
 
     topic: str
@@ -118,7 +119,7 @@ class Storage(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition.
+            AdminError: Some partitions failed. Its `failures` are keyed by (topic, partition).
 
         Example:
             starts = await admin.delete_records({("orders", 0): 1})
@@ -159,7 +160,7 @@ class Storage(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By replica.
+            AdminError: Some moves could not be started. Its `failures` are keyed by `Replica`.
 
         Example:
             target = (await admin.describe_log_dirs([1]))[1][-1].path
@@ -216,7 +217,7 @@ class Storage(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By broker.
+            AdminError: Some brokers failed. Its `failures` are keyed by broker id.
 
         Example:
             directories = await admin.describe_log_dirs(topics={"orders": [0, 1]})
@@ -246,7 +247,7 @@ class Storage(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By broker.
+            AdminError: Some brokers failed. Its `failures` are keyed by broker id.
 
         Example:
             directories = await admin.describe_replica_log_dirs([Replica("orders", 0, broker=1)])
@@ -275,7 +276,7 @@ class Storage(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition.
+            AdminError: Some partitions failed. Its `failures` are keyed by (topic, partition).
 
         Example:
             producers = await admin.describe_producers([("orders", 0)])

@@ -54,7 +54,8 @@ class StreamsGroups(ShareGroups):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By group; GROUP_ID_NOT_FOUND also for a group of another type.
+            AdminError: Some groups failed. Its `failures` are keyed by group id. An unknown group,
+                or a group of another type, gives GROUP_ID_NOT_FOUND.
 
         Example:
             members = (await admin.describe_streams_groups(["word-count"]))["word-count"].members
@@ -87,7 +88,8 @@ class StreamsGroups(ShareGroups):
             timeout_ms: The time limit for each type that is tried.
 
         Raises:
-            AdminError: By group, for example GROUP_ID_NOT_FOUND.
+            AdminError: Some groups failed, for example with GROUP_ID_NOT_FOUND. Its `failures` are
+                keyed by group id.
 
         Example:
             kind = (await admin.describe_groups(["workers"]))["workers"].kind

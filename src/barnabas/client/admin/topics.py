@@ -110,7 +110,8 @@ class Topics(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By name, for example TOPIC_ALREADY_EXISTS.
+            AdminError: Some topics failed, for example with TOPIC_ALREADY_EXISTS. Its `failures`
+                are keyed by topic name.
 
         Example:
             await admin.create_topics([NewTopic("users", 6, configs={"cleanup.policy": "compact"})])
@@ -153,7 +154,8 @@ class Topics(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By name or id.
+            AdminError: Some topics failed. Its `failures` are keyed by the name or id that was
+                given.
             TypeError: `topics` is not a list of names and ids.
 
         Example:
@@ -230,7 +232,8 @@ class Topics(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By name or id, for example UNKNOWN_TOPIC_OR_PARTITION.
+            AdminError: Some topics failed, for example with UNKNOWN_TOPIC_OR_PARTITION. Its
+                `failures` are keyed by the name or id that was given.
 
         Example:
             partitions = (await admin.describe_topics(["orders"]))["orders"].partitions
@@ -271,7 +274,8 @@ class Topics(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By name, for example INVALID_PARTITIONS.
+            AdminError: Some topics failed, for example with INVALID_PARTITIONS. Its `failures` are
+                keyed by topic name.
 
         Example:
             await admin.create_partitions({"orders": 12})

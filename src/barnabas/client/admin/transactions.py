@@ -77,12 +77,14 @@ class Transactions(Area):
         Args:
             states: Only ids in these states, such as "Ongoing".
             producer_ids: Only ids with these producer ids.
-            longer_than_ms: Only transactions open for longer than this. Older brokers lack it.
-            pattern: Only ids that match this RE2 expression. Older brokers lack it.
+            longer_than_ms: Only transactions open for longer than this. Older brokers do not
+                support this filter.
+            pattern: Only ids that match this RE2 expression. Older brokers do not support this
+                filter.
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By broker.
+            AdminError: Some brokers failed. Its `failures` are keyed by broker id.
 
         Example:
             stuck = await admin.list_transactions(states=["Ongoing"], longer_than_ms=60_000)
@@ -119,7 +121,8 @@ class Transactions(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By id, for example TRANSACTIONAL_ID_NOT_FOUND.
+            AdminError: Some ids failed, for example with TRANSACTIONAL_ID_NOT_FOUND. Its `failures`
+                are keyed by transactional id.
 
         Example:
             state = (await admin.describe_transactions(["billing-1"]))["billing-1"].state
@@ -172,7 +175,7 @@ class Transactions(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By partition.
+            AdminError: Writing the marker failed. Its `failures` are keyed by (topic, partition).
 
         Example:
             partition = ("orders", 0)
@@ -210,7 +213,7 @@ class Transactions(Area):
             timeout_ms: The time limit of the whole call.
 
         Raises:
-            AdminError: By id.
+            AdminError: Fencing failed for some ids. Its `failures` are keyed by transactional id.
 
         Example:
             await admin.fence_producers(["billing-1"])

@@ -12,7 +12,7 @@ engine's thread           running ────────► engine ──► m
 both threads           subscription_state
 ```
 
-Begin with `engine`. Then read `subscription_state` for the offsets that each partition has, and
-`commits` for which of them is committed when. The protocols' state machines are in the packages
-`fetching` and `membership`, and `Consumer.process` is in `processing`.
+Begin with `engine`. Then read `subscription_state`, which describes each partition's offsets, and
+`commits`, which says which offset is committed on which occasion. The protocols' state machines are
+in the packages `fetching` and `membership`, and `Consumer.process` is in `processing`.
 """

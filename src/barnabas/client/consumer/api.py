@@ -52,9 +52,9 @@ class Consumer(ConsumerBase[K, V]):
     Network I/O and heartbeats run in their own thread, so a handler may block the event loop. If
     the consumer's partitions are reassigned in the meantime, its commit is refused.
 
-    With `enable_auto_commit`, processed events are committed periodically, at a rebalance and on
-    close. An event counts as processed when you request the next one, or when the `async with`
-    block ends without an exception.
+    Each record is returned as an `Event`. With `enable_auto_commit`, processed events are committed
+    periodically, at a rebalance and on close. An event counts as processed when you request the
+    next one, or when the `async with` block ends without an exception.
 
     Args:
         *what: Topic names or one compiled regular expression to subscribe to, and optionally a dict
@@ -386,8 +386,8 @@ class Consumer(ConsumerBase[K, V]):
             concurrency: The most handlers that run at once.
             order: Which records run one after another: those with the same "key" (records without a
                 key are unordered), those of a "partition", or "none".
-            processes: Run the handler in this many processes. It must be picklable. They log
-                through this process.
+            processes: Run the handler in this many processes. The handler must be picklable. The
+                processes send their log records to this one.
             retry: How a record is retried when the handler raises.
             dead_letter: The topic for records that fail for good, with the reason in headers.
                 Without one, this call raises the handler's error.
@@ -502,8 +502,9 @@ class Consumer(ConsumerBase[K, V]):
         """Read these partitions without group management. This ends a subscription.
 
         Args:
-            partitions: (topic, partition) pairs, or a dict from them to starts as in `seek`. Without
-                a start, a new partition begins at the committed offset, or by `auto.offset.reset`.
+            partitions: (topic, partition) pairs, or a dict that maps each pair to its start, in any
+                form that `seek` accepts. Without a start, a new partition begins at the committed
+                offset, or by `auto.offset.reset`.
 
         Raises:
             KafkaError: A topic or partition does not exist.
@@ -542,8 +543,8 @@ class Consumer(ConsumerBase[K, V]):
     async def seek(self, partition: TopicPartition, offset: Position) -> None:
         """Continue reading `partition` at `offset`. Raises `ValueError` if it is not assigned.
 
-        `offset` may also be a result of `offsets_for_times`, or a `datetime`. That means the first
-        record at or after it, or the end if there is none.
+        `offset` may also be a result of `offsets_for_times`, or a `datetime`. A `datetime` means
+        the first record at or after that time, or the partition's end if there is none.
 
         Example:
             await consumer.seek(("orders", 0), 0)

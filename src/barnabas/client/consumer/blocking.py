@@ -1,5 +1,9 @@
 """`barnabas.sync.Consumer`: the blocking API, on the same engine as the asyncio API.
 
+Threads may share a consumer. Before a thread gets records, it puts a commit hold on their
+partition, which keeps commits from passing those records until the thread releases the hold (see
+`commit_holds.py`).
+
 `docs_from` expands each docstring of the form "As `barnabas.Consumer.method`." to the full text.
 """
 
@@ -203,15 +207,18 @@ class Consumer(ConsumerBase[K, V]):
         method = getattr(self._listener, f"on_{what}", None)
         if method is not None:
             if (running := self._running) is not None:
-                # The listener may wait for the reading thread, so that thread must not go on
-                # waiting for the join.
+                # The listener may wait for the thread that reads records. That thread must
+                # therefore stop waiting for the consumer to join its group.
                 running.joining.end()
             await self._executor.run(lambda: method(partitions))
 
     # -- records --
 
     def __iter__(self) -> Iterator[Event[K, V]]:
-        """Iterate over events until the consumer is closed. Use `get_many` from several threads."""
+        """Iterate over events until the consumer is closed.
+
+        If several threads read from the consumer, they should use `get_many` instead.
+        """
         return self.events()
 
     def events(self, *, until_end: bool = False) -> Iterator[Event[K, V]]:
@@ -224,8 +231,8 @@ class Consumer(ConsumerBase[K, V]):
                     if is_over:
                         return
                     continue
-                # Release the commit hold that skipped records have left. Iteration needs no hold,
-                # because it tracks its own position.
+                # Release any commit hold that the reader set for records that it skipped. Iteration
+                # needs no hold, because it tracks its own position.
                 self._holders.release()
                 try:
                     for event in running.reader.one_by_one():
@@ -346,7 +353,7 @@ class Consumer(ConsumerBase[K, V]):
                 latch.wait(left / 1000)
 
     def _gather(self, running: ConsumerRuntime, records: int, deadline_ms: int) -> None:
-        """Wait until `records` records are ready, or until the deadline.
+        """Wait until the given number of records is ready, or until the deadline.
 
         The records stay in the consumer during the wait, so a rebalance does not have to wait for
         them to be processed.
@@ -355,7 +362,7 @@ class Consumer(ConsumerBase[K, V]):
             with self._lock:
                 if running.reader.has_at_least(records):
                     return
-                self._holders.release()  # skipped records have left a commit hold
+                self._holders.release()  # the reader sets a hold for skipped records too
                 running.reader.idle()
             Latch().wait(min(left, POLL_MS) / 1000)
 

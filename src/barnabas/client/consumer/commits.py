@@ -173,7 +173,7 @@ class OffsetCommitter:
         )
 
     def _is_still(self, member_id: str, generation: int) -> bool:
-        """Whether the member is still in that generation, or in the next one.
+        """Whether the member still has this `member_id`, and is in `generation` or the next one.
 
         In both cases no other member can have owned its partitions in between.
         """

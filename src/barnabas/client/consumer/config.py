@@ -52,8 +52,8 @@ class ConsumerConfig:
     """The most bytes to fetch from one partition in one request.
 
     None means Kafka's 1 MiB, or an equal share of `SHARED_FETCH_BYTES` if that is more. Larger
-    responses are cheaper, because each response costs as much time in Python as a megabyte of large
-    records.
+    responses are cheaper, because in Python the overhead of one response equals the time to process
+    a megabyte of large records.
     """
     max_poll_records: int = 500
     prefetch_bytes: int = 16 * 1024 * 1024

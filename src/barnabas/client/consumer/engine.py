@@ -13,18 +13,20 @@ A partition goes through these states, which `SubscriptionState` stores:
 | closing  | in `closing`, `token` is None   | no more returned | accepted |
 | gone     | in neither, `gone` is set       | no more returned | refused  |
 
-- `assign` (from the group) and `use` (from the application) add a starting partition. Reading
-  begins at the committed offset, or else where `auto.offset.reset` says. A seek overrides both.
-- `closing` ends delivery as soon as the group revokes a partition. `revoke` then waits for the
-  application to finish its records, auto-commits and calls the listener, all within
+- The methods `assign` (for the group) and `use` (for the application) add a starting partition.
+  Reading begins at the committed offset, or else where `auto.offset.reset` says. A seek overrides
+  both.
+- The method `closing` ends delivery as soon as the group revokes a partition. `revoke` then waits
+  for the application to finish its records, auto-commits and calls the listener, all within
   `revoke.timeout.ms`. After that the partition is gone. The time limit keeps a stuck application
   from blocking the group's rebalance.
-- `losing` makes a partition gone immediately, without a commit, because it may already have another
-  owner.
+- The method `losing` makes a partition gone immediately, without a commit, because it may already
+  have another owner.
 
-`fill` moves fetched batches to `ready` until that holds `prefetch.bytes`. Each batch carries its
-partition's current `token`. A seek or a revocation changes the token, so the application's thread
-discards the stale batches, and the engine never has to remove any from the queue.
+`fill` moves fetched batches to `ready` until that queue holds `prefetch.bytes`. Each batch carries
+its partition's current `token`, a marker object that is compared by identity. A seek or a
+revocation changes the token, so the application's thread discards the stale batches, and the engine
+never has to remove any from the queue.
 
 A position that is out of range is reset only when the application has processed all records before
 it. The reset would otherwise discard records that were fetched but not yet returned.
@@ -216,8 +218,8 @@ class Engine:
         if self._member is None:
             await self._latest.look_up(self.topics)
             is_awaited = self.config.allow_auto_create_topics and bool(self.topics)
-            # If no topic exists or is being created, there are no records to miss, so calls need
-            # not wait for the join.
+            # If none of the topics exists and none will be created automatically, there are no
+            # records to miss. Reads then need not wait for the join.
             self.has_joined = not is_awaited and len(self._missing(self.topics)) == len(self.topics)
         if self._member is None:
             assert self._coordinator is not None
@@ -290,8 +292,9 @@ class Engine:
             async with within(self._clock, self.cluster.config.api_timeout_ms):
                 await self._begin(assignment)
         except (NoOffset, TimeoutError):
-            # With `NoOffset`, the caller is expected to seek next. A timeout means that there is no
-            # coordinator yet. In both cases, keep trying in the background.
+            # After `NoOffset` (no committed offset, and no reset policy), the caller is expected to
+            # seek. A timeout means that there is no coordinator yet. In both cases, keep trying in
+            # the background.
             self._spawn(self._begin_later(assignment))
         except BaseException:  # undo the assignment, so that the next call starts over
             self.subscriptions.end(assigned.name for assigned in assignment)
@@ -394,13 +397,16 @@ class Engine:
 
         All of it is limited to `revoke.timeout.ms`.
         """
-        # The member has called `closing` already, but a queued `assign` may have run since then.
+        # The member has called `closing` already, but a queued `assign` may have added some of
+        # these partitions after that call.
         self.closing(partitions)
         await self._release(partitions, wait_for_records=True)
 
     async def lose(self, partitions: Partitions) -> None:
         """Drop these partitions and call the listener's `on_lost`."""
-        self.losing(partitions)  # called again, for the same reason as `closing` in `revoke`
+        # The member has called `losing` already, but a queued `assign` may have added some of these
+        # partitions after that call.
+        self.losing(partitions)
         await self._notify("lost", partitions)
 
     def failed(self, error: Exception) -> None:
@@ -518,7 +524,7 @@ class Engine:
         self._fetcher.core.pause(assigned.name, assigned.paused)
 
     def _move(self, assigned: AssignedPartition, offset: int) -> None:
-        """Set the position, and tie it to the topic's current id."""
+        """Set the position, and store the topic's current id, to detect a recreated topic."""
         assigned.move(offset)
         assigned.topic_id = self.cluster.metadata.topic_id(assigned.name[0])
 

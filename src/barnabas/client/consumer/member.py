@@ -123,7 +123,10 @@ class MemberShell(ABC, Generic[CoreT]):
         self._arm()
 
     async def leave(self, *, stay: bool) -> None:
-        """Leave the group, and wait up to 5 s for the response. `stay` keeps a static member in."""
+        """Leave the group, and wait up to 5 s for the response.
+
+        With `stay`, a static member remains in the group.
+        """
         self._events.clear()
         sends = self.core.step(Leave(stay), self._clock.monotonic_ms())
         for effect in sends:
@@ -198,7 +201,8 @@ class MemberShell(ABC, Generic[CoreT]):
         """Check periodically that the coordinator is alive while it delays a response.
 
         JoinGroup and SyncGroup may take minutes, and a machine that loses power does not close its
-        connections. If the coordinator stops responding, `held` is closed, which fails the request.
+        connections. `held` is the connection on which the request waits. If the coordinator stops
+        responding, that connection is closed, which fails the request.
         """
         self._held = token
         while True:

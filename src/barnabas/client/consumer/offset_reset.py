@@ -58,10 +58,10 @@ class EndsAtSubscription:
                 self._ends = await _offsets(self._cluster, self._config, names, LATEST)
 
     def take(self, names: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the remembered start offsets of `names`, where they are known.
+        """Return the remembered end offsets of the partitions in `names`, as their start offsets.
 
-        Only the first call gets any, and only within `_VALID_MS` of the lookup. A topic that did
-        not exist yet starts at 0.
+        Partitions without a known end are left out. Only the first call returns any offsets, and
+        only within `_VALID_MS` of the lookup. A topic that did not exist at the lookup starts at 0.
         """
         is_valid, self._until_ms = self._cluster.ports.clock.monotonic_ms() < self._until_ms, 0
         found = {n: 0 if n[0] in self._new_topics else self._ends.get(n, -1) for n in names}

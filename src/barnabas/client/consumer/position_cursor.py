@@ -28,7 +28,7 @@ class PositionCursor:
         self._withdrawn: list[bool] = []
 
     def admit(self, events: Iterable[T]) -> Iterator[T]:
-        """Wrap `events` so that each one advances the position, until the cursor is shut.
+        """Wrap `events` so that each one advances the position, until `shut` is called.
 
         An event that fails to decode takes no ticket, so it does not advance the position.
         """

@@ -38,8 +38,8 @@ def offsets_at(
 ) -> Offsets:
     """Return the offset of `position` in each partition, clamped to `firsts` and `ends`.
 
-    For a time, that is the first record at or after it. Timestamps need not be in order, so this
-    offset is right for the start of a `TimeRange`, but not for its end.
+    If `position` is a time, the result is the first record at or after that time. Timestamps need
+    not be in order, so such an offset can mark the start of a `TimeRange`, but not its end.
     """
     timestamp = position.time_ms(wall_ms())
     if timestamp is not None:
@@ -55,7 +55,10 @@ def offsets_at(
 
 
 def pinned(position: Start, now_ms: int) -> Start:
-    """Convert a relative time, such as "an hour ago", to an absolute one, so all uses agree."""
+    """Convert a relative time, such as "an hour ago", to an absolute one.
+
+    The position then means the same time whenever it is used. Other positions are unchanged.
+    """
     time = position.time_ms(now_ms)
     return position if time is None else Start(Anchor.TIME, time)
 

@@ -4,8 +4,9 @@ All methods run in the application's thread, one caller at a time, and never wai
 as processed when the application requests the next one.
 
 Batches are taken from `Engine.ready`, and decoded one at a time. In this file a piece is the
-decoded batch that is being returned. A batch is discarded if its token is no longer that of its
-partition, which happens after a seek or a revocation (see `subscription_state`).
+decoded batch that is being returned. Each batch carries a token, the marker object that its
+partition had when the batch was queued. A seek or a revocation changes the partition's token, and
+batches with the old one are discarded (see `subscription_state.py`).
 """
 
 from __future__ import annotations
@@ -80,7 +81,7 @@ class RecordReader:
     def finish(self) -> None:
         """Mark all returned records as processed."""
         for assigned in self._touched:
-            assigned.finish()  # even if a seek has replaced the token since
+            assigned.finish()  # even if a seek has replaced the token in the meantime
             if assigned.token is None:
                 self._soon(self._engine.moved)
         self._touched.clear()
@@ -88,8 +89,8 @@ class RecordReader:
     def give_back(self) -> AssignedPartition | None:
         """Arrange for the last event of `one_by_one` to be returned again, as it is unfinished.
 
-        Returns None on success. If the event cannot be returned again, commits stop before it, and
-        its partition is returned. See `AssignedPartition.give_back`.
+        The result is None on success. If the event cannot be delivered again, commits stop before
+        it, and the result is the event's partition. See `AssignedPartition.give_back`.
         """
         piece = self._piece
         return None if piece is None or piece.assigned.give_back(piece.token) else piece.assigned
@@ -118,7 +119,10 @@ class RecordReader:
         return True
 
     def _next(self) -> DecodedBatch | None:
-        """Return the batch that has the next records, or None. Raises `ClientError` if damaged."""
+        """Return the batch that has the next records, or None.
+
+        Raises `ClientError` if that batch is damaged.
+        """
         while True:
             piece = self._piece
             if piece is not None:
@@ -247,7 +251,7 @@ class RecordReader:
         return events
 
     def _decoded(self, part: Batch, decode: Decode, into: list[Event[Any, Any]]) -> None:
-        """Deserialize the records of `part` into `into`.
+        """Deserialize the records of the batch `part`, and append them to the list `into`.
 
         If a record fails, the position is moved back to that record.
         """

@@ -148,7 +148,7 @@ class ConsumerRuntime:
             )
 
     def ours(self) -> ConsumerRuntime:
-        """Return self. In a forked process raise `ClientError`: the parent owns the records."""
+        """Return self. Raises `ClientError` in a forked process, which must not use it."""
         if self.forked:
             raise ClientError(
                 "this consumer belongs to the process that was forked: make a new one"
@@ -198,8 +198,9 @@ class ConsumerRuntime:
     def group_member(self) -> tuple[str, int]:
         """Implement `Consumer.group_member`."""
         member = self.engine.group_member()
-        # Check after reading the generation. If the member has rejoined by then, the partitions
-        # that it lost earlier are already marked as lost, and the check finds them.
+        # Check for lost partitions only after reading the generation. If the member has rejoined by
+        # then, the partitions that it lost earlier are already marked as lost, and the check finds
+        # them.
         self.reader.check_owned()
         return member
 

@@ -10,8 +10,8 @@ again, it gets a new object. It has four offsets, normally in this order:
 | `position`  | returned to the application      | `give`, iteration                         |
 | `fetched`   | queued for the application       | `Engine.fill`                             |
 
-`commits` says when `processed` is committed, and when `position`. `engine` describes the states of
-a partition.
+`commits.py` says when the offset `processed` is committed, and when `position` is committed
+instead. `engine.py` describes the states of a partition.
 
 Two sides share the object. The engine's thread creates it, seeks and ends it, while application
 threads advance `position` and `processed`. These rules keep them consistent:
@@ -125,7 +125,10 @@ class AssignedPartition:
                 self._read_cursor()
 
     def _stop_cursor(self) -> None:
-        """Stop the iteration, and take over its offsets. Call it under the lock before a change."""
+        """Stop the running iteration, and copy its cursor's offsets to this object.
+
+        Call this under the lock, before changing the position or the token.
+        """
         if self._cursor is not None:
             self._cursor.shut()
             self._read_cursor()
@@ -241,7 +244,11 @@ class AssignedPartition:
         self.abandoned = first if self.abandoned is None else min(first, self.abandoned)
 
     def publish(self, reached: int, progress: OffsetAndMetadata) -> None:
-        """Record the progress of `process`, unless a seek has moved the position from `reached`."""
+        """Store `progress`, the offset and metadata that `Consumer.process` wants to commit.
+
+        `reached` is the offset up to which `process` has read. If a seek has moved the position
+        away from that offset, nothing is stored.
+        """
         with self._lock:
             self._stop_cursor()
             if self._position == reached:
@@ -257,7 +264,7 @@ class AssignedPartition:
             self._holds[holder] = min(self._position, self._holds.get(holder, self._position))
 
     def release(self, holder: object, *, done: bool) -> None:
-        """End the hold of `holder`. Unless it is `done`, commits still stop before its records."""
+        """End the hold of `holder`. If `done` is false, commits still stop before its records."""
         with self._lock:
             first = self._holds.pop(holder, None)
             if not done and first is not None:
@@ -335,7 +342,7 @@ class SubscriptionState:
         return self.held.get(name) or self.closing.get(name)
 
     def past(self, lost: Mapping[TopicPartition, Lost]) -> dict[TopicPartition, Lost]:
-        """Return those of the invalid positions in `lost` that are ready to be reset.
+        """Return the entries of `lost`, which are invalid positions, that are ready to be reset.
 
         A position is ready when the application has processed all records before it.
         """

@@ -161,7 +161,7 @@ class _Assigned:
         self.last_stable = -1
         self.log_start = -1
         self.moved = False
-        """Whether a response has named a new leader, with no successful fetch since."""
+        """Whether a response has named a new leader, and no fetch has succeeded after that."""
         self.paused_until_ms = 0
         self.paused = False
         self.replica = -1

@@ -58,9 +58,9 @@ NEXT_FETCH_DELAY_MS = 1
 It is sent immediately if the application requests more records.
 """
 QUIET_MS = 2
-"""The next request is delayed only if no records had arrived for this long.
+"""The next request is delayed only if no records had arrived for this long before the response.
 
-In a steady stream of records, the delay would hold up the following ones.
+In a steady stream of records, the delay would hold up the records that follow.
 """
 SPARES_MS = 1_000
 """How long the buffers of large responses are kept for reuse."""
@@ -333,7 +333,7 @@ class Fetcher:
         results = self._results(response)
         if full and code == ErrorCode.NONE and not asked.keys() <= results.keys():
             session.reset()
-            # The client is over its quota (KIP-219).
+            # An empty, throttled response means that the client is over its quota (KIP-219).
             if not results and response.throttle_time_ms > 0:
                 self._postpone(node, asked)
             else:

@@ -5,7 +5,7 @@ reply to each of these effects with exactly one event:
 
 | effect            | reply                                              |
 |-------------------|----------------------------------------------------|
-| `Send`            | `ResponseReceived` or `Failed`, with the same token        |
+| `Send`            | `ResponseReceived` or `Failed`, with its token     |
 | `FindCoordinator` | `CoordinatorFound` or `CoordinatorRefused`         |
 | `Describe`        | `Topics`                                           |
 | `Revoke`          | `Released`                                         |

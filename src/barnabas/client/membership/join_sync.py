@@ -424,7 +424,8 @@ class JoinSyncMember(ABC):
         if generation != self.generation or generation < 0:
             return
         if code == ErrorCode.ILLEGAL_GENERATION and self.phase is Phase.JOINING:
-            # The JoinGroup response with the next generation is in flight on the other connection.
+            # Ignore the error. The group has moved on to the next generation, and the JoinGroup
+            # response that announces it is in flight on the other connection.
             return
         if code in (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION):
             self._reset(code.name, forget_id=code == ErrorCode.UNKNOWN_MEMBER_ID)

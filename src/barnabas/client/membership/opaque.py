@@ -58,7 +58,8 @@ class OpaqueMember(JoinSyncMember):
                     self._sync(assignments)
 
     def _join(self, protocols: Sequence[tuple[str, bytes]], now: int) -> None:
-        # `super()._join` clears this, unless the coordinator was lost and the join must be retried.
+        # `super()._join` clears `_rejoin` again, unless the coordinator was lost and the join must
+        # be retried.
         self._rejoin = True
         super()._join(protocols, now)
 

@@ -129,7 +129,8 @@ def _even(
 ) -> None:
     """Balance members that have identical subscriptions.
 
-    Each member keeps its partitions up to its quota, and the rest go to the least loaded members.
+    A member's quota is an equal share of the partitions, rounded up or down. Each member keeps its
+    partitions up to its quota, and the rest go to the least loaded members.
     """
     if not loads:
         return
@@ -169,9 +170,10 @@ def _spread(loads: Loads, rest: list[TopicPartition], wants: Mapping[str, frozen
 
 
 def _level(loads: Loads, wants: Mapping[str, frozenset[str]]) -> None:
-    """Move one partition at a time to a member with at least two fewer, until none can be moved.
+    """Move single partitions to subscribers that have at least two fewer than the owner.
 
-    Each move lowers the sum of the squared loads, so this ends.
+    This repeats until no such move is left. Each move lowers the sum of the squared loads, so the
+    loop ends.
     """
     moved = True
     while moved:

@@ -52,7 +52,7 @@ def encode(position: int, missing: Iterable[int], frontier: int) -> str:
     records.
     """
     holes = _holes(missing, frontier)
-    if holes and holes[-1][1] == frontier:  # no offset after the last hole is finished
+    if holes and holes[-1][1] == frontier:  # no offset after the last missing run is finished
         frontier = holes.pop()[0]
     if not holes:
         return ""

@@ -22,7 +22,7 @@ _PROBE_TIMEOUT_MS = 5000
 
 
 async def dead_letter_topics(cluster: Cluster, warn: Callable[[str], None]) -> list[str]:
-    """Return the topics that have a dead letter topic's name, or begin with a dead letter.
+    """Return the topics that are named like a dead letter topic, or start with a dead letter.
 
     `warn` is called for each topic that could not be checked, unless access to it is denied.
     """

@@ -73,7 +73,8 @@ def as_failure(raised: BaseException) -> Exception:
         if all(isinstance(each, Reject | RetryAfter) for each in members):
             return max(members, key=lambda e: e.delay_ms if isinstance(e, RetryAfter) else math.inf)
     if isinstance(raised, RetryAfter):
-        try:  # a subclass may have skipped the constructor
+        # A subclass of `RetryAfter` may have skipped the constructor, which validates the delay.
+        try:
             raised.delay_ms = _whole_ms(getattr(raised, "delay_ms", math.nan))
         except (TypeError, AttributeError) as error:
             return error
@@ -113,7 +114,7 @@ class Retry:
     only: type[Exception] | tuple[type[Exception], ...] = Exception
 
     def __post_init__(self) -> None:
-        """Raises `ValueError`, `TypeError`."""
+        """Validate the fields. Raises `ValueError` or `TypeError`."""
         kinds = self.only if isinstance(self.only, tuple) else (self.only,)
         if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
             raise TypeError("only: expected exception types")

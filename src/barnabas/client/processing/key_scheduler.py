@@ -105,7 +105,11 @@ class PartitionProgress:
         self.done = 0
         """The number of records that are finished, but not yet committed."""
         self.pairs = 0
-        """An upper bound on the pairs of runs that `completed_ranges` needs for this partition."""
+        """An upper bound on the size of this partition's commit metadata, in pairs of runs.
+
+        A pair is a run of unfinished offsets and the run of finished ones after it (see
+        `completed_ranges.py`).
+        """
         self.closing = False
         """Whether the partition is being revoked, so that no more of its records start."""
         self.gone = False
@@ -228,8 +232,9 @@ class KeyScheduler:
     def capacity(self, part: PartitionProgress | None = None) -> int:
         """Return how many more records of a partition may be received.
 
-        Pass None for a partition that is not tracked yet. If several partitions are assigned, each
-        may hold at most as much as it leaves free, so that a slow one cannot crowd out the others.
+        Pass None for a partition that is not tracked yet. If several partitions are assigned, one
+        partition's backlog may not exceed the capacity that remains free. A slow partition can
+        therefore take only about half of the available capacity, and cannot crowd out the others.
         """
         limits = self._limits
         free = limits.held - self.running - self.waiting
@@ -404,7 +409,7 @@ class KeyScheduler:
         return [(part, part.done) for part in self.parts.values() if part.done]
 
     def settle(self, mark: Mark) -> None:
-        """Record that the commit which began at `mark` has succeeded."""
+        """Record a successful commit. `mark` holds the counts from when that commit began."""
         for part, done in mark:
             if not part.gone:
                 part.done -= done
@@ -425,7 +430,7 @@ class KeyScheduler:
 
 
 def count_pairs(part: PartitionProgress) -> int:
-    """The number of runs of unfinished offsets below the frontier."""
+    """Return an upper bound on the number of runs of unfinished offsets below `part.frontier`."""
     found, before = 0, -2
     for offset in part.open:
         if offset >= part.frontier:

@@ -13,7 +13,7 @@ from barnabas.client.processing.key_scheduler import ORDERS, Limits, Order
 
 LEAST_HELD = 1_000
 HELD_FACTOR = 10
-"""The scheduler may hold this many times as many records as can be in flight.
+"""The scheduler may keep this many records in memory for each record that can be in flight.
 
 It needs to see enough different keys to keep all handlers busy.
 """
@@ -54,7 +54,7 @@ class ProcessingPlan:
     until_end: bool = False
 
     def __post_init__(self) -> None:
-        """Raises `ValueError`, `TypeError`."""
+        """Validate the fields. Raises `ValueError` or `TypeError`."""
         if not callable(self.handler):
             raise TypeError("the handler is not callable")
         if not isinstance(self.retry, Retry):

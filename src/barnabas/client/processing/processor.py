@@ -19,9 +19,11 @@ another thread, so each turn first compares the engine's partitions with the sch
 | lost              | `gone` is set                  | are cancelled; nothing is committed        |
 | moved by a seek   | `position` is not `reached`    | are cancelled; nothing is committed        |
 
-Progress is published to each `AssignedPartition`, from where the engine commits it. The processor
-starts one commit at a time. Without a group or without auto-commit it starts none, and finished
-records stop counting against `max_in_flight` as if they were committed.
+`token`, `gone` and `position` are fields of the engine's `AssignedPartition`, and `reached` is the
+offset up to which the scheduler has received records. Progress is stored in each
+`AssignedPartition`, from where the engine commits it. The processor starts one commit at a time.
+Without a group or without auto-commit it starts none, and finished records stop counting against
+`max_in_flight` as if they were committed.
 
 `stopping` describes how the call ends. The positions are then moved back to the first unfinished
 records, so that a later call continues from them.
@@ -163,9 +165,10 @@ class Processor(Stoppable[None]):
                 self._runner.cancel(work)
 
     def _recall(self, works: Iterable[WorkItem]) -> list[WorkItem]:
-        """Take back from the runner those of `works` that no handler has started, and return them.
+        """Take back from the runner the records in `works` that no handler has started.
 
-        Their partitions must be closed already, so that the scheduler drops them.
+        Returns those records. Their partitions must be closed already, so that the scheduler drops
+        the records.
         """
         recalled = self._runner.recall(set(works))
         for work in recalled:

@@ -120,7 +120,7 @@ class CoroutineRunner(Generic[W]):
         self._ended = ended
         self._tasks: dict[W, asyncio.Task[Any]] = {}
         self._queues: dict[asyncio.Task[None], deque[W]] = {}
-        """For the task of each `start`, the calls that have not begun yet."""
+        """The calls that have not begun yet, keyed by the task that `start` created for them."""
 
     async def open(self) -> None:
         """Do nothing: this runner needs no setup."""

@@ -270,8 +270,8 @@ async def run_on_loop(processor: Stoppable[T]) -> T:
             sigint.deliver()
     if not (processor.terminated or processor.interrupted):
         return result
-    # After a signal, the caller must not continue. Cancel it, but only when no other processor is
-    # still stopping, because the program could end with it.
+    # After a signal, the caller must not continue, so cancel it. First wait until no other
+    # processor is still stopping, because cancelling the caller could end the program.
     while True:
         await HostClock(processor.loop).sleep(50)
         if not sigterm.is_active:

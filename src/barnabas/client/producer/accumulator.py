@@ -116,8 +116,8 @@ class Accumulator:
         if known is None:
             known = self._partitioners[topic] = self._partitioner(topic, partitions)
         known.resize(partitions)
-        # Compiled code hashes the keys itself. Uncompiled, the partitioner's cache of keys is
-        # faster.
+        # `hashed` makes `OpenBatches` hash the keys itself, which pays off only if it is compiled.
+        # Otherwise it is faster to call the partitioner, which caches the partition of each key.
         hashed = COMPILED and config.partitioner in BY_MURMUR2 and not known.is_free(b"k")
         self.open.learn(topic, known, hashed)
 
@@ -240,7 +240,7 @@ class Accumulator:
     # -- batches --
 
     def close(self, batch: ProducerBatch) -> None:
-        """Close a full batch, request a drain, and let the sticky partitioner move on."""
+        """Close a full batch, and set `needs_drain`. The topic's sticky partition may change."""
         self.shut(batch)
         self.needs_drain = True
         self._partitioners[batch.topic].batch_full(batch.partition)

@@ -186,7 +186,7 @@ class Producer(ProducerBase[K, V]):
             print(delivery.result().offset)
         """
         sender, loop = self._sender, self._loop
-        # Avoid `_running_loop` if possible: it gets the process id, which can double the cost.
+        # Try to avoid `_running_loop`, whose process id lookup can double the cost of `send`.
         at_home = self._marker[0] and thread_id() == self._owner[1] and loop and loop.is_running()
         if sender is None or not (at_home or _running_loop() is loop):
             sender = self._running()
@@ -340,7 +340,7 @@ class Producer(ProducerBase[K, V]):
 
         If a record failed, this raises its error, and you must abort. After a timeout or a lost
         connection the commit may have succeeded. Call this again, or call `abort_transaction`,
-        which raises `AlreadyCommitted` if it did.
+        which raises `AlreadyCommitted` if the commit did succeed.
         """
         await transactions_of(await self._settled()).commit()
 
@@ -385,10 +385,10 @@ class Producer(ProducerBase[K, V]):
         Args:
             offsets: The next offset to read, or an `OffsetAndMetadata`, by (topic, partition).
             group_id: Pass `consumer.group_metadata()`, so that a consumer that lost its partitions
-                is refused. A bare group id gives no such fencing.
-            generation_id: The group's generation, with a bare group id.
-            member_id: The consumer's member id, with a bare group id.
-            group_instance_id: A static member's instance id, with a bare group id.
+                is refused. A group id string also works, but by itself gives no such fencing.
+            generation_id: The group's generation, if `group_id` is a string.
+            member_id: The consumer's member id, if `group_id` is a string.
+            group_instance_id: A static member's instance id, if `group_id` is a string.
 
         Raises:
             KafkaError: For example ILLEGAL_GENERATION or FENCED_MEMBER_EPOCH. Abort the

@@ -146,7 +146,10 @@ class ProducerBatch:
         return lambda: b"" if self.done else compress(codec, records, level)
 
     def pack_ended(self, packed: bytes | None) -> None:
-        """Store the result of the job from `pack`. After None, `stamp` does the compression."""
+        """Store the records that the job from `pack` has compressed.
+
+        If `packed` is None, `stamp` compresses the records later.
+        """
         self.packing = False
         if packed is not None and not self.done:
             self.packed, self.encoded = packed, b""

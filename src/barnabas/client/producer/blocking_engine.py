@@ -46,7 +46,7 @@ from barnabas.wire.errors import KafkaError
 _ITEMS_PER_YIELD: Final = 500
 """How many queue items are handled before the event loop gets control back."""
 _RECORDS_PER_ITEM: Final = 16 if COMPILED else 1
-"""How many records count as one item of `_ITEMS_PER_YIELD` if they go straight into open batches."""
+"""This many records count as one item towards `_ITEMS_PER_YIELD`, if they fit in open batches."""
 _POLL_MS: Final = 1
 """The interval at which the queue is polled while records arrive quickly.
 
@@ -219,7 +219,8 @@ class Engine:
         self._settings, self._counters = settings, counters
         self._queue: deque[Item] = deque()
         self.awake = self.stopped = False
-        """After queuing a record, a caller must call `wake` unless `awake and not stopped`."""
+        """After queuing a record, a caller must call `wake` if `stopped` is set or `awake` is not.
+        """
         self._tasks: set[asyncio.Task[None]] = set()
         self.callbacks = Callbacks()
         self.pid = process_id()
@@ -309,8 +310,8 @@ class Engine:
 
     def wake(self) -> None:
         """Wake the engine's thread to process the queue. If it has stopped, fail the queued items."""
-        # Callers check `stopped` after they append, and `_stop` sets it before it clears the queue.
-        # One of the two therefore always sees the item.
+        # Callers check `stopped` after they append an item, and `_stop` sets `stopped` before it
+        # clears the queue. So either the caller or `_stop` always sees the item, and fails it.
         if self.stopped:
             self._fail_queued()
             return
@@ -416,8 +417,8 @@ class Engine:
     async def _empty_queue(self) -> bool:
         """Handle all queued items, and return whether the last one was a record.
 
-        After any other item a caller may be blocked, so `_feed` must not delay its next item by
-        polling.
+        `_feed` switches to polling only after a record. After any other item a caller may be
+        blocked, and polling would delay that caller's next item.
         """
         queue, count, record = self._queue, 0, False
         while queue:

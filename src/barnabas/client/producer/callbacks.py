@@ -42,7 +42,11 @@ class Callbacks:
         self._lock = RLock()
         self._closed = False
         self._begun, self._stuck = 0, -1
-        """`_begun` counts the callbacks started. `_stuck` is its value when one was last stuck."""
+        """`_begun` counts the callbacks that have started.
+
+        `_stuck` is the value that `_begun` had when a callback last ran for `_STUCK_MS`. While the
+        two are equal, `wait_for` does not wait.
+        """
 
     @property
     def is_current(self) -> bool:

@@ -28,9 +28,9 @@ the doubt to the application.
 
 Gaps. A batch that fails leaves a gap in the sequence numbers, and the broker refuses the batches
 after the gap. The partition then restarts at sequence 0 with a newer epoch (KIP-360), once nothing
-of the old epoch is in flight. Batches that are known to be in no log are renumbered, and those that
-may be written fail (see `_settle`). A transactional producer can't bump its epoch locally, so a gap
-fails its transaction.
+of the old epoch is in flight. Batches that no broker can have stored are renumbered, and those that
+may have been written fail (see `_settle`). A transactional producer can't bump its epoch locally,
+so a gap fails its transaction.
 
 Splitting. A batch that is too large for the broker is split (KIP-126). The parts take over its
 position in the queue and its sequence numbers, and the split does not count as an attempt. A single
@@ -86,7 +86,8 @@ _INVALID_BATCH: Final = frozenset(
 )
 """Errors about a batch's content. Any other broker would have refused the batch too.
 
-Neither that batch nor the batches after it in the sequence can therefore be in a log.
+The refused batch therefore cannot be in any log, and neither can the batches that follow it in the
+sequence.
 """
 
 
@@ -131,7 +132,8 @@ class _Queue:
         self.start_over = start_over
         #: Whether the topic was recreated without this partition.
         self.orphaned = False
-        #: Whether a batch was acknowledged before an older one since `sent` was last empty.
+        #: Whether a batch was acknowledged ahead of an older batch. It is cleared once `sent` is
+        #: empty.
         self.overtaken = False
 
 
@@ -202,7 +204,10 @@ class ProducerCore:
         return now >= batch.created_ms + self._config.linger_ms or self.records.full
 
     def unfinished(self) -> list[ProducerBatch]:
-        """Return the unfinished batches, unordered. The parts of a split batch give the original."""
+        """Return the unfinished batches, in no particular order.
+
+        For each part of a split batch, the list has the original batch instead.
+        """
         return [batch.root for batch in self._queued()]
 
     def _queued(self) -> list[ProducerBatch]:
@@ -587,9 +592,9 @@ class ProducerCore:
         Sent batches that are known to be in no log go back to `fresh` to be renumbered. The others
         fail.
 
-        If the oldest batch may be written, this does nothing, and the batch is retried unchanged.
-        The failed batch before it may be in the log after all, and the response shows whether there
-        really is a gap.
+        If the oldest batch may have been written, this does nothing, and that batch is retried
+        unchanged. The failed batch before it may be in the log after all, and the response to the
+        retry shows whether there really is a gap.
         """
         if not queue.start_over or queue.in_flight or not queue.sent or queue.sent[0].maybe_written:
             return

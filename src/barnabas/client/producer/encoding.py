@@ -81,7 +81,7 @@ class Encoder:
     ) -> tuple[Sequence[Any], Sequence[Any] | None, Sequence[Headers] | None]:
         """Serialize the values and keys of `send_many`, and return them with the checked headers.
 
-        This may block. It raises what `part` and `checked_headers` raise.
+        This may block. It raises the errors of the method `part` and of `checked_headers`.
         """
         kept = None if headers is None else checked_headers(headers)
         return (

@@ -24,8 +24,8 @@ _POSITIVE: Final = 0x7FFFFFFF
 _LOAD_READS_PER_CYCLE: Final = 16
 """Limits how often the partitions' queue lengths are read.
 
-They are read about this many times in `count` moves of the sticky partition, where `count` is the
-number of partitions, and at most once per move.
+A cycle is as many moves of the sticky partition as the topic has partitions. The lengths are read
+about this many times per cycle, and at most once per move.
 """
 
 Load = Callable[[], tuple[Sequence[int], Sequence[int]]]
@@ -33,7 +33,11 @@ Load = Callable[[], tuple[Sequence[int], Sequence[int]]]
 
 
 class Hash(NamedTuple):
-    """A partitioner's rule. `one` hashes a key, and `free` says whether a key is ignored."""
+    """A partitioner's rule, as two functions of a key.
+
+    The field `one` hashes the key. The field `free` says whether the key is ignored, so that its
+    record may go to any partition.
+    """
 
     one: Callable[[bytes], int]
     free: Callable[[bytes | None], bool]
@@ -175,7 +179,7 @@ class Partitioner:
             self._move()
 
     def batch_full(self, partition: int) -> None:
-        """Choose another sticky partition if the batch that has filled up was in the current one."""
+        """Report a full batch in `partition`. If that is the sticky partition, choose another."""
         if partition == self.sticky:
             self._move()
 

@@ -495,7 +495,10 @@ class Sender:
             self._drop(error)
 
     def _fail_transaction(self, error: Exception) -> None:
-        """Fail the transaction, which must not commit without a record that reached no batch."""
+        """Fail the transaction, because a record failed before it was put in a batch.
+
+        The transaction must not commit without that record.
+        """
         if self._transaction is not None:
             self._transaction.failed(error)
 

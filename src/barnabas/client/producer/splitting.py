@@ -19,9 +19,10 @@ UNBOUNDED: Final = 1 << 31
 def split(batch: ProducerBatch) -> list[ProducerBatch]:
     """Split a sent batch of at least two records into two or more parts, and return them in order.
 
-    Each part holds at most half of the batch's bytes, or no more than its largest record. Java's
-    producer first splits by `batch.size`, because its batches exceed that size by the compression
-    that it expects. Batches here never do, so the first split already halves the batch.
+    A part's size limit is half of the batch's bytes, or the size of the batch's largest record if
+    that is more. Java's producer first splits by `batch.size`, because it counts on compression and
+    so fills its batches beyond that size. This producer does not overfill batches, so the first
+    split already halves the batch.
 
     The parts have no sequence numbers and no attempts yet. They inherit the batch's creation time,
     deadline and `maybe_written`: if the batch may be in the log, so may each part's records.

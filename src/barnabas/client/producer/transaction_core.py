@@ -57,7 +57,10 @@ FATAL_OF_COORDINATOR: Final = FATAL | {
 
 
 class TransactionPhase(Enum):
-    """The states of a transactional producer. Each value completes the message "the producer ..."."""
+    """The states of a transactional producer.
+
+    Each value is the rest of an error message that begins with "the producer".
+    """
 
     NEW = "is not initialised: call init_transactions()"
     READY = "is in no transaction: call begin_transaction()"

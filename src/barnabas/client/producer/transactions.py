@@ -297,7 +297,7 @@ class Transactions:
         for result in answer.results_by_topic_v3_and_below:
             for part in result.results_by_partition:
                 if part.partition_error_code == ErrorCode.OPERATION_NOT_ATTEMPTED:
-                    skipped = True  # another partition's error is the cause
+                    skipped = True  # not attempted, because another partition had an error
                 else:
                     _check(part.partition_error_code, f"{result.name}-{part.partition_index}")
         if skipped:

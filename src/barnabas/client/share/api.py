@@ -203,9 +203,9 @@ class ShareConsumer(ShareConsumerBase[K, V]):
     ) -> Processed:
         """Call a handler for each record, and renew the record's lock while it runs.
 
-        If the handler returns, the record is accepted. Raising `Reject` rejects it, and raising
-        `RetryAfter` postpones it without using up an attempt. Any other exception is a failed
-        attempt, and the next one follows after a growing delay.
+        Each record is one job. If the handler returns, the record is accepted. Raising `Reject`
+        rejects it, and raising `RetryAfter` postpones it without using up an attempt. Any other
+        exception is a failed attempt, and the next one follows after a growing delay.
 
         The call runs until `stop_processing`, Ctrl-C, SIGTERM, cancellation, closing or an error.
         Running handlers then get up to `revoke.timeout.ms`. After that, SIGTERM ends the program,
@@ -215,8 +215,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
             handler: Takes a `ShareEvent`. A coroutine function runs on the event loop, any other
                 function in threads.
             concurrency: The most handlers that run at once.
-            processes: Run the handler in this many processes. It must be picklable. They log
-                through this process.
+            processes: Run the handler in this many processes. The handler must be picklable. The
+                processes send their log records to this one.
             on_error: Called with the event (not deserialized) and an error, which is the handler's
                 exception, a `DeserializationError` or an `AcknowledgementFailed`. With asyncio, or
                 with a coroutine handler, it runs on the event loop. Otherwise it runs in a thread,

@@ -1,7 +1,8 @@
 """Acquires records when the application requests some, and sends its acknowledgements.
 
 The broker locks each acquired record for this consumer. A verdict is the acknowledgement that the
-application chooses: accept, release or reject. A record goes through these states:
+application chooses: accept, release or reject. A record is also called a job, and a consumer a
+worker. To hand a record back is to release it unprocessed. A record goes through these states:
 
 | state    | kept in                       | next                                                |
 |----------|-------------------------------|-----------------------------------------------------|
@@ -20,7 +21,8 @@ The rules, and their reasons:
 - Nothing is prefetched, because a locked record is unavailable to idle workers. Fetches are sent
   only while a caller wants records and `ready` is empty.
 - For the same reason, records that the application does not take soon are handed back. Apache Kafka
-  counts that as an attempt, so there it happens only after `max.poll.interval.ms`.
+  counts that as one of the record's limited delivery attempts, so on Kafka records are handed back
+  only after `max.poll.interval.ms`.
 - Every acknowledgement ends either confirmed by the broker or in `failures`. None is retried,
   because a failed request ends the session and its locks.
 - Locks are renewed for ready records, for records passed to `renew`, and for all records while
@@ -85,13 +87,13 @@ HAND_BACK_MS: Final = 250
 BULK_RECORDS: Final = 32
 """With this many acknowledgements queued, they are sent with a fetch that does not wait.
 
-So many of them suggest that the queue has a backlog.
+That many acknowledgements suggest that more records are waiting at the broker.
 """
 CHECKS_PER_LOCK: Final = 6
 PLAIN_EMPTY_MS: Final = 3_000
 """How long a broker such as Apache Kafka must return nothing before its queue counts as empty.
 
-It responds for a partition that is still loading exactly as for an empty one.
+Such a broker gives the same response for a partition that is still loading as for an empty one.
 """
 NOT_HELD: Final = (
     "this consumer does not hold the record: its lock expired, its leader or connection was lost, "
@@ -145,9 +147,10 @@ class ShareEngine:
         self._held_back = HeldBackLog(self.clock, setup.config.group_id)
         self._delays = LocalDelays(ports, self._holdings, self._run_again)
         self._deferred: list[ShareEvent] = []
-        """Records that wait until a suspect has ended.
+        """Records that arrived while a suspect waited or ran, and are offered when it has ended.
 
-        They are kept because on this broker, handing them back would count as an attempt.
+        They come from a broker such as Apache Kafka, where handing them back would count as an
+        attempt.
         """
         self._facts: GroupFacts | None = None
         self._unpacker = Unpacker(setup.config.max_inflated_batch_bytes)
@@ -157,7 +160,7 @@ class ShareEngine:
         self._progress = asyncio.Event()
         self._woken = self._watching_ready = False
         self._starved = False
-        """Whether the application has requested records, and got none, without waiting for a fetch.
+        """Whether the application asked for records, got none, and did not wait out a fetch.
 
         Records that arrive are then kept for its next call, not handed back. Otherwise an
         application that polls with a short timeout would never get any.
@@ -190,7 +193,10 @@ class ShareEngine:
         return all(each.extended for each in list(self._sessions.values()) if each.held)
 
     def was_empty_after(self, since_ms: int) -> bool:
-        """Whether every leader has reported no job due, to a fetch that began after `since_ms`."""
+        """Whether every leader has reported that no job is due.
+
+        Only fetches that began after the time `since_ms` count.
+        """
         for session in map(self._sessions.get, list(self.sources.leaders)):
             if session is None or (times := session.empty_ms) is None:
                 return False
@@ -275,8 +281,8 @@ class ShareEngine:
     async def flush(self) -> None:
         """Wait until all acknowledgements so far are confirmed or have failed."""
         self._turn()
-        # Wait for the present lists only. A session's `outbox` becomes its `in_flight` when it is
-        # sent, and that same list is emptied when the request has ended.
+        # Wait only for the lists of acknowledgements that exist now. A session's `outbox` list
+        # becomes its `in_flight` list when it is sent, and is emptied when the request has ended.
         lists = [each for s in self._sessions.values() for each in (s.outbox, s.in_flight) if each]
         while any(lists):
             self._progress.clear()
@@ -316,9 +322,9 @@ class ShareEngine:
     def _release_rest(self, error: BaseException | None) -> None:
         """Release the records that have no verdict, when the consumer closes.
 
-        A normal stop uses up no attempt. If an error ends the application while it has exactly one
-        record, the error counts against that record. If it has several, they are left to the
-        broker, which treats them as after a crash.
+        A normal stop uses up no attempt. If an error ends the application while it works on exactly
+        one record, the error counts as a failed attempt of that record. If the application works on
+        several, they get no verdict, and the broker treats them as if the worker had crashed.
         """
         now, holdings = self.clock.monotonic_ms(), self._holdings
         unseen = [*pop_many(self.ready, len(self.ready)), *self._deferred, *self._suspects.waiting]
@@ -394,7 +400,7 @@ class ShareEngine:
         session.outbox.clear()
         session.unused.clear()
         self._holdings.drop(lambda lease: lease.session is session)
-        if not session.busy:  # keep it until a failed fetch has finished its backoff
+        if not session.busy:  # keep the session while a failed fetch is still backing off
             del self._sessions[session.node]
 
     def _route(self) -> None:
@@ -435,8 +441,9 @@ class ShareEngine:
     def _start_fetches(self) -> None:
         """Start fetches, dividing the wanted number of records among the leaders.
 
-        With several leaders, one whose last fetch was empty is asked for a single record, and may
-        wait for it. The consumer therefore holds at most one surplus record per leader.
+        If there are several leaders, a leader whose last fetch was empty is asked for a single
+        record, and may wait until it has one. The consumer therefore holds at most one surplus
+        record per leader.
         """
         leaders = self.sources.leaders
         for node, session in list(self._sessions.items()):
@@ -653,9 +660,9 @@ class ShareEngine:
         session.asked = 0
 
     def _note_emptiness(self, session: Session, began_ms: int | None) -> None:
-        """Record whether a fetch found no job due.
+        """Record whether a fetch has shown that no job is due.
 
-        `began_ms` is the start time of a fetch that did find none, and None for any other fetch.
+        If it has, `began_ms` is the time at which the fetch started. Otherwise `began_ms` is None.
         """
         if began_ms is None:
             session.empty_ms = None

@@ -1,4 +1,7 @@
-"""Logs why a worker gets no jobs although some are due: immediately, then once a minute."""
+"""Logs why a share consumer gets no records although some are waiting to be processed.
+
+Each reason is logged immediately, and then once a minute.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,10 @@ class HeldBackLog:
         self._quiet_until_ms: dict[str, int] = {}
 
     def by_broker(self, reason: int, partition: str) -> None:
-        """Log the `HeldBack` reason that a leader has sent. Short-lived reasons are not logged."""
+        """Log the reason that a leader gave for withholding records.
+
+        `reason` is a value of `HeldBack` (`wire/share_tags.py`). Brief conditions are not logged.
+        """
         if text := _REASONS.get(reason):
             self.warn(text, partition)
 

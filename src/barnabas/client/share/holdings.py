@@ -51,7 +51,10 @@ class Lease:
         self.kept: set[int] = set()
         """The offsets whose locks are renewed until they have a verdict."""
         self.reruns: dict[int, int] = {}
-        """By offset, how often a postponed record has run again here without a new delivery."""
+        """By offset, how often this consumer has run a record again without a new delivery.
+
+        That happens to a postponed record if the broker cannot delay it (see `plain_brokers.py`).
+        """
 
     def is_lost(self, now_ms: int) -> bool:
         """Whether the locks have expired, or have ended with their session."""
@@ -71,8 +74,7 @@ class Holdings:
         self.ready: deque[ShareEvent] = deque()
         """The records that the application may take next."""
         self.offered: tuple[Lease, ...] = ()
-        """The leases of the records in `ready`. It may also have leases that are no longer there.
-        """
+        """The leases of the records in `ready`, and possibly of records that were taken from it."""
 
     def __len__(self) -> int:
         return sum(map(len, self._index.values()))
@@ -97,8 +99,8 @@ class Holdings:
     def lease_of(self, event: ShareEvent[Any, Any]) -> Lease | None:
         """Return the lease that holds this delivery of the record, or None.
 
-        The delivery count must match. So must the timestamp, which tells the record from one at the
-        same offset of a recreated topic.
+        The delivery count must match. So must the timestamp, because a recreated topic may have a
+        different record at the same offset.
         """
         lease = self._index.get(event[:2], {}).get(event.offset)
         if lease is None:
@@ -192,7 +194,7 @@ class Holdings:
         self.ready.extend(list(filter(self.holds, pop_many(self.ready, len(self.ready)))))
 
     def to_renew(self, lease: Lease) -> bool:
-        """Whether a lease should be renewed, because it has records that are ready or in `kept`.
+        """Whether a lease should be renewed, because it has records in `ready` or in `lease.kept`.
 
         If so, its other records are moved to a new lease, which is left to expire.
         """

@@ -2,7 +2,11 @@
 
 Such a broker ignores the tagged fields of `wire/share_tags.py`. It cannot delay a record, and it
 counts every release as an attempt. A record that must wait therefore stays locked in this consumer.
-After the wait, a postponed record runs here again, and a failed one is released.
+A record that its handler postponed with `RetryAfter` runs here again after the wait. A record whose
+handler failed is released after its backoff.
+
+A job is a record of a share group, and a verdict is the acknowledgement chosen for it (see
+`verdicts.py`).
 """
 
 from __future__ import annotations
@@ -68,8 +72,8 @@ async def describe_group(cluster: Cluster, group_id: str) -> GroupFacts:
 class LocalDelays:
     """The records that wait for a delay in this consumer.
 
-    `on_due` is called when a wait ends. It gets the record if that is to run again here, and
-    otherwise an empty list.
+    `on_due` is called with a list when a wait ends. The list has the record if the record is to run
+    again in this consumer, and is otherwise empty.
     """
 
     def __init__(

@@ -1,6 +1,7 @@
 """Runs `ShareConsumer.process`: calls a handler for each record, and acknowledges the record.
 
-A record is accepted only if its handler returns. Each call gets one verdict (see `verdicts`):
+A record is accepted only if its handler returns. Each call, or job, gets one verdict, which is the
+acknowledgement that is sent for its record (see `verdicts.py`):
 
 | the handler                               | verdict                          | uses an attempt |
 |-------------------------------------------|----------------------------------|-----------------|
@@ -177,7 +178,7 @@ class ShareProcessor(Stoppable[Processed]):
     """
 
     def __init__(self, running: ShareRuntime, plan: SharePlan) -> None:
-        """Raises `ValueError`."""
+        """Raises `ValueError` for a coroutine handler with `processes`."""
         loop, config = asyncio.get_running_loop(), running.setup.config
         handler, on_loop = plan.handler, runs_on_loop(plan.handler)
         if running.setup.decoder is not None:
@@ -214,7 +215,10 @@ class ShareProcessor(Stoppable[Processed]):
         self._overdue: dict[object, _Job] = {}
         """Calls that are still running, although their attempt has failed by timing out."""
         self._counted: set[_Job] = set()
-        """All running calls that have timed out once. A later error of theirs uses no attempt."""
+        """The running calls that have timed out, which has already counted as a failed attempt.
+
+        If such a call raises an error later, that uses up no further attempt.
+        """
         self._timer: Timer | None = None
         self._before = self._engine.confirmed.copy()
         self._unconfirmed = 0
@@ -404,9 +408,10 @@ class ShareProcessor(Stoppable[Processed]):
             self._count(job, error, is_outage, None)
 
     def _count(self, job: _Job, error: Exception, is_outage: bool, chosen: Verdict | None) -> None:
-        """Acknowledge a failed job, with the verdict that `on_error` has `chosen`, if any.
+        """Acknowledge a failed job. `chosen` is the verdict from `on_error`, or None.
 
-        Otherwise the failure uses up an attempt, unless it was an outage or followed a stop signal.
+        Without such a verdict the failure uses up an attempt, unless it was an outage or followed a
+        stop signal.
         """
         if job not in self._failed:  # already released: `on_error` outlasted the grace time
             return

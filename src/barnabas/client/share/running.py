@@ -38,7 +38,8 @@ _log = logging.getLogger("barnabas.client")
 T = TypeVar("T")
 CLOSED: Final = "the consumer is closed"
 PORTION_MS: Final = 100
-"""An iteration acquires about as many records per fetch as the application handles in this time."""
+"""When the application iterates, a fetch acquires about as many records as it handles in this time.
+"""
 
 
 def deserialized(decoder: Decoder, event: ShareEvent, *, may_block: bool) -> ShareEvent[Any, Any]:
@@ -175,10 +176,10 @@ class ShareRuntime:
 
 
 class Portions:
-    """Decides how many records an iteration acquires per fetch.
+    """Decides how many records to acquire per fetch when the application iterates over events.
 
-    For slow work it is one, so that other workers get the rest. For fast work it grows up to
-    `max_portion`.
+    If the application is slow, the number is 1, so that other workers get the rest. If it is fast,
+    the number grows up to `max_portion`.
     """
 
     def __init__(self, running: ShareRuntime) -> None:

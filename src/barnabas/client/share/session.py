@@ -88,7 +88,11 @@ class Session:
         self.outbox: list[Outgoing] = []
         self.in_flight: list[Outgoing] = []
         self.unused: Ranges = {}
-        """The engine's own verdicts that wait to be sent: gaps, and records that it hands back."""
+        """The engine's own verdicts that wait to be sent.
+
+        They are for gaps (acquired offsets without a record), and for records that the engine
+        releases unprocessed.
+        """
         self.asked = 0
         """How many records the fetch in flight may acquire, or 0 if no fetch is in flight."""
         self.acknowledging = False
@@ -97,7 +101,8 @@ class Session:
         self.empty_ms: tuple[int, int] | None = None
         """The start times of the first and the last fetch in the current run of empty fetches.
 
-        Only fetches that waited and found no job due count. Any other fetch resets this to None.
+        Only fetches that waited and found no record to deliver count. Any other fetch resets this
+        to None.
         """
 
     @property

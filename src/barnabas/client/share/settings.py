@@ -20,8 +20,8 @@ ACQUIRE_MODES: Final = ("batch_optimized", "record_limit")
 MAX_PORTION: Final = 1_000
 """The most records per fetch, unless `max.poll.records` is set.
 
-This is half of a partition's default limit on record locks. It is large because a fetch costs as
-much as 600 records.
+This is half of a partition's default limit on record locks. It is large because the overhead of one
+fetch equals the cost of handling 600 records.
 """
 _GROUP: Final = "a share group has one for all members: set the group config share."
 _UNSUPPORTED: Final = {

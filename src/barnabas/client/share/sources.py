@@ -53,13 +53,15 @@ class Sources:
             leaders[metadata.leader(topic, index)].append((topic_id, index))
             names += [(topic, index)] if topic else []
         self.is_complete = bool(leaders) and -1 not in leaders and not self._resting
-        # Refresh the metadata if a leader is unknown or the epoch has changed. New partitions raise
-        # the epoch, whichever member they are assigned to.
+        # Refresh the metadata if a leader is unknown or the member epoch has changed. New
+        # partitions raise the epoch, whichever member they are assigned to.
         self.stale |= bool(leaders.pop(-1, None)) or self._epoch != self._membership.epoch
         self._epoch, self.leaders, self.names = self._membership.epoch, leaders, sorted(names)
 
     def rest(self, partition: TopicIdPartition) -> bool:
-        """Leave a partition out for `REST_MS` after an error. Returns False if it is assigned.
+        """Leave an unassigned partition out for `REST_MS` after an error, and return True.
+
+        For a partition that is assigned to this member, this does nothing and returns False.
 
         The error of an unassigned partition can be ignored. Either the group has no state for the
         partition yet, or the members that it is assigned to will report the error.

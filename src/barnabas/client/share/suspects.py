@@ -1,12 +1,13 @@
 """Runs a suspect, a record that may have crashed earlier workers, while no other job runs.
 
-Only then can a further crash be blamed on that record. A Barnabas broker marks a record as a
-suspect after four workers in a row were lost while they held it. On Apache Kafka, a job is treated
-as one at its last attempt.
+A worker is a share consumer, and a job is a record that it handles. A further crash can be blamed
+on a suspect only if the suspect ran alone. A Barnabas broker marks a record as a suspect after four
+workers in a row were lost while they held it. On Apache Kafka, a record is treated as a suspect at
+its last attempt.
 
-The worker must first finish its other jobs. If that takes too long, it hands the suspect back, and
-declines suspects for a while whenever it is busy. One long job therefore cannot keep the rest of
-the worker idle.
+The worker must first finish its other jobs. If that takes too long, it releases the suspect. For a
+while it then also declines (releases) any suspect that arrives while it is busy. One long job
+therefore cannot keep the rest of the worker idle.
 """
 
 from __future__ import annotations

@@ -13,8 +13,9 @@ from barnabas.wire.private_tags import UNSEEN_RECORDS, encode_tag
 class Verdict(NamedTuple):
     """An acknowledgement type (`kind`), with the tagged fields that refine it on Barnabas.
 
-    Other brokers ignore the tags. `backs_off` and `postponed_ms` repeat their meaning, so that the
-    consumer can apply the delay itself (see `plain_brokers`).
+    Other brokers ignore the tags. The delay that the tags request is therefore also stored in
+    `backs_off` and `postponed_ms`, so that the consumer can apply it itself (see
+    `plain_brokers.py`).
     """
 
     kind: int
@@ -29,12 +30,18 @@ def uncounted(delay_ms: int = 0) -> Verdict:
 
 
 def postponed(delay_ms: int) -> Verdict:
-    """Return a verdict that runs the job again after a delay, using no attempt on any broker."""
+    """Return a verdict that runs the record again after a delay.
+
+    It uses up no attempt, on Barnabas or on any other broker.
+    """
     return uncounted(delay_ms)._replace(postponed_ms=delay_ms)
 
 
 def failed(error: BaseException) -> Verdict:
-    """Return the release for a failed attempt. It backs off even if the group sets no delay."""
+    """Return the release for a failed attempt.
+
+    The record is delivered again after a backoff, even if the group's config sets no delay.
+    """
     return Verdict(RELEASE, encode_tag(share_tags.BACK_OFF) + _error_tag(error), backs_off=True)
 
 
