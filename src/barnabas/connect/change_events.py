@@ -68,7 +68,8 @@ def is_truncate(headers: Headers) -> bool:
 def is_repeat(headers: Headers) -> bool:
     """Whether `headers` mark a row that change capture has sent before.
 
-    Such a row is sent again only to correct the copies of it that sinks have stored.
+    Such a row is sent again only to correct the copies of it that sinks have stored, for example
+    after a new column has given every row a default value.
     """
     return any(name == REPEAT_HEADER for name, _ in headers)
 

@@ -99,9 +99,11 @@ def nested_field(value: Any, path: str) -> Any:
 def _source_of(other: str, topic: str, source: Mapping[str, Any]) -> dict[str, Any]:
     """Guess the `source` field of the events in the topic `other`, from an event of `topic`.
 
-    Change capture names a topic after its database, schema and table. If such a name appears in
-    `topic` but not in `other`, the events of `other` must have a different name, so the result has
-    an altered one. Every other field may be the same in both topics, and is left unchanged.
+    Change capture names a topic after its database, schema and table, which are also values in
+    `source`. A value that appears in the name `topic` but not in the name `other` must therefore
+    differ in the events of `other`, and the result has it with `_` in front. For example, with the
+    topics `shop.orders` and `shop.users`, the table "orders" becomes "_orders". Every other field
+    may be the same in both topics, and is left unchanged.
     """
 
     def differs(value: Any) -> bool:
@@ -142,8 +144,8 @@ class ChangePolicy:
     deletes_by_row: bool = False
     """True if the sink finds the row to delete by its old values, not by the key.
 
-    A change event has those values, so the tombstone that follows it is skipped. Any other
-    tombstone deletes a row if its key has all `key_fields`, and is otherwise skipped with a
+    A delete event has the old values, so the tombstone that follows that event is skipped. Any
+    other tombstone deletes a row if its key has all `key_fields`, and is otherwise skipped with a
     warning.
     """
     key_fields: Sequence[str] = ()
@@ -153,9 +155,10 @@ class ChangePolicy:
     """All topics that the sink reads. Empty if it subscribes with `topics.regex`."""
     table_of: Callable[[str], object] = str
     _deleted: dict[TopicPartition | None, Any] = field(default_factory=dict, init=False)
-    """For each partition, the key of its last record if that record was a delete with the old row.
+    """The key of each partition's last record, if that record was a delete event with the old row.
 
-    It identifies the delete's tombstone, which may arrive in the next batch.
+    Change capture sends a tombstone after a delete event. The key lets `apply` recognise and skip
+    that tombstone even if it arrives in the next batch.
     """
     _warned: set[str] = field(default_factory=set, init=False)
 
@@ -299,8 +302,8 @@ class ChangePolicy:
     ) -> Iterator[object]:
         """Yield the table to which each of the sink's other topics would send this record."""
         others = [each for each in self.topics or context.subscribed() if each != topic]
-        # A topic that once matched `topics.regex` may have been deleted, so test a made-up name
-        # too.
+        # The table may have rows from a topic that matched `topics.regex` and was then deleted. A
+        # made-up name stands in for such a topic, to show whether different topics share a table.
         if not self.topics and self.route is None:
             yield self.table_of(f"{record.topic}_")
         for other in others:

@@ -75,7 +75,7 @@ class Setting:
     choices: Sequence[str] = ()
     """The allowed values.
 
-    They match in any case, and the parsed value has the spelling given here.
+    They match case-insensitively, and the parsed value has the spelling given here.
     """
     minimum: float | None = None
     maximum: float | None = None
@@ -137,7 +137,7 @@ OUTPUT_FORM: Final = Setting(
     "connector gets java if it is configured with a Java class name, and otherwise barnabas.",
     choices=(JAVA, BARNABAS),
 )
-"""A plugin that has two output forms lists this in `settings`.
+"""The setting `output.form`, which a plugin with two output forms lists in its `settings`.
 
 The worker always fills in a value.
 """
@@ -174,8 +174,8 @@ class Refused:
 
     `names` are glob patterns, separated by spaces. `advice` tells the user what to do instead.
     `unless` lists the values that are accepted because they describe what the plugin does anyway.
-    They match in any case, and an empty value is accepted too. A name that is in the plugin's
-    `settings` is never refused.
+    These values match case-insensitively, and an empty value is accepted too. A name that is in the
+    plugin's `settings` is never refused.
 
     Example:
         refused = (Refused("s3.object.tagging*", "Use a bucket rule.", unless=["false"]),)

@@ -266,9 +266,9 @@ class SinkContext(Context):
     ) -> int:
         """Return the offset at which to resume reading, given a position that the sink has stored.
 
-        This is normally the stored offset. If a restore has removed records that the position
-        covers and `on_restore` is "resume", it is the topic's first offset that the sink has not
-        seen.
+        This is normally the stored offset. But the topic may have been restored from a backup that
+        lacks some records which the sink has already written. If `on_restore` is "resume", the
+        result is then the offset of the first record that the sink has not seen.
 
         Args:
             topic, stored: The position, with the topic id and timestamp that were stored with it.
@@ -329,7 +329,8 @@ class Connector:
     only_form: ClassVar[str | None] = None
     """Set it to "java" or "barnabas" if the connector has only one `output.form`.
 
-    Its transforms and converters then use that form too.
+    The form "java" is the output of the Java connector, and "barnabas" is the native output. The
+    connector's transforms and converters then use the same form.
     """
     version: ClassVar[str | None] = None
     default_converter: ClassVar[str] = "JsonConverter"
@@ -353,7 +354,7 @@ class Connector:
     def task_configs(
         cls, config: Config, context: Context
     ) -> MaybeAsync[Sequence[Mapping[str, str]]]:
-        """Return a dict of extra settings for each task, `config["tasks.max"]` at most."""
+        """Return one dict of extra settings per task, for at most `config["tasks.max"]` tasks."""
         raise NotImplementedError
 
     @classmethod
@@ -379,8 +380,9 @@ class Connector:
     ) -> MaybeAsync[str | None]:
         """Return the `output.form` in which the connector wrote before, or None if that is unknown.
 
-        Called for a connector that has that setting, if the worker has no record of the form. An
-        error fails the connector's start, unless `is_transient` returns True for it.
+        The form is "java" for the Java connector's output, or "barnabas" for the native one. The
+        method is called for a connector that has the setting, if the worker has not recorded its
+        form. An error fails the connector's start, unless `is_transient` returns True for it.
 
         Args:
             config, context: As in `validate`.
@@ -511,7 +513,10 @@ class Sink(Connector):
         """
 
     def open(self, partitions: Sequence[TopicPartition]) -> MaybeAsync[Offsets | None]:
-        """Called when `partitions` are assigned. A sink that stores their offsets returns them."""
+        """Called when `partitions` are assigned.
+
+        A sink that stores offsets in its target returns the offsets at which to resume.
+        """
 
     def put(self, batch: Batch) -> MaybeAsync[None]:
         """Write or buffer a `batch` of one partition, in order. Tombstones have the value None.

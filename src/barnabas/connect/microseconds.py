@@ -124,8 +124,8 @@ def restore(data: bytes | None, parts: dict[str, Any], schemas: dict[str, Schema
     A time that was read without its schema stays a number of milliseconds, and gains decimal
     places.
 
-    Return True if every field that the header names was found and still had the same millisecond.
-    Raises `DataError`.
+    Return True if every field that the header names was found, and agreed with the header's time to
+    the millisecond. Raises `DataError`.
     """
     try:
         times = micros_header.parse(data)
@@ -143,7 +143,10 @@ def restore(data: bytes | None, parts: dict[str, Any], schemas: dict[str, Schema
 
 
 def _put(parts: dict[str, Any], steps: tuple[str, ...], micros: int, *, typed: bool) -> bool:
-    """Restore one time, at the path `steps`. Return False if no field there has its millisecond."""
+    """Put the exact time `micros` into the field at the path `steps`.
+
+    Return False if there is no such field, or if its value is not that time to the millisecond.
+    """
     for holder, name in micros_header.field_locations(parts, steps):
         value = holder[name]
         if _count(value) in (micros, micros - micros % 1000):

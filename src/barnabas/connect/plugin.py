@@ -34,7 +34,8 @@ class Plugin:
     own_names: Sequence[str] = ()
     """Short names that select Barnabas's native output, even though Java would accept them too.
 
-    Barnabas's manual uses these names, so `is_java_name` is false for them.
+    A name that Java accepts normally makes a new connector imitate the Java plugin's output.
+    Barnabas's manual uses these names in its own configs, so `is_java_name` is false for them.
     """
 
     @property

@@ -86,7 +86,8 @@ def arrow_type(schema: Schema, *, java: bool = False) -> Any:
         scale = max(logical.scale_of(schema), 0)
         usual, most = (64, 76) if java else (38, 38)
         if scale > usual and "connect.decimal.precision" not in schema.parameters:
-            # This is an unbounded NUMERIC. A decimal with such a scale could not even hold 1.
+            # This is a NUMERIC without a declared precision. Its scale exceeds the default
+            # precision, so a decimal column could not even hold the number 1.
             return pa.string()
         precision = int(schema.parameters.get("connect.decimal.precision", usual))
         return _decimal(min(max(precision, scale, 1), most), min(scale, most))
@@ -108,8 +109,8 @@ def _decimal(precision: int | None, scale: int | None) -> Any:
 def with_required(field: Any, schema: Schema | None, stored: Type | None = None) -> Any:
     """Return a copy of an Arrow field that forbids null wherever `schema` does, at every depth.
 
-    `stored` is the type of the column, if it already exists. Parts that are optional or missing in
-    that column stay optional.
+    The argument `stored` is the type of the table's column, if that already exists. Parts that are
+    optional or missing in that column stay optional.
     """
     if schema is None:
         return field

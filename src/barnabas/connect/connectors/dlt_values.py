@@ -177,7 +177,8 @@ class DltColumns:
             self._claim(child, field)
             return [self._walk(child, _item_path(v), field, inner, v, set()) for v in value]
         column = self._path(*(path or ("value",)))
-        # A null claims the column too, because it would replace the other field's value.
+        # Check the column's owner even for a null. A null in `user_id` would otherwise overwrite
+        # the value of `userId`.
         if path:
             self._claim(f"{table}.{column}", field)
         if value is None:

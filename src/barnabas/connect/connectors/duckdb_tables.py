@@ -287,8 +287,9 @@ class DuckDbTables(Transactions):
         try:
             with self._transaction():
                 for table, own in tables.items():
-                    # With these constraints, rows with different keys affect each other. Each
-                    # change is then applied separately and in order.
+                    # With a UNIQUE constraint, a foreign key or a collation, rows with different
+                    # keys can affect each other. Each change is then applied separately and in
+                    # order.
                     in_order = own[-1].action != "insert" and re.search(
                         "UNIQUE|REFERENCES|COLLATE", self._created(table)
                     )

@@ -20,8 +20,8 @@ A last row without a line end may be incomplete, so it is sent only once the fil
 that row grows later anyway, it is sent again in full.
 
 `cleanup.policy` moves or deletes a file only after an offset with `done` is committed, and only if
-the file has not changed since. A file with `failed` or `refused` is kept, because some of its rows
-are not in Kafka.
+the file has not changed since it was read. A file with `failed` or `refused` is kept, because some
+of its rows are not in Kafka.
 """
 
 from __future__ import annotations
@@ -89,8 +89,8 @@ class FolderSource(Source):
     `.crdownload`, are ignored.
 
     A file that can't be read counts as one bad record. It is tried again when the file or the
-    config changes. A file also counts as one bad record if `${file}` turns its name into the same
-    topic as a different name.
+    config changes. A file also counts as one bad record if `${file}` gives it the same topic as a
+    file with a different name, as with `a b.csv` and `a_b.csv`.
 
     `csv.types` takes `int8` to `int64`, `float64`, `decimal(PLACES)`, `boolean`, `date`,
     `timestamp` and `timestamp(6)`. An ambiguous `1,234` needs `csv.decimal.separator`, and
@@ -422,7 +422,8 @@ class FolderSource(Source):
             if chunk and chunk.schema and self.config["key.field"]:
                 find_column(self.config["key.field"], list(chunk.schema.by_name), "key.field")
         except DataError as error:
-            # The error is reported later if the finished file still has it.
+            # The file is still being written, which may be the cause. Report the error only if it
+            # occurs again once the file is finished.
             if growing:
                 return None
             rest = f" after row {offset['rows']}" if offset["rows"] else ""
@@ -469,8 +470,8 @@ class FolderSource(Source):
     def settled(self, partition: Position, offset: Position, refused: int) -> Position:
         """Add to an offset the rows that a transform, a converter or the broker refused.
 
-        The worker calls this before it stores the offset (see `CountsRefusals`). A file with
-        refused rows is not cleaned up.
+        The worker calls this before it stores the offset (`CountsRefusals` in
+        `runtime/source_task.py`). A file with refused rows is not cleaned up.
         """
         name = partition["file"]
         if not refused + self._refused[name]:

@@ -467,8 +467,9 @@ class IcebergSink(WarehouseSink):
     def table_id(self, topic: str) -> str:
         """Return the name that is compared to detect two topics colliding in one table.
 
-        Topics may share the tables that `iceberg.tables` or the route field names. The unchanged
-        name is returned then, so that no collision is found.
+        If `iceberg.tables` or a route field chooses the tables, topics are meant to share them. The
+        result is then the name from before special characters are replaced, so that no collision is
+        found.
         """
         shared = self.config["iceberg.tables"] or self.config[_ROUTE]
         return super().table_of(topic) if shared else self.table_of(topic)

@@ -46,8 +46,8 @@ _RETRIES: Final = "commit.retry.num-retries"
 _RETRIES_RESTORED: Final = "connect.commit-retries-restored"
 """A table property that marks `commit.retry.num-retries` as the user's choice.
 
-Earlier releases stored 0 retries in the tables that they wrote. In a table of this sink without the
-marker, the next commit removes that 0.
+Earlier releases set `commit.retry.num-retries=0` in the tables that they wrote. If this sink has
+written a table that has the value 0 and lacks this marker, the next commit removes the 0.
 """
 _JAVAS_DEFAULTS: Final = {"commit.manifest-merge.enabled": "true"}
 """The defaults of Java's Iceberg library, for the properties where pyiceberg's differ."""
@@ -210,7 +210,10 @@ class IcebergTable(Transactions):
         return kind and self.stored(kind, key=key)
 
     def _declared(self, column: Column, stored: Type | None = None) -> Any:
-        """Return a column's Arrow field. In the Java form, it is required where its schema is."""
+        """Return a column's Arrow field.
+
+        In the Java form, the field forbids null wherever the record's schema does.
+        """
         return with_required(
             _field(column), None if self._layout.all_optional else column.schema, stored
         )
@@ -353,8 +356,8 @@ class IcebergTable(Transactions):
     def _remove(self, transaction: Any, net: NetChange) -> list[Any]:
         """Remove the rows that `net` deletes, replaces or patches.
 
-        Returns the patched rows with their new values, for the caller to append. Raises
-        `MissingRow` if a patch has no row.
+        A patch is an update that sets only some columns. Returns the patched rows with their new
+        values, for the caller to append. Raises `MissingRow` if a patch has no row.
         """
         changes = [*net.removed, *net.patches]
         columns = keys_of(net, changes)

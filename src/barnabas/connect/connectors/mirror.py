@@ -27,10 +27,10 @@ A topic that is restored from a backup also gets a new id. `wire/lineage.py` dec
 restored topic still covers the stored position. If it does, copying continues.
 
 Offset syncs. A record has different offsets in the two clusters, so the task publishes pairs of
-offsets from which `mirror_checkpoints.py` translates those of consumer groups. A sync is measured
-between two polls. It pairs the last offset read from the source with the last offset in the copy.
-Every record that is read later is written after that point, so a translated offset never skips a
-record.
+matching offsets, called syncs. `mirror_checkpoints.py` uses them to translate the offsets of
+consumer groups. A sync is measured between two polls. It pairs the last offset read from the source
+with the last offset in the copy. Every record that is read later is written after that point, so a
+translated offset never skips a record.
 
 Records that are still in flight also land after that point, and a group would read them twice. The
 task therefore keeps measuring a partition until it has been quiet for a few seconds, which makes
@@ -167,7 +167,7 @@ class MirrorSource(MirrorConnector):
         self._unsettled: dict[TopicPartition, float] = {}
         """The partitions whose offset sync may still change, with their last activity's time.
 
-        Their copies may still be growing, because of records in flight.
+        The copies of these partitions may still be growing, because of records in flight.
         """
         self._measured_at = 0.0
         self._topics: dict[str, int] = {}
@@ -315,7 +315,8 @@ class MirrorSource(MirrorConnector):
             offset, end = stored[name], ends[name].offset
             if offset is None:
                 offset = self._offset(name, end - 1)
-                # Store the starting point at once. After a restart, "latest" would be further on.
+                # Store the starting offset now. Otherwise a restart would look up the partition's
+                # end again, and skip the records written in between.
                 self.context.store(self._partition(name), offset)
             today = self._offset(name, end)
             offset = self._after_restores(name, offset, today)
@@ -362,8 +363,9 @@ class MirrorSource(MirrorConnector):
                 }
         if today["copy_id"] and offset.get("copy_id") not in (None, today["copy_id"]):
             written = lineage.Position(offset["copy_id"], partition, 0)
-            # This checks only that the copy was restored from the old copy, hence offset 0. The
-            # worker checks that no written record was lost.
+            # The position has offset 0 because this only checks that the current copy was restored
+            # from a backup of the old one. The worker checks separately that the restore has lost
+            # no record that the task wrote.
             if (
                 locate_blocking(self._target, self.policy.remote(topic), written).kinship
                 is lineage.Kinship.OURS

@@ -121,9 +121,9 @@ class MirrorCheckpoint(MirrorConnector):
             return None
         groups = self._group_offsets()
         copies = self._copies({name for offsets in groups.values() for name in offsets})
-        # Catch up with the syncs only now, after the copies' end offsets were read. If a copy was
-        # rewound, the sync that invalidates the older ones was written before the records that the
-        # copy has now, so it is read here.
+        # Read the latest syncs only after the copies' end offsets. If a copy was rewound, the
+        # mirror writes a sync that invalidates the older syncs, and it does so before it adds
+        # records to the copy. That sync is therefore known by the time those end offsets are used.
         if not any(self._read_syncs(to_present=not n) for n in range(_CATCH_UP_FETCHES)):
             return None
         records = []

@@ -360,8 +360,9 @@ class ObjectStoreSink(Sink):
         projects = config["schema.compatibility"] != "NONE" and schema is not None
         if projects and len(self._seen) < 1000:
             self._seen.setdefault(schema, len(self._seen))
-        # A batch has one schema, so usually only its first record can start new objects. With these
-        # settings any record can, and each is checked.
+        # A batch has one schema, so usually only its first record can start new objects. With Avro,
+        # stored keys, `schema.compatibility` or `rotate.interval.ms`, any record can, so each one
+        # is checked.
         varies = encoder.avro or self._stores_keys or projects or span > 0
         is_new, stem = True, ""
         for record, offset in zip(batch, batch.offsets, strict=True):

@@ -46,8 +46,9 @@ _WIDTHS: Final = ("int8", "int16", "int32", "int64")
 def _in_milliseconds(exact: Convert, cutting: Convert, adjustments: Adjustments) -> Convert:
     """Combine two converters, for a format that stores times in milliseconds.
 
-    `exact` is used until it refuses a time with microseconds. From then on `cutting`, which drops
-    them, is used if `value.adjustments` allows rounding. Otherwise the value is refused.
+    The converter `exact` refuses a time with microseconds, and the converter `cutting` drops the
+    microseconds. The result uses `exact` until that refuses a value. It then switches to `cutting`
+    if `value.adjustments` allows rounding. Otherwise the value is refused.
     """
     current = exact
 

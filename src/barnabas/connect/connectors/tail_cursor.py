@@ -179,7 +179,7 @@ class Cursor:
     def fits(self, reader: Reader) -> bool:
         """Return whether `reader` has the content that this position refers to.
 
-        If it does, the cursor keeps its sample. Raises `Unreadable`.
+        If it does, the sample that was just read is saved in the cursor. Raises `Unreadable`.
         """
         sample = reader.sample(self.position)
         if sample is None or self.digest not in (None, sample.digest):

@@ -70,7 +70,7 @@ class TailedPath:
     """The path of the live file. It differs from `name` if that is a symbolic link."""
     cursors: list[Cursor] = field(default_factory=list)
     start: Start | None = None
-    """Where to begin, for a log that existed before the current globs were configured.
+    """The `start.position` to apply to a log that existed before the globs were configured.
 
     While it is set, files that were already rotated are skipped. It is cleared once the log is
     settled.
@@ -206,7 +206,8 @@ class Tracker:
             with self.open(file) as reader:
                 return cursor.fits(reader)
         except (Moved, Unreadable):
-            # The content is compared again before the file is read.
+            # The file can't be checked now. An uncompressed file keeps its cursor, because its
+            # content is compared again before it is read.
             return not file.compressed
 
     @staticmethod
@@ -274,7 +275,8 @@ class Tracker:
         candidates = [
             file
             for file in new
-            # The same inode on a renumbered device.
+            # Even a live file is a candidate if it has the cursor's inode number under another
+            # device number, because the device may have been renumbered.
             if (file.id[1] == old.id[1] and file.id != old.id)
             or not (file.live or (limit and limit < file.modified != old.modified))
         ]
@@ -396,8 +398,8 @@ class Tracker:
                 and cursor.position < cursor.file.size
             )
             unsure = cursor.active and not has_copy
-            # This cursor came from an offset keyed by inode, which may be for a file that is long
-            # gone.
+            # A negative size marks a cursor from an offset that names its file only by device and
+            # inode, as a user sets it. That file may be long gone.
             if cursor.file.size < 0:
                 unsure = bool(added) and not kept
             if (behind or unsure) and not cursor.missing and (cursor.position or not has_rotated):

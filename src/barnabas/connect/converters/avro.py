@@ -461,8 +461,8 @@ class _AvroWriter(Writer):
             return flat if (flat := name.replace(".", "_")) in names else name.rpartition(".")[2]
 
         def convert(value: Any) -> dict[str, Any] | None:
-            # The value's branch names include their namespaces, so match them to the schema's
-            # names.
+            # The value's keys may be full branch names, such as `shop.Order`. Translate them to the
+            # schema's field names, such as `shop_Order` or `Order`.
             if isinstance(value, dict) and not value.keys() <= names:
                 value = {branch(name): each for name, each in value.items()}
             branches = enumerate(inner(value).values())

@@ -100,8 +100,9 @@ class _Reader(JsonReader):
 def _describe(schema: Schema, *, java: bool, closed: bool) -> dict[str, Any]:
     """Translate a Connect schema to a JSON Schema. `closed` forbids additional properties.
 
-    With `java`, no property is marked as required. Confluent's converter marks none, and a later
-    version of a schema that it has registered can't start to require one.
+    With `java`, no property is marked as required. Confluent's converter marks none. If that
+    converter has registered the schema before, a new version with required properties would be
+    incompatible.
     """
     inner = partial(_describe, java=java, closed=closed)
     node: dict[str, Any]

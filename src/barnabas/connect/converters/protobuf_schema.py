@@ -175,7 +175,8 @@ class Describer:
 
     def _annotate(self, field: Any, schema: Schema) -> None:
         _set_params(field, params := self._params(schema))
-        # Confluent's converter omits this import, so add it only when logical names are written.
+        # Confluent's converter does not import meta.proto. To match its schemas, add the import
+        # only if the style departs from them anyway, by storing the names of logical types.
         if params and self._style.logical_names:
             self._import("confluent/meta.proto")
 
@@ -220,8 +221,8 @@ class Describer:
     def _nested(self, parent: Any, schema: Schema, path: str, camel: str) -> str:
         """Define the nested message type for a struct, and return its full name.
 
-        The Java form names the type after the struct's schema, as Confluent's converter does.
-        Barnabas's native form names it after the field.
+        With `output.form=java` the type is named after the struct's schema, as in Confluent's
+        converter. Otherwise it is named after the field.
         """
         name = f"{camel}Message"
         if self._style.java:

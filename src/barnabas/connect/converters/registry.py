@@ -156,8 +156,8 @@ class RegistryConverter(Converter):
     )
     """Unsupported settings that are refused only in the Java form.
 
-    Releases up to 0.2.0 ran configs without applying these settings, and Barnabas's native form
-    still does.
+    With `output.form=barnabas` a config may have them, and they have no effect. That keeps configs
+    from releases up to 0.2.0 working, because those releases ignored them too.
     """
     bad_start: ClassVar[str] = "0123456789"
     """The characters that a field name may not begin with; see `scrub.invalid.names`."""
@@ -165,7 +165,7 @@ class RegistryConverter(Converter):
     form: ClassVar[str] = ""
     """The format in which the registry should return schemas."""
     reads_versions: bool = False
-    """If true, a decoded schema that has no version gets its version in the registry's subject."""
+    """If true, a decoded schema without a version is given the registry's version number."""
 
     def __init__(self, config: Config, part: str = "value") -> None:
         super().__init__(config, part)

@@ -206,7 +206,8 @@ class Api:
         headers = {name: request.headers[name] for name in passed if name in request.headers}
         target = f"{request.scope['path']}?{urlencode(query)}"
         got = await self._worker.peers.request(url, request.method, target, call.body, headers)
-        # Catch up, so that the client's next request to this worker sees its write.
+        # Read the config topic to its end, so that the client's next request to this worker sees
+        # the change that the forwarded request made.
         await self._worker.configs.read_to_end()
         return Response(got.body, got.status, media_type="application/json" if got.body else None)
 

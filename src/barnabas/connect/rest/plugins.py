@@ -62,7 +62,10 @@ def definitions(settings: Iterable[Setting]) -> list[dict[str, Any]]:
 
 
 def plugin_settings(plugins: Plugins, name: str, version: str | None) -> list[dict[str, Any]]:
-    """Describe a plugin's settings, including for a connector the common ones. May block."""
+    """Describe a plugin's settings. May block.
+
+    For a connector, the result includes the settings that all sources or all sinks have.
+    """
     try:
         plugin = plugins.find(name)
     except UnknownPlugin as error:

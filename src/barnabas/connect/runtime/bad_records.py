@@ -243,7 +243,7 @@ class BadRecords:
     def check(self) -> None:
         """Raise `ConnectError` if a dead letter could not be written.
 
-        Don't wait for those in flight.
+        Unlike `flush`, this does not wait for the dead letters that are in flight.
         """
         self._collect(wait=False)
 

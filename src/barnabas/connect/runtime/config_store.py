@@ -143,8 +143,8 @@ class ConfigState:
     def _commit(self, name: str, value: Any) -> None:
         """Apply a commit record, which makes the task configs before it current.
 
-        If compaction has removed one of them, the connector is left without tasks. It then
-        generates new task configs.
+        If compaction has removed one of the task configs, the connector is left without tasks until
+        it has generated new configs.
         """
         stored, numbers = self._of(name), range(min(int(value["tasks"]), 100_000))
         complete = all(number in stored.uncommitted for number in numbers)

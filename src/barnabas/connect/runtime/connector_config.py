@@ -311,7 +311,7 @@ class ConnectorSpec:
         return self.has_forms and self.java_name and not chosen
 
     def without_effect(self) -> dict[str, str]:
-        """Return each key that has no effect, with the rest of a sentence that says why."""
+        """Map each key that has no effect to an explanation, worded to follow the key's name."""
         unused = {key: f"is not used. {reason}" for key, reason in self.unused.items()}
         return dict.fromkeys(self.unknown, "is not known and has no effect.") | unused
 
@@ -459,8 +459,8 @@ class _Loader:
             problems += misspelled
         else:
             unknown += [each.setting for each in misspelled]
-        # A user's plugin may read undeclared keys from `config.raw`, so only built-in ones refuse
-        # them.
+        # A user's plugin may read undeclared keys from `config.raw`, so such keys can be refused
+        # only for built-in plugins.
         built_in = cls.__module__.startswith("barnabas.")
         for key in (key for key in unknown if prefix + key in self._raw):
             if built_in and guards_data(key) and raw[key].strip():

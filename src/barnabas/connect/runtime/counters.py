@@ -24,7 +24,10 @@ class Counters:
     stop_failed: bool = False
     """True if the task raised an error while stopping, so its last records may not be committed."""
     awaited: frozenset[str] = frozenset()
-    """The sink's topics that were missing at its start and have no partition assigned to it yet."""
+    """The topics that did not exist when this sink task started.
+
+    A topic is removed once one of its partitions is assigned to the task.
+    """
 
     @property
     def is_idle(self) -> bool:

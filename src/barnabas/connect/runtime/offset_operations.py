@@ -37,8 +37,8 @@ async def _current(operations: Operations, spec: ConnectorSpec) -> Pairs:
 async def _partitions(spec: ConnectorSpec) -> list[TopicPartition]:
     """Return all partitions of a sink's topics.
 
-    A reset must cover them all, because the sink's target may hold offsets for partitions that its
-    consumer group has lost.
+    A reset must cover every partition. Some sinks also store offsets in the system that they write
+    to, and may have one there for a partition whose committed offset has expired or was deleted.
     """
     listed, pattern = spec.config["topics"], spec.config["topics.regex"]
     async with Admin(spec.client_settings("admin")) as admin:
@@ -122,9 +122,10 @@ async def change_offsets(operations: Operations, name: str, given: Pairs | None)
         await _change_group(spec, None if given is None else pairs)
     else:
         await worker.offsets.write(name, spec.config["offsets.storage.topic"], pairs)
-        if ends := await worker.offsets.read(
-            ends_of(name), None
-        ):  # the user chose these offsets, so skip the check for lost records (see `written`)
+        # Tasks also store the Kafka offsets up to which they have written, by which `written.py`
+        # detects that the cluster has lost records. The user has chosen where to resume, so delete
+        # those Kafka offsets, which skips that check.
+        if ends := await worker.offsets.read(ends_of(name), None):
             await worker.offsets.write(ends_of(name), None, [(key, None) for key, _ in ends])
     done = "reset" if given is None else "altered"
     if complete:

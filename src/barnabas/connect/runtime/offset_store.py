@@ -21,7 +21,9 @@ from barnabas.connect.runtime.logs import KeyedLog, to_json
 def ends_of(connector: str) -> str:
     """Return the pseudo connector name under which a connector's Kafka end offsets are stored.
 
-    They are used to detect that the cluster has lost records; see `written`.
+    For a source, an end offset is the Kafka offset after the last record that it wrote to a
+    partition. `written.py` uses these offsets to detect that the cluster has lost records. A sink
+    may store copies of its committed offsets under the same name.
     """
     return f"__barnabas.written.{connector}"
 

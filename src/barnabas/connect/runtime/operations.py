@@ -24,7 +24,7 @@ REBALANCE_SECONDS = 15
 class ForwardRequired(Exception):
     """The request must be forwarded to the worker at `url`.
 
-    It is None while that worker is unknown.
+    `url` is None while it is not known which worker can handle the request.
     """
 
     def __init__(self, url: str | None) -> None:

@@ -86,7 +86,8 @@ async def load(worker: Worker, raw: Mapping[str, str], *, validate: bool = False
     try:
         form = await _earlier_form(worker, spec) if spec.form_is_open else None
     except Exception as error:
-        # Validation goes ahead. The connector's start repeats the lookup, and reports the error.
+        # A failed lookup does not prevent validation. The lookup is repeated when the connector
+        # starts, and the error is reported then.
         if validate:
             form = BARNABAS
         elif is_transient_client_error(error) or spec.cls.is_transient(error):
@@ -110,7 +111,8 @@ async def record(worker: Worker, spec: ConnectorSpec) -> None:
         try:
             await worker.offsets.write(RECORDS, None, [(_key(spec), choice)])
         except ConnectError:
-            # A sink must run without a writable offsets file, and its commits record the form too.
+            # Ignore the error for a sink, which must be able to run even if the offsets file is not
+            # writable. A sink's offset commits record the form too.
             if spec.kind == "source":
                 raise
 
@@ -118,9 +120,9 @@ async def record(worker: Worker, spec: ConnectorSpec) -> None:
 async def kept_defaults(worker: Worker, spec: ConnectorSpec) -> dict[str, str]:
     """Return the defaults of earlier releases that a source's tasks must keep.
 
-    A connector class lists the defaults that have changed in `earlier_defaults`. They are kept if
-    the source had already written data when this was first checked, and the result of that check is
-    stored. Settings that the config sets are left out.
+    A connector class lists the defaults that have changed in `earlier_defaults`. The first call
+    checks whether the source has already written data, and stores the answer. Only a source that
+    had written data by then keeps the old defaults. Settings that the config sets are left out.
     """
     listed = getattr(spec.cls, "earlier_defaults", None)
     if not (defaults := listed and listed(spec.config)):

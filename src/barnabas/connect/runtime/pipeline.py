@@ -142,8 +142,8 @@ def apply_steps(steps: Sequence[Step], record: Record) -> Record | None:
 def renamed_topic(steps: Sequence[Step], record: Record) -> str:
     """Return the topic to which the transforms would route `record`.
 
-    A step that fails or drops the record is skipped. The record may be only a probe, which lacks
-    the fields that such a step needs.
+    A step that fails or drops the record is skipped. Some callers pass a made-up record just to
+    learn its topic, and that record may lack the fields that a step needs.
     """
     record = record.replace(value=deepcopy(record.value))
     for step in steps:
@@ -241,7 +241,10 @@ class Pipeline:
         return made
 
     def _micros_header(self, topic: str, text: str) -> tuple[str, bytes | None]:
-        """Encode the microseconds header with the header converter, or else as plain UTF-8."""
+        """Encode the header that carries the microseconds of a record's times.
+
+        If the header converter refuses the text, it is written as plain UTF-8.
+        """
         try:
             return microseconds.HEADER, frozen(self._header.encode(topic, None, text))
         except DataError:
@@ -324,7 +327,8 @@ class Pipeline:
     def _with_micros(self, raw: Batch, columns: _Decoded) -> _Decoded:
         """Restore the microseconds of times in keys and values from each record's header.
 
-        If the header can't be applied, the record keeps it.
+        `microseconds.py` describes the header. If its times don't match the record's fields, the
+        header is passed on with the record.
         """
         keys, values = list(columns.keys or ()), list(columns.values)
         headers = list(columns.headers or ())

@@ -122,7 +122,7 @@ class Secrets:
             self._known.setdefault(value.strip(), HIDDEN)
 
     def restore(self, text: str, raw: Mapping[str, str]) -> str:
-        """Replace each secret in `text` by its placeholder, if the config `raw` uses that one."""
+        """Replace each secret in `text` by its placeholder, if `raw` has that placeholder."""
         for value, placeholder in self._longest_first():
             if placeholder != HIDDEN and any(placeholder in each for each in raw.values()):
                 text = _replace(text, value, placeholder)

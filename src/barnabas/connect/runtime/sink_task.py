@@ -125,7 +125,10 @@ class SinkTask:
         self._last_read: dict[TopicPartition, tuple[Sequence[int], Sequence[int]]] = {}
         """The offsets and timestamps of each partition's last batch."""
         self._tracked: set[TopicPartition] = set()
-        """The partitions for which the sink has called `context.last_commit`; see `_store_ends`."""
+        """The partitions for which the sink has called `context.last_commit`.
+
+        `_store_ends` keeps a second copy of their commits in the worker's offset store.
+        """
         self._context.flush_reports = self._bad.flush
         self._pipeline = sink_pipeline(spec, self._bad.recover)
         self._call = Caller()
@@ -306,8 +309,8 @@ class SinkTask:
     def _open(self, partitions: list[TopicPartition], paused: bool) -> None:
         self._joined, counters = True, self._runner.counters
         counters.waiting = False
-        # A restore creates the internal topic `LINEAGE_TOPIC`, which `topics.regex` may match.
-        # Don't deliver it to the sink.
+        # Restoring a backup creates the internal topic `LINEAGE_TOPIC`, which `topics.regex` may
+        # match. Don't deliver it to the sink.
         if not self._spec.config["topics"]:
             self._pause(True, [name for name in partitions if name[0] == LINEAGE_TOPIC])
             partitions = [name for name in partitions if name[0] != LINEAGE_TOPIC]
@@ -353,7 +356,7 @@ class SinkTask:
         return timestamps[at] if at < len(offsets) and offsets[at] == offset - 1 else None
 
     def _last_commit(self, name: TopicPartition) -> Position | None:
-        """Return a partition's newest commit, from the consumer group or from `_store_ends`."""
+        """Return a partition's newest commit, from the consumer group or the offset store."""
         self._tracked.add(name)
         known = [
             Position(at["topic_id"], name[1], at["end"], at["timestamp_ms"], at["valid_ms"])

@@ -17,8 +17,8 @@ earlier one in another partition. A commit happens every `offset.flush.interval.
 requests it, and before the task pauses or ends. It takes these steps:
 
 1. Wait until all bad records are in the dead-letter topic, since they will not be polled again.
-2. Store the Kafka offsets at which the records were written. With them, `written` can detect later
-   that the cluster has lost those records.
+2. Store the Kafka offsets at which the records were written. With them, `written.py` can detect
+   later that the cluster has lost those records.
 3. Write the source offsets to the offset store.
 4. Call the source's `commit`, which may now acknowledge or delete the data in the other system.
 
@@ -110,9 +110,9 @@ class CountsRefusals(Protocol):
 class _Sent:
     """One poll whose records have been sent, but may not all be acknowledged yet.
 
-    A delivery that covers a single record is paired with that record, so that it can be reported if
-    it fails. `positions` has the poll's last offset for each source partition, and `refused` counts
-    its bad records.
+    `deliveries` has the producer's pending results. A result for a single record is paired with
+    that record, so that the record can be reported as bad if its send fails. `positions` has the
+    poll's last offset for each source partition, and `refused` counts its bad records.
     """
 
     deliveries: deque[tuple[_Delivery, Record | None]]
@@ -248,7 +248,8 @@ class SourceTask:
                 runner.set_state(PAUSED)
             elif (error := self._producer.login_error) is not None:
                 text = f"the task's producer can't log in: {error}"
-                # No records are in flight, so a restart loses nothing, and it reloads the secrets.
+                # With no records in flight, restart the task. That loses nothing, and it reloads
+                # the secrets, which may have a new password.
                 if not self._sent:
                     raise Unavailable(text)
                 runner.set_state(RESTARTING, self._spec.worker.secrets.redact(text))
@@ -503,8 +504,8 @@ class TransactionalSourceTask(SourceTask):
     def _send_each(self, topic: str, partition: int | None, encoded: Encoded) -> _Deliveries:
         """Skip the records that are too large to send, and send the others together.
 
-        A record that the broker refuses fails the whole transaction, so no other error can be
-        tolerated.
+        Only this size check can skip a record at this stage. A record that the broker refuses fails
+        the whole transaction, whatever `errors.tolerance` says.
         """
         limit = int(self._producer_settings().get("max.request.size", 1 << 20)) - 1024
         kept = Encoded()

@@ -78,13 +78,16 @@ class Services(Protocol):
         """Return the connector's current source offsets."""
 
     def form_is_assumed(self, spec: ConnectorSpec) -> bool:
-        """See `output_forms.is_assumed`."""
+        """Whether the source was given `output.form=java` only because it seems to be new."""
 
     def write_offsets(self, spec: ConnectorSpec, offsets: SourceOffsets) -> None:
         """Store source offsets durably."""
 
     def read_ends(self) -> SourceOffsets:
-        """Return the Kafka end offsets that the connector's tasks have stored; see `written`."""
+        """Return the Kafka offsets up to which the connector's tasks have written or read.
+
+        `written.py` compares a source's offsets with the cluster, to detect lost records.
+        """
 
     def write_ends(self, ends: SourceOffsets) -> None:
         """Store Kafka end offsets durably, for `read_ends`."""
@@ -129,8 +132,9 @@ class Backoff:
     ) -> tuple[float, str] | None:
         """Return the seconds to wait before a restart, and a sentence that announces the restart.
 
-        Return None if `error` is final. A refused login is final unless the task `has_run`.
-        Credentials that never worked are wrong, but those that did work may just be under rotation.
+        Return None if the task must fail instead. A refused login fails the task unless `has_run`
+        says that it has run before. Credentials that never worked are wrong, but credentials that
+        did work may just have been rotated.
         """
         if spec is None or (not has_run and _is_refused_login(error)):
             return None

@@ -117,9 +117,10 @@ class WorkerConfig:
         """
         self.distributed = distributed
         self.exclusive = exclusive or {}
-        """The connectors that only one standalone worker of a group may run; see `standby`.
+        """The connectors that only one standalone worker of a group may run.
 
         It maps each connector's name to the name by which the group knows the connector.
+        `standby.py` chooses the worker.
         """
         self.secrets = Secrets(raw)
         self.raw, problems = self.secrets.resolve(raw)

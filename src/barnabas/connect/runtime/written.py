@@ -1,9 +1,9 @@
 """Detects that the cluster has lost records that a source's stored offsets cover.
 
 A restore from a backup, or a rollback of the brokers' disks, removes the newest records. If the
-source offsets are in a topic of the same cluster, they go back together with the records. But an
-offsets file does not go back, and neither does an offsets topic when only a data topic is restored.
-The source would then resume after rows that the topic no longer has.
+source offsets are in a topic of the same cluster, they are rolled back together with the records.
+But an offsets file is not rolled back, and neither is an offsets topic when only a data topic is
+restored. The source would then resume after rows that the topic no longer has.
 
 To detect this, the task also stores an *end* for each partition that it writes: the Kafka offset
 after its last record, with the topic id and a timestamp. If the cluster does not have that record
@@ -63,7 +63,8 @@ class _End(NamedTuple):
     lookup: tuple[int, int] | None = None
     """The offset and timestamp that ListOffsets returned for `timestamp_ms`.
 
-    It is set only if the task is not authorized to read the topic; see `lineage.Position`.
+    It is set only if the task is not authorized to read the topic. The check can't fetch the record
+    then, so it repeats this lookup and compares the results.
     """
     leader_epoch: int | None = None
 
@@ -71,8 +72,8 @@ class _End(NamedTuple):
 class Written:
     """Tracks the end of a source task's writes to each partition.
 
-    The ends are stored before the source's offsets. With transactions they are stored soon after
-    them.
+    The ends are stored before the source's offsets. A task that uses transactions stores the ends
+    soon after the offsets instead.
 
     Invariant: an end from before a reconnection is checked against the cluster before a later end
     replaces it in the store. Otherwise new writes could hide a rollback.
@@ -190,7 +191,8 @@ class Written:
         `ids` has the current id of each topic.
         """
         kept = [name for name in self._doubted if ids.get(name[0], "") == self._ids.get(name[0])]
-        # If a partition has no leader, this fails quickly. `locate_blocking` would take a minute.
+        # This request only checks that the partitions have leaders. Without a leader it fails
+        # quickly, whereas `locate_blocking` below would take a minute.
         self._admin.list_offsets(dict.fromkeys(kept, OffsetSpec.LATEST), timeout_ms=_DESCRIBE_MS)
         lost: dict[TopicPartition, _End] = {}
         for name, last in self._ends.items():
@@ -200,8 +202,8 @@ class Written:
                 lost |= {name: last} if doubted and last.end else {}
                 continue
             if self._ids.get(topic, ids[topic]) != ids[topic]:
-                # The topic's id has changed, and the epoch and lookup could be from the old or the
-                # new topic.
+                # The topic's id has changed. Don't compare `leader_epoch` and `lookup`, because
+                # they could have been read from either the old or the new topic.
                 doubted = {last._replace(leader_epoch=None, lookup=None)}
             for end in sorted(doubted, key=lambda each: each.valid_ms or 0):
                 position = lineage.Position(ids[topic], partition, *end)

@@ -55,9 +55,10 @@ class ExtractNewRecordState(PartTransform):
     """Replaces a change event by the new state of its row. Other records pass unchanged.
 
     A TRUNCATE becomes a record with a null key and value, which sinks that write tables can apply.
-    For other sinks, and in the mode `drop`, it is skipped with a warning. In a source with the mode
-    `rewrite` it is a bad record. To avoid that, use `rewrite-with-tombstone` or set
-    `skipped.operations=t`. A source with `output.form=java` always skips it with a warning.
+    For other sinks, and with `delete.tombstone.handling.mode=drop`, it is skipped with a warning.
+    In a source with the mode `rewrite`, a TRUNCATE is a bad record. To avoid that, use
+    `rewrite-with-tombstone` or set `skipped.operations=t`. A source with `output.form=java` always
+    skips it with a warning.
     """
 
     settings = (

@@ -203,7 +203,7 @@ class MaskField(PartTransform):
     )
 
     def configure(self) -> None:
-        """Create the set of topics and missing fields that a warning has been logged for."""
+        """Create the set that limits warnings to one for each topic and missing field."""
         self._warned: set[tuple[str, str]] = set()
 
     def apply(self, schema: Schema | None, value: Any, record: Record) -> Part:

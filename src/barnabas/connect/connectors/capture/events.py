@@ -291,8 +291,8 @@ class Table:
     def _parser(self, kind: Kind, column: str, absent: Any) -> Callable[[Any], Any]:
         """Return the column's parser, which follows `event.converting.failure.handling.mode`.
 
-        Unless the mode is `fail`, a value that can't be converted becomes `absent`. An error in a
-        key column is always raised.
+        Unless the mode is `fail`, a value that can't be converted is replaced by the argument
+        `absent`. An error in a key column is always raised.
         """
         if self._config["event.converting.failure.handling.mode"] == "fail" or column in self.key:
             return kind.parse
@@ -311,7 +311,9 @@ class Table:
     def row(self, cells: Sequence[Any], old: Cells | None = None) -> dict[str, Any]:
         """Convert a row's cells to a dict of field values. Raises `DataError`.
 
-        An `UNCHANGED` cell takes its value from the `old` row, or else becomes a placeholder.
+        An `UNCHANGED` cell stands for a large value that the log omits because an update did not
+        change it. Its value is taken from the `old` row. If that row lacks it too, the field gets a
+        placeholder, which tells sinks to keep their stored value.
         """
         row, name = {}, ""
         try:

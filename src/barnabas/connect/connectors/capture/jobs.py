@@ -1,8 +1,9 @@
 """Tracks which snapshots still have to be taken. Pure.
 
 An incremental snapshot reads a table again while streaming continues. Each table to read is one job
-in a queue. Debezium's signals add, stop, pause and resume jobs. The queue is saved in the
-connector's offset, so a job continues after a restart.
+in a queue. Users add, stop, pause and resume jobs with Debezium's signals, which are commands
+written to a table or a Kafka topic. The queue is saved in the connector's offset, so a job
+continues after a restart.
 """
 
 from __future__ import annotations

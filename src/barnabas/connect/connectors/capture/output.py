@@ -58,8 +58,8 @@ class Output:
     def wants_truncates(self) -> bool:
         """Whether the caller should pass a TRUNCATE to `truncate`.
 
-        It is false only if the user has put `t` in `skipped.operations` explicitly. If a TRUNCATE
-        is skipped by default, `truncate` logs a warning.
+        It is false only if the user has put `t` in `skipped.operations` explicitly. If `t` is there
+        only by default, the result is true, so that `truncate` can warn that it skips the TRUNCATE.
         """
         return (
             "t" not in self._config["skipped.operations"]
@@ -100,7 +100,10 @@ class Output:
 
 
 def handle_signal(context: Context, jobs: Jobs, cells: Cells, tables: Tables) -> None:
-    """Carry out a signal and log the outcome. `cells` has its id, type and data, in order."""
+    """Carry out a signal, such as a user's request for a snapshot, and log the outcome.
+
+    `cells` has the signal's id, type and data, in that order.
+    """
     name, kind, data = [*cells, None, None, None][:3]
     try:
         done = jobs.obey(kind, data, tables)

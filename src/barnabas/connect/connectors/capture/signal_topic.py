@@ -1,8 +1,9 @@
 """Reads Debezium's signals from a Kafka topic.
 
-A signal is meant for this connector if its key equals `topic.prefix`. The position in the topic is
-part of the connector's offset. It is therefore stored atomically with the snapshot jobs that the
-signals have queued.
+A signal is a user's command to the connector, such as a request for an incremental snapshot. It is
+meant for this connector if its key equals `topic.prefix`. The position in the topic is part of the
+connector's offset. It is therefore stored atomically with the snapshot jobs that the signals have
+queued.
 """
 
 from __future__ import annotations

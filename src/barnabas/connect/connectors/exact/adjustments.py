@@ -1,8 +1,8 @@
 """`value.adjustments`: how a sink may change a value that its column can't hold.
 
-A value that fits is never adjusted. When a value is refused, the other adjustments are tried on it,
-and the error names the mildest one that works. Following the error's advice therefore always stores
-the value.
+A value that fits is never adjusted. If the allowed adjustments don't make a value fit, those that
+the user has not allowed are tried too, and the error names the mildest one that works. Following
+the error's advice therefore always stores the value.
 """
 
 from __future__ import annotations
@@ -53,8 +53,8 @@ _log = logging.getLogger("barnabas.connect")
 def _convert(kind: Type, _zone: tzinfo, value: Any) -> Any:
     """The adjustment `convert`, which changes a value to the column's kind of type.
 
-    Numbers and times convert as in Connect's logical types: days for a date, and otherwise
-    milliseconds.
+    When a number is converted to a time or the reverse, the number counts days for a date, and
+    otherwise milliseconds, as in Connect's logical types.
     """
     if kind.kind == "boolean":
         return _TRUTHS[as_text(value).strip().lower()]
@@ -64,7 +64,8 @@ def _convert(kind: Type, _zone: tzinfo, value: Any) -> Any:
         number = as_number(value)
         if kind.kind == "date":
             return Date.of(logical.from_days(int(number)))
-        # This raises beyond the year 9999, where the number must be in another unit.
+        # This call only checks the range. It raises for a time beyond the year 9999, because such a
+        # number can't be meant as milliseconds.
         logical.from_epoch_ms(int(number))
         micros = int(number * 1000)
         return Timestamp(micros, True) if kind.kind == "timestamp" else Time(micros)
@@ -249,7 +250,7 @@ class Adjustments:
         return {how for name, _, how in pairs if name.lower() == field.lower() or not (name or key)}
 
     def note(self, field: str, what: object) -> None:
-        """Warn that a field's values are changed to fit `what`, once for each such pair."""
+        """Warn once that a field's values are changed to fit `what`, such as a column's type."""
         if (field, str(what)) not in self._warned and len(self._warned) < 1000:
             self._warned.add((field, str(what)))
             text = "Values of %r are changed to fit %s, as %s=%s allows."

@@ -155,9 +155,9 @@ class RowRules:
 def without_placeholders(row: Row, schemas: Mapping[str, Schema | None]) -> Row:
     """Remove the placeholders for large values that change capture did not send.
 
-    An update or upsert then keeps the stored values. A plain insert has no stored row, so it keeps
-    a placeholder that is recognisable as text. Raises `DataError` for any other placeholder in an
-    insert, and for a placeholder in the key.
+    An update or upsert then keeps the stored values. A plain insert has no stored values to keep,
+    so the placeholder itself is written, provided that a reader can recognise it by its text.
+    Raises `DataError` for any other placeholder in an insert, and for a placeholder in the key.
     """
     unavailable = change_events.is_unavailable
     absent = [name for name, value in row.fields.items() if unavailable(schemas.get(name), value)]

@@ -37,8 +37,8 @@ from barnabas.connect.records import Batch
 from barnabas.connect.schema import Schema
 
 OURS: Final = "Made by Kafka Connect, which widens it as needed"
-"""The SQL comment that marks a column as created by a sink. Only a column whose `ours` is true is
-ever widened.
+"""The SQL comment that marks a column as created by a sink. A sink widens only columns for which it
+sets `Column.ours`, normally those with this comment.
 """
 _HASHED: Final = frozenset((int, str))
 
@@ -273,7 +273,8 @@ class Loader:
         """Return the type that a field's values are checked against.
 
         NOT NULL is normally left to the database, because a trigger may fill the column. It is
-        checked here only if the adjustment `default` is allowed for the field.
+        checked here only if `value.adjustments` allows `default` for the field, which replaces a
+        null with an empty value.
         """
         if not column.nullable and "default" in self._adjustments.allowed(field, key=key):
             return column.type.but(required=True)
@@ -301,8 +302,9 @@ class Loader:
     def _may_widen(self, field: str, column: Column, schema: Schema | None, key: bool) -> bool:
         """Whether the sink may widen a column for a value that does not fit.
 
-        The column must be `ours`. It is not widened if the user has set `FIELD:round` or
-        `FIELD:clamp`, or if it already has the type that Java's sink gives this schema.
+        `column.ours` must be true, which normally means that the sink created the column. The
+        column is not widened if `value.adjustments` has `FIELD:round` or `FIELD:clamp`, or if it
+        already has the type that Java's sink gives this schema.
         """
         if not column.ours or self._adjustments.allowed(field, key=True) & {"round", "clamp"}:
             return False
@@ -390,8 +392,8 @@ class Loader:
     def _shows_type(self, value: Any) -> bool:
         """Whether a column type can be inferred from a value without a schema.
 
-        It can't from null. If the target creates nested types, it can't from an empty list or
-        object either.
+        Null reveals no type. If the target creates nested types, neither does an empty list or
+        object.
         """
         if isinstance(value, list | dict) and self._target.java_type(None, [0], key=False):
             return self._target.java_type(None, value, key=False) is not None

@@ -230,8 +230,8 @@ def type_of_value(value: Any) -> Type:
 def wider(have: Type, need: Type) -> Type:
     """Return a type that holds the values of both types, or `have` if there is none.
 
-    Some numbers of `have` may not fit the result, such as a large integer in a float. The sink
-    therefore checks the stored values before it widens a column.
+    The result may not hold every number that the type `have` holds. For example, a float can't hold
+    a large integer exactly. The sink therefore checks the stored values before it widens a column.
     """
     kinds = {have.kind, need.kind}
     if kinds == {"integer"}:

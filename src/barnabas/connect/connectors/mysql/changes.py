@@ -51,8 +51,9 @@ class Changes:
 
     progress: BinlogProgress
     ending: list[Record]
-    """The END record of the transaction that `records` has just finished, if it has one. The task
-    sends it in the poll whose offset marks the transaction as complete.
+    """The END record (Debezium's transaction metadata), if any, of the transaction that the method
+    `records` has just finished. The task sends the record in the poll whose offset marks the
+    transaction as complete.
     """
 
     def __init__(
@@ -117,7 +118,7 @@ class Changes:
         return facts
 
     def signal(self, cells: Cells) -> None:
-        """Carry out a signal from the signal table or the signal topic."""
+        """Carry out a user's command, such as to take a snapshot, from a table or a topic."""
         handle_signal(self._context, self._jobs, cells, self._server.captured())
 
     def records(self, transaction: Transaction) -> Iterator[list[Record]]:

@@ -129,7 +129,10 @@ class Column(NamedTuple):
 
     @property
     def storage(self) -> tuple[str, int, int]:
-        """The family, size and scale, reduced to what a table map without column names shows."""
+        """The family, size and scale, as a table map without full metadata shows them.
+
+        Such a map can't distinguish text from bytes, nor a point from other geometries.
+        """
         family = {"point": "geometry"}.get(self.family, self.family)
         if family in ("text", "bytes", "binary", *MARIADB_BINARY_TYPES):
             return "text", 0, 0
@@ -237,8 +240,9 @@ def _texts(data: bytes, at: int, count: int) -> tuple[list[bytes], int]:
 def _collations(fields: Mapping[int, bytes], default: int, places: Sequence[int]) -> dict[int, int]:
     """Return the collation of each column whose index is in `places`.
 
-    A table map has one of two encodings. The field numbered `default` has a default collation with
-    exceptions. If it is absent, the next field has one collation for each column.
+    A table map encodes collations in one of two ways. Either `fields[default]` has the usual
+    collation, followed by the columns that differ from it, or `fields[default + 1]` has one
+    collation for each column.
     """
     if default not in fields:
         return dict(zip(places, _integers(fields.get(default + 1, b"")), strict=True))

@@ -305,7 +305,8 @@ class Dump(Connection):
         if code == binlog.FORMAT:
             self._trailer, self.created = 4 * data[-5], seconds
         elif code in (binlog.ROTATE, binlog.HEARTBEAT):
-            # The server also synthesises these events, so they may or may not have a checksum.
+            # The server may generate these events for the stream instead of reading them from the
+            # log file, so they may or may not have a checksum.
             trailer = 4 * is_intact
         elif trailer and not is_intact:
             raise ConnectError(

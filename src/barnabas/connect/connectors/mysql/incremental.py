@@ -13,9 +13,10 @@ every copy. Each chunk goes through three steps that prevent this without writin
 
 DDL discards the held chunk, which is then read again.
 
-The job's position advances only when its chunk is sent, and is saved in the same offset as the log
-position. After a restart, a chunk that was still held is simply read again. A job stops at the
-largest key that the table had when the job began, because the stream delivers all later rows.
+The snapshot of one table is a *job*, and its position is the key of the last row sent. That
+position advances only when a chunk is sent, and is saved in the same offset as the log position.
+After a restart, a chunk that was still held is simply read again. A job stops at the largest key
+that the table had when the job began, because the stream delivers all later rows.
 """
 
 from __future__ import annotations
@@ -150,8 +151,9 @@ class IncrementalReader:
     def _give_up(self, name: Name, reason: Exception) -> None:
         """Log the error and drop the job, instead of failing the task.
 
-        The signal stays in the database's log, so it would otherwise fail the task after every
-        restart.
+        A user requested the job, for example by inserting a row into the table that
+        `signal.data.collection` names. A task that failed would take up the same request after
+        every restart, and fail again.
         """
         text = "The incremental snapshot has failed: the rows of %s can't be read: %s"
         self._context.log.error(text, name.full_name, reason)
@@ -162,7 +164,8 @@ class IncrementalReader:
 
         Returns None if the transaction would not see everything that has been streamed. That can
         happen because the server logs a commit before making it visible. On MySQL without GTIDs,
-        only the commit's row locks reveal this, so the suffix is FOR SHARE NOWAIT.
+        such a commit can be detected only by the row locks that it still holds. The suffix is then
+        FOR SHARE NOWAIT, which makes the SELECT fail on those locks.
         """
         server = self._server
         if server.is_mariadb:
@@ -232,8 +235,8 @@ class IncrementalReader:
                 for key in _identities(table, self.chunk.identity, filter(None, rows)):
                     self.chunk.rows.pop(key, None)
             except ValueError:
-                # The change predates DDL and lacks an `identity` column, so the chunk must be read
-                # again.
+                # The change was logged before the table was altered, and lacks one of the columns
+                # in `chunk.identity`. Its row can't be found, so the chunk must be read again.
                 self.chunk = None
 
     def reached(self, place: BinlogPosition) -> list[Record]:

@@ -133,8 +133,8 @@ class Server(Connection):
     def status_at(self, place: BinlogPosition) -> Status:
         """Return the `Status` at a position.
 
-        On MariaDB this works for any position. On MySQL the GTIDs are those that were purged, which
-        is correct only for the start of the oldest file.
+        On MariaDB this works for any position. On MySQL the result's GTIDs are always
+        `gtid_purged`, so it is correct only for the start of the oldest log file.
         """
         what = (
             f"BINLOG_GTID_POS({literal(place.file)}, {place.pos})"

@@ -330,8 +330,8 @@ class MySqlSource(CaptureSource):
         changes, progress, jobs, now = self._changes, self._progress, self._jobs, monotonic_ms()
         if now >= self._sampled_ms + _SAMPLE_MS:
             # The task has a backlog if it is behind `_goal`, the end of the log about a second ago.
-            # With the current end, a task that keeps up with a busy server would always seem
-            # behind.
+            # Compared with the log's current end, a task that keeps up with a busy server would
+            # always seem behind.
             self._goal, self._sample, self._sampled_ms = self._sample, self._server.status(), now
             goal, sample = self._goal, self._sample
             if (
@@ -339,8 +339,9 @@ class MySqlSource(CaptureSource):
                 and goal.place == sample.place == progress.place
                 and dump.created
             ):
-                # The task is at the end of an idle log. If the server has turned GTIDs on, its
-                # current set therefore matches the task's position.
+                # The task is at the end of an idle log. If the server has turned GTIDs on, the
+                # server's current GTID set therefore matches the task's position, and can be
+                # adopted.
                 progress.gtids = self._server.gtids(str(sample.gtids))
             for signal in self._signals.read() if self._signals else ():
                 changes.signal(signal)

@@ -147,7 +147,8 @@ def _definition(verb: str, words: _Words) -> Statement:
     if what == "INDEX":
         any(word == "ON" for word in words.rest())
         return Statement("index", (words.name(),))
-    # This includes TEMPORARY TABLE, because a temporary table is never captured.
+    # A statement about a TEMPORARY TABLE counts as "other" too, because a temporary table is never
+    # captured.
     if what not in ("TABLE", "TABLES"):
         return Statement("other")
     names = [words.name()]

@@ -1,7 +1,7 @@
 """Builds row decoders and event converters from the log's table maps.
 
 A table map is the log event that describes a table before its row events. `columns.py` explains how
-it is combined with the catalog.
+it is combined with the catalog, `information_schema`.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ _HASH_COLUMN: Final = re.compile(r"DB_ROW_HASH_\d+")
 class Mapped(NamedTuple):
     """The decoders for a table that is captured, is the signal table, or both.
 
-    `readers` has one decoder for each column. `table` builds the events, and is None if the table
-    is not captured.
+    The signal table is the one in which users insert commands for the connector. `readers` has one
+    decoder for each column. `table` builds the events, and is None if the table is not captured.
     """
 
     name: Name
@@ -155,7 +155,8 @@ class Tables:
         """Return the catalog's description `now`, for a table map that has no column names.
 
         Such a map was logged before `binlog_row_metadata=FULL` was set, as is usual after a switch
-        from Debezium. Raises `ConnectError` if the table has been altered or dropped since.
+        from Debezium. Raises `ConnectError` if the table was altered or dropped after the map was
+        logged.
         """
         if (
             now is None

@@ -50,7 +50,8 @@ _CONTENT: Final = frozenset(
 _BETWEEN: Final = frozenset((binlog.ROTATE, binlog.FORMAT, binlog.HEARTBEAT, *binlog.WITHOUT_ROWS))
 _MARK: Final = 0
 """The event type that stands in for BEGIN, SAVEPOINT and similar statements. They produce no
-record, but keep their number in the transaction, as Debezium's offsets count them.
+record. They are still counted when a transaction's events are numbered, because Debezium's offsets
+count them.
 """
 
 

@@ -58,9 +58,9 @@ def is_malformed(refusal: Refusal) -> bool:
 def send(client: Client, writes: Sequence[Write]) -> list[Refused] | None:
     """Send a bulk request, and return the writes that failed.
 
-    Returns None if the server refused the entire request because of its size or one of several
-    documents. The caller must then send fewer at a time. Raises `RetriableError` if it is unknown
-    which writes succeeded.
+    Returns None if the server refused the entire request because it is too large, or because one of
+    its several documents is malformed. The caller must then send fewer at a time. Raises
+    `RetriableError` if it is unknown which writes succeeded.
     """
     response = client.request("POST", _PATH, b"".join([write.lines for write in writes]))
     if (refusal := response.refusal) is not None:

@@ -142,8 +142,9 @@ class Documents:
         mapped = not (config["schema.ignore"] or topic in config["topic.schema.ignore"])
         schema = batch.value_schema
         source, partition = batch.origin or (topic, batch.partition)
-        # A router may give several topics the same name, and their offsets would then give the same
-        # ids. In that case the ids use the original topic.
+        # A transform may route several topics to the same name. Records of different topics could
+        # then get the same id, which is `topic+partition+offset`. In that case the ids use the
+        # original topic.
         merged = len(config["topics"]) != 1 and source not in topic
         return Rule(
             self._index(topic),
@@ -201,7 +202,8 @@ class Documents:
         version type `external`, which also refuses an equal offset. This sink uses `external_gte`,
         because in a topic that was created again the same offset is a different record.
 
-        Updates can't have such a version, so in upsert mode deletes must not have one either.
+        The server allows no external version on an update. In upsert mode the documents therefore
+        have none, and deletes must not have one either.
         """
         header = self._options.version_header
         if self._options.upsert:

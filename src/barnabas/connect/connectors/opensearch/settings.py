@@ -45,7 +45,8 @@ def addresses(urls: Sequence[str]) -> list[Address]:
             valid = parts.hostname and parts.port != 0 and not re.search(r"[\s?#]", place)
         except ValueError:
             valid = False
-        # This is probably the rest of a password that contains a comma.
+        # The setting was split at commas, so an entry with an @ and no scheme is probably the rest
+        # of a password that contains a comma.
         if found and login and "://" not in url:
             raise ValueError("a URL with a login must begin with http; write a comma in it as %2C")
         if not valid or scheme.lower() not in ("http", "https"):

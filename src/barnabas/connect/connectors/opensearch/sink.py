@@ -199,8 +199,8 @@ class _SearchSink(Sink):
             del self._reused[first.origin]
             return
         if not self._indices.existing(rule.index, ids):
-            # No id collides. A commit records the topic's current history, so the next start need
-            # not check again.
+            # No id collides. A commit's metadata records the topic's current id and the time, so
+            # after a commit the next start need not check again.
             self.context.request_commit()
             return
         found = (
@@ -312,8 +312,8 @@ class _SearchSink(Sink):
     def _not_repeated(self, failed: list[bulk.Refused]) -> list[bulk.Refused]:
         """Leave out the failures that only mean that a data stream already has the record.
 
-        That is the case if the existing id was made from the offset, or from the key and the stored
-        document is equal.
+        Such a failure says that the id exists. If the id was made from the offset, that proves a
+        repeat. If it was made from the key, the stored document must also equal the record's.
         """
         taken = [f for f in failed if (f.write.action, f.refusal.status) == ("create", 409)]
         repeated = {each.at for each in taken if each.write.ids == BY_OFFSET}

@@ -89,8 +89,8 @@ class Versions:
         """Return the offsets to commit, given that everything below `positions` is sent.
 
         A partition's offset is held at its first waiting record. If the task has passed a blocking
-        offset without a write, that record was compacted away, so a later record has its key. The
-        records that waited for it count as replays.
+        offset N and found no record to write there, compaction has removed that record in favour of
+        a later one with the same key. The records that waited for offset N then count as replays.
         """
         held = {}
         for name, waiting in self._waiting.items():

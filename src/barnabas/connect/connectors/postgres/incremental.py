@@ -16,8 +16,9 @@ sees. `IncrementalReader` in `snapshots.py` then follows these steps:
    there is no such change, it sends the chunk when the stream reaches the position at which the log
    ended when the chunk was read.
 
-The job's position advances only when its chunk is sent, and is saved in the same offset as the log
-position. After a restart, a chunk that was still held is simply read again.
+The snapshot of one table is a *job*, and its position is the key of the last row sent. That
+position advances only when a chunk is sent, and is saved in the same offset as the log position.
+After a restart, a chunk that was still held is simply read again.
 
 A job stops at the largest key that the table had when the job began. Rows with larger keys were
 written later, so the stream delivers them.

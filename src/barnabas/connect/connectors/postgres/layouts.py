@@ -86,8 +86,8 @@ def layouts_of(
 ) -> dict[int, Layout]:
     """Compute the current layout of every published table, by oid.
 
-    `others` has the oids of the published tables, and those that are not captured get an empty
-    layout. `before` supplies the former column names.
+    `others` has the oids of the published tables. Any of them that is not in `captured` gets an
+    empty layout. `before` has the previous layouts, which supply the former column names.
     """
     layouts = dict.fromkeys(others, Layout())
     for info in captured:

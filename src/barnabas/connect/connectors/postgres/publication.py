@@ -122,7 +122,7 @@ class Publication:
         """Raise `ConnectError` if the slot belongs to a connector with another `topic.prefix`.
 
         A connector without an offset calls this, because an idle slot may belong to a connector
-        that is stopped. The owner is recorded in the comment on its publication.
+        that is stopped. A slot's owner is recorded in the SQL comment on the owner's publication.
         """
         start = self._signature("")
         comments = self._catalog.rows(
@@ -253,7 +253,8 @@ class Publication:
             return []
         with self._catalog.transaction():
             before = {each.table for each in blocked_writes(self._catalog)}
-            # The signal table is not the application's, so it may be blocked.
+            # The signal table only takes users' commands to the connector, and is not one of the
+            # application's tables. Blocking its updates and deletes is therefore acceptable.
             before.add(self._config["signal.data.collection"])
             self._catalog.rows(preamble + "; ".join(statements))
             blocked = [each for each in blocked_writes(self._catalog) if each.table not in before]

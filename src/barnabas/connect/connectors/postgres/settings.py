@@ -184,8 +184,8 @@ _ONLY_JAVA: Final = {
     "money.fraction.digits": range(10),
 }
 UNUSED_WITHOUT_JAVA: Final = ("heartbeat.*", "topic.heartbeat.*", "extended.*", "message.prefix.*")
-"""Settings that have an effect only with `output.form=java`. Barnabas's form accepts them and sends
-nothing for them, to stay compatible with releases up to 0.2.0.
+"""Settings that have an effect only with `output.form=java`. With `output.form=barnabas` they are
+accepted but cause no records, to stay compatible with releases up to 0.2.0.
 """
 
 

@@ -3,6 +3,9 @@
 The initial snapshot (`read_snapshot`) reads all tables in one transaction, before streaming starts.
 An incremental snapshot (`IncrementalReader`) reads one table in chunks while streaming continues.
 `incremental.py` explains where each chunk is placed in the stream, and why.
+
+Each queued incremental snapshot is a *job*. The connector queues one after a schema change, and a
+user requests one with a *signal*, which is a command written to a table or a Kafka topic.
 """
 
 from __future__ import annotations
@@ -194,8 +197,9 @@ class IncrementalReader:
     def _give_up(self, job: SnapshotJob, info: TableInfo, reason: str) -> None:
         """Handle a job whose table can't be read.
 
-        A job from a signal is logged and dropped. The signal stays in the database's log, so it
-        would otherwise fail the task after every restart. Any other job fails the task.
+        If a user's signal requested the job, the error is logged and the job is dropped. Failing
+        the task would not help, because every restart would take up the same request and fail
+        again. A job that was queued after a schema change does fail the task.
         """
         text = f"the rows of {info.full_name} can't be read: {reason}"
         if not job.signalled:
@@ -206,8 +210,9 @@ class IncrementalReader:
     def _read(self, job: SnapshotJob, info: TableInfo, published: Published) -> _Chunk | None:
         catalog = self._catalog
         visibility = Visibility.parse(catalog.rows("SELECT txid_current_snapshot()::text")[0][0])
-        # Try again later if the table was just altered, because `PostgresSource._review` must check
-        # its masks first. Do the same if a streamed transaction is not visible yet.
+        # Try again later if the table was just altered, because `source.py` must first check that
+        # the change does not expose a masked column. Do the same if a streamed transaction is not
+        # visible yet.
         if catalog.describe([published]) != [info] or not self.streamed.is_current(visibility):
             return None
         table = catalog.table(info, info.relation())

@@ -152,7 +152,10 @@ class PostgresSource(CaptureSource):
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
-        """Check the signal consumer, masks, snapshot overrides and values that need Java's form."""
+        """Check the settings for the signal topic's consumer, masks and snapshot overrides.
+
+        Also refuse values that work only with `output.form=java`, unless that is set.
+        """
         if "kafka" in config["signal.enabled.channels"]:
             consumer_settings(config, context)
         Selection(config)
@@ -160,7 +163,7 @@ class PostgresSource(CaptureSource):
 
     @classmethod
     def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str:
-        """Tell from the offsets which form was written. Only Debezium's have `ts_usec`."""
+        """Infer `output.form` from the stored offsets: only Debezium's have `ts_usec`."""
         del config, context
         return JAVA if any("ts_usec" in (offset or ()) for _, offset in offsets) else BARNABAS
 
@@ -226,8 +229,8 @@ class PostgresSource(CaptureSource):
         self._output, self._messages = Output(config, context, "postgresql"), Messages(config)
         self._skipped, self._database = config["skipped.operations"], config["database.dbname"]
         self._beat_ms = 0 if config.java_form and config["heartbeat.interval.ms"] else None
-        # The value of `source.snapshot` in streamed events. In Java's form, "false" is the schema's
-        # default.
+        # The value of `source.snapshot` in streamed events. With `output.form=java` it is left
+        # null, because "false" is then the default in the field's schema.
         self._streamed = None if config.java_form else "false"
         self._replicated: dict[str, Any] = {}
         for key in () if config.java_form else config.raw:
@@ -313,7 +316,8 @@ class PostgresSource(CaptureSource):
             slot = None
         self._publication.ensure(streaming=slot is not None)
         exported = None
-        # The slot is created last, because it can't decode changes older than its publication.
+        # The slot is created after the publication, because PostgreSQL can't decode a change that
+        # was made before the publication existed.
         if slot is None:
             point, exported = self._stream.create_slot(name)
             slot, self._layouts = Slot(point), None
@@ -552,8 +556,8 @@ class PostgresSource(CaptureSource):
             self._review()
         if now >= self._sampled_ms + REVIEW_MS:
             # The task has a backlog if it is behind `_goal`, the end of the log about a second ago.
-            # With the current end, a task that keeps up with a busy server would always seem
-            # behind.
+            # Compared with the log's current end, a task that keeps up with a busy server would
+            # always seem behind.
             self._goal, self._sample, self._sampled_ms = (
                 self._sample,
                 self._catalog.end_of_log(),
@@ -577,8 +581,9 @@ class PostgresSource(CaptureSource):
             return [*records, self._checkpoint()]
         if "lsn_tx" in last and progress.committed > last["lsn_tx"]:
             return self._checkpoint()
-        # Only changes of uncaptured tables can have moved the position. It is stored directly
-        # instead of returned from the poll, so that the worker still counts the task as idle.
+        # There are no records, so only changes of uncaptured tables can have moved the position.
+        # The new offset is stored directly instead of returned from the poll, so that the worker
+        # still counts the task as idle.
         moved = progress.committed > last["lsn_commit"]
         if moved and now >= self._status_ms and self.context.offset(self._partition) == last:
             self._store(offset)
@@ -662,10 +667,11 @@ class PostgresSource(CaptureSource):
     def _table(self, oid: int, not_null: Container[str] | None = None) -> RelationTable | None:
         """Return the converter for a table's changes, or None if the table is not captured.
 
-        It is built at the table's first change that was not sent before, because replayed changes
-        may no longer fit the config.
+        The converter is built only when the table has a change to send. The old changes that the
+        server replays after a restart may have columns that no longer fit the config.
 
-        With `not_null` it is rebuilt, and only those columns keep their NOT NULL.
+        If `not_null` is given, the converter is rebuilt, and only the columns named there keep
+        their NOT NULL.
         """
         if oid not in self._tables or not_null is not None:
             relation, table = self._relations[oid], None
@@ -716,8 +722,10 @@ class PostgresSource(CaptureSource):
         records = self._incremental.before_change((oid,), transaction.xid)
         if new is not None and UNCHANGED in new:
             awaited = any(job.oid == oid for job in self._jobs.queue)
-            # Read the unchanged large values from the table if a placeholder would not work. That
-            # includes inserts: an update that moves a row into the row filter arrives as an insert.
+            # The log omits large values that an update did not change, and the event normally has a
+            # placeholder for them. Read them from the table if a placeholder would not work. Even
+            # an insert can lack them, because an update that makes a row match the publication's
+            # row filter arrives as an insert.
             needed = any(new[at] is UNCHANGED for at in table.without_placeholder)
             if op == "c" or awaited or needed or table.moves(old, new):
                 new = self._completed(table, old or [None] * len(new), new)
@@ -755,9 +763,10 @@ class PostgresSource(CaptureSource):
     def _completed(self, table: RelationTable, old: Cells, new: Cells) -> Cells:
         """Return the row `new` with its `UNCHANGED` cells filled from `old` or from the table.
 
-        Consumers normally keep such values from their earlier version of the row. They have none if
-        the key is new, or if the table's snapshot is still pending. If the row has changed again in
-        the meantime, a later event follows.
+        Such a cell stands for a large value that the log omits because the update did not change
+        it. Consumers normally keep the value from their earlier version of the row. They have no
+        earlier version if the key is new, or if the table's snapshot is still pending. If the row
+        has changed again in the meantime, a later event follows.
         """
         relation, columns = table.relation, table.relation.columns
         new = [b if a is UNCHANGED and b is not None else a for a, b in zip(new, old, strict=True)]

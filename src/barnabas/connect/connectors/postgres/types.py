@@ -147,7 +147,7 @@ _INTERVALS: Final = {
 
 
 class Types:
-    """Chooses the `Kind` (schema and parser) for each PostgreSQL type, in Barnabas's form.
+    """Chooses the `Kind` (schema and parser) for each PostgreSQL type, for `output.form=barnabas`.
 
     `describe` looks up a type in the catalog. Types without a mapping are sent as text.
     """
@@ -167,7 +167,7 @@ class Types:
         return self.kind(oid, modifier)
 
     def default(self, oid: int, modifier: int, kind: Kind, expression: str | None) -> Any:
-        """Return the default to put in a column's schema. Barnabas's form never has one."""
+        """Return the default to put in a column's schema. This class never gives one."""
 
     def kind(self, oid: int, modifier: int) -> Kind:
         """Return the `Kind` of a column with this type oid and type modifier."""

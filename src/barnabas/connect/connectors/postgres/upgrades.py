@@ -24,8 +24,8 @@ from barnabas.connect.records import Position
 _KEEPS_SLOTS: Final = 170000
 _FIRST_RECORDS: Final = 0x140
 """A slot that `pg_upgrade` created starts within this many bytes of the start of its segment.
-`pg_upgrade` creates the slots after one checkpoint record, and any later slot follows at least one
-more.
+When `pg_upgrade` creates the slots, the segment has one checkpoint record. A slot that is created
+later comes after at least two checkpoint records.
 """
 _FIRST_RECORDS_WITH_CHECKSUMS: Final = 0x800
 """The same limit for a cluster with data checksums, where the first connection to a database logs

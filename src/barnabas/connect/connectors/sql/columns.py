@@ -224,7 +224,7 @@ def _connect_time(value: Time, reading: FieldSettings) -> Any:
 def _native(value: Time | Timestamp, reading: FieldSettings) -> Any:
     """Convert a time to Python's type, keeping its microseconds.
 
-    The runtime sends them in a header. `time.precision.mode=connect` truncates to milliseconds
-    instead.
+    Connect's types hold milliseconds, so the worker sends the microseconds in a header. With
+    `time.precision.mode=connect`, the time is truncated to milliseconds instead.
     """
     return (cut(value) if reading.times == "connect" else value).native()

@@ -139,8 +139,8 @@ def _first_connection(
 ) -> Any:
     """Try the servers in order, and return the first connection that succeeds.
 
-    If all fail, a transient error is raised in preference to others, because that server may be the
-    primary.
+    If all fail, a transient error is raised in preference to others, because the server that is
+    temporarily unavailable may be the primary.
     """
     errors = []
     for options in servers:
@@ -154,7 +154,8 @@ def _first_connection(
 def _earlier_login(config: Config, url: DatabaseUrl) -> dict[str, Any] | None:
     """Return the login as earlier releases read it, or None if that is the same login.
 
-    They URL-decoded the parameters for every database, and let the settings override the URL.
+    Those releases URL-decoded the parameters for every database, and let the settings override the
+    URL.
     """
     given = dict(parse_qsl(config["connection.url"].partition("?")[2]))
     user = config["connection.user"] or given.get("user", url.user)

@@ -50,7 +50,10 @@ class Traits(NamedTuple):
     secured: bool = False
     """Row security can make a delete or an update skip a row without an error."""
     checks_late: bool = False
-    """A constraint is checked late, and so sees the other rows of the statement or transaction."""
+    """A constraint is checked only at the end of the statement or transaction.
+
+    Whether a row passes then depends on the rows that are written together with it.
+    """
 
 
 class Violation(NamedTuple):

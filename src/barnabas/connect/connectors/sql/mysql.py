@@ -245,7 +245,7 @@ class MySql(Dialect):
         return Traits(native and exact and not bound, native, not transactional, warning)
 
     def check_rights(self, table: TableName, rights: Sequence[str]) -> None:
-        """Check the DELETE privilege with EXPLAIN, which needs its statement's privileges."""
+        """Check the DELETE privilege by running EXPLAIN DELETE, which needs the same privilege."""
         if "DELETE" in rights:
             self.execute(f"EXPLAIN DELETE FROM {self.quote(table)} WHERE false")
 

@@ -116,7 +116,10 @@ NAMES: Final = sorted({ZERO_DATES, *(name for names in _KNOWN.values() for name 
 
 
 def unused_parameters(raw: Mapping[str, str]) -> dict[str, str]:
-    """Return the URL's ignored parameters, and the login settings that it overrides, with reasons."""
+    """Return the parts of the config that have no effect, each with the reason.
+
+    These are the URL's ignored parameters, and login settings that a login in the URL overrides.
+    """
     login = {name: raw.get(f"connection.{name}", "").strip() for name in ("user", "password")}
     try:
         url = parse_url(raw.get("connection.url", "").strip(), *login.values())

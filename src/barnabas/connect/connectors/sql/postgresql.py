@@ -330,7 +330,10 @@ class PostgreSql(Dialect):
         return Timestamp.of(wall[0][0])
 
     def is_named(self, name: str) -> bool:
-        """Also accept the server's name for the database, which a pooler's may differ from."""
+        """Return whether `name` is the database's name, either in the URL or on the server.
+
+        The two can differ if the connection goes through a pooler.
+        """
         if super().is_named(name):
             return True
         with self.transaction():
@@ -359,7 +362,8 @@ class PostgreSql(Dialect):
         """
         (place, _, old), (same_place, _, new) = (t.rpartition(" system ") for t in (before, now))
         if place != same_place or not (old + new).isdecimal() or int(old) >= int(new):
-            # An upgrade gives a higher identifier, because it begins with the time of initdb.
+            # An upgraded cluster has a higher system identifier, because the identifier begins with
+            # the time of initdb.
             return False
         for schema, name, age in self.query(_TABLES_AND_OLDEST_AGE):
             sample = f"SELECT xmin FROM ONLY {self.quote(TableName(schema, name))} LIMIT 1000"

@@ -86,7 +86,10 @@ class Querier:
         table: TableName | None,
         own: bool,
     ) -> None:
-        """`table` is None for the `query` setting. `own` means it is in the default schema."""
+        """`table` is None if the setting `query` supplies the rows.
+
+        `own` is true if the table is in the connection's default schema.
+        """
         self._config, self._context, self._db, self._table = config, context, db, table
         self._zone, self._warned = ZoneInfo(config["db.timezone"]), set[str]()
         older = config["numeric.precision.mapping"] and "numeric.mapping" not in config.raw
@@ -176,9 +179,9 @@ class Querier:
     def _migrated(self, at: Timestamp) -> Timestamp:
         """Correct the timestamp of an offset without an identity, for a MySQL TIMESTAMP column.
 
-        Earlier releases stored the server's local time there, while Java stores the instant. A
-        query's offset could be from either, so the earlier of the two readings is used, which skips
-        no rows.
+        In such an offset, earlier releases stored the server's local time, while Java's connector
+        stores the instant. The source partition shows which of them wrote a table's offset, but not
+        a query's. For a query, the earlier of the two possible times is used, which skips no rows.
         """
         if not isinstance(self._db, MySql) or not self._stamps[0].type.zoned or self._from_java:
             return at
@@ -235,14 +238,16 @@ class Querier:
             raise ConnectError("timestamp.column.name must name a column of dates with times")
         self._counter = self._counting_column() if "incrementing" in config["mode"] else None
         ordered = [each.name for each in (*self._stamps, self._counter) if each]
-        # With timestamps, the identity leaves out the table. If the table is created again, its
-        # rows still have later timestamps, whereas its numbers start again.
+        # In the timestamp modes the identity leaves out the table, because the position stays valid
+        # if the table is created again: new rows still have later timestamps. An incrementing
+        # column would start again from its first number.
         place = db.identity(table if not self._stamps else None) if ordered else ""
         self._identity = f"{', '.join(ordered)} of {place}"
 
     def _query_columns(self) -> list[Column]:
         db = self._db
-        # Describing an expression reads all rows, so do it only when the schema has changed.
+        # In SQLite, finding the type of an expression reads all rows, so do it only when the schema
+        # has changed.
         if db.name == "sqlite":
             before, self._version = self._version, db.query("PRAGMA schema_version")
             if before == self._version:
@@ -398,8 +403,8 @@ class Querier:
     def _advance(self, rows: Sequence[Sequence[Any]]) -> None:
         """Move the position to the last of `rows` whose position the next row does not share.
 
-        A position may be stored only once all its rows are read. Even a number can repeat, in a
-        join.
+        A position may be stored only once all rows with that position are read. If the query is a
+        join, even the incrementing column can have the same value in several rows.
         """
         following = tuple(self._ahead[0][-2:]) if self._ahead else None
         last = next((row for row in reversed(rows) if tuple(row[-2:]) != following), None)

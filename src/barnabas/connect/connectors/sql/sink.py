@@ -443,7 +443,7 @@ class SqlSink(Sink):
         """Shift the batch's times of day from UTC to `db.timezone`, if `time.timezone` says so.
 
         Confluent's source and sink both shift such times, but other sources don't. The task
-        therefore fails if it matters and the setting is missing.
+        therefore fails if a batch has times that would be shifted, and `time.timezone` is not set.
         """
         choice, shift = self.config["time.timezone"], zone.utcoffset(EPOCH.replace(tzinfo=None))
         fields = batch.value_schema.fields if batch.value_schema else ()

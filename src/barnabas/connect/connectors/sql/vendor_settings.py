@@ -29,7 +29,10 @@ _FOR_CONFLUENT: Final = {
 
 
 def _foreign(raw: Mapping[str, str]) -> dict[str, str]:
-    """Return the config's keys that its Java class ignores, each with that class's equivalent."""
+    """Return the keys that the Java sink named in `connector.class` would ignore.
+
+    Each key maps to what that sink uses instead, such as `primary.key.mode` for `pk.mode`.
+    """
     name = raw["connector.class"].strip()
     if raw[OUTPUT_FORM.name] != JAVA or not name.startswith("io."):
         return {}
@@ -40,9 +43,11 @@ def _foreign(raw: Mapping[str, str]) -> dict[str, str]:
 def ignored_by_java(raw: Mapping[str, str]) -> dict[str, str]:
     """Return the keys to ignore, each with the reason.
 
-    Two kinds of key are kept unless the config also has their equivalent. A list of fields is left
-    for `check_field_lists` to refuse. Primary key settings are kept if an upsert or delete has no
-    others. Java's sink could not run that config, so there is no Java output to match.
+    Two kinds of the other vendor's keys are not ignored, unless the config also has the equivalent
+    key of its own vendor. A list of fields is left for `check_field_lists` to refuse. Primary key
+    settings apply if the config needs a key for upserts, updates or deletes, and only the other
+    vendor's settings give one. Java's sink could not run that config, so there is no Java output to
+    match.
     """
     keyed = raw.get("insert.mode", "").strip().lower() in ("upsert", "update")
     keyed |= raw.get("delete.enabled", "").strip().lower() == "true"

@@ -150,7 +150,8 @@ class Writer:
             return text
         default = ""
         if schema.default is not None:
-            # A default that does not fit is left out, such as the 1970 that stands for now().
+            # A default that does not fit the column is left out. An example is 1970-01-01, which
+            # Debezium sends as the default of a column with DEFAULT now().
             with suppress(*MISFITS):
                 value = converter(schema, column.type)(schema.default)
                 default = f" DEFAULT {self._db.literal(column.type, value)}"
@@ -320,7 +321,10 @@ class Writer:
                     self._in_chunks(insert, [change], "", 1)
 
     def _check_absent(self, target: str, key: list[str], change: Change) -> None:
-        """Raise `DataError` if a row that a statement did not match exists, due to row security."""
+        """Check that a row which an update or delete did not match really is absent.
+
+        Raises `DataError` if the row exists, which means that row security has blocked the change.
+        """
         same = " AND ".join(f"{name} = {self._db.mark}" for name in key)
         if self._db.execute(f"SELECT FROM {target} WHERE {same}", change.key):
             raise DataError(
