@@ -24,7 +24,7 @@ _RESPONSE_HEADERS: Final = [
 
 
 class Guard(http_server.Guard):
-    """Adds protection against other web sites to the shared guard.
+    """Adds protection against other web sites to the base class, which checks the login and Host.
 
     Other sites may link to the console, but may not put it in a frame or call its API.
     """
@@ -40,7 +40,7 @@ class Guard(http_server.Guard):
         await super().__call__(scope, receive, send_with_headers)
 
     def refusal(self, scope: Scope, headers: Headers, /) -> Response | None:
-        """Refuse API requests from other pages, then apply the shared guard's checks."""
+        """Refuse API requests from other pages, then apply the checks of the base class."""
         if scope["path"].startswith("/api/") and not _is_from_own_page(headers):
             text = "Requests from other pages are refused. Scripts send X-Requested-With: barnabas."
             return self.error(403, text)

@@ -87,7 +87,10 @@ def cluster(monitor: Monitor, search: str) -> dict[str, Any]:
 
 
 def _partition_map(topics: list[TopicDescription]) -> dict[str, Any]:
-    """Choose the partitions for the map. If not all fit, unhealthy ones are preferred."""
+    """Choose the partitions that the cluster page shows in its map of all partitions.
+
+    If not all fit, unhealthy ones are preferred.
+    """
 
     def order(topic: TopicDescription) -> tuple[int, bool, str]:
         return -max(map(_severity, topic.partitions), default=0), topic.internal, topic.name

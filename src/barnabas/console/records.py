@@ -46,7 +46,8 @@ _REGISTRY_PAUSE_S: Final = 10
 _SEARCH_S: Final = 2
 _JSON_PUNCTUATION: Final = re.compile(r"(?:(?<!\s)\s++)?([:,{}\[\]])\s*+")
 _PAGE_BYTES: Final = 1 << 20
-#: The most offsets to read, over all partitions, in the first pass and in each later pass.
+#: The limits on the total size of all partitions' windows, in offsets. `_FIRST_WINDOWS` applies to
+#: the first pass, and `_MAX_WINDOWS` to each later pass.
 _FIRST_WINDOWS: Final = 5_000
 _MAX_WINDOWS: Final = 100_000
 _MAX_HEADERS: Final = 100
@@ -194,7 +195,9 @@ class Browser:
             return offsets_at(consumer, self._settings, position, firsts, ends) if ends else {}
 
     def record(self, request: Locate, firsts: Offsets, ends: Offsets) -> dict[str, Any]:
-        """Return one record without truncation. `stored` has its raw bytes in base64."""
+        """Return one record without truncation, with its raw bytes in base64 under the key
+        "stored".
+        """
         name, offset = (request.topic, request.partition), request.offset
         if name not in ends:
             raise ConsoleError(f"Partition {request.partition} is offline.", 503)
@@ -225,15 +228,15 @@ class Browser:
         with Consumer(self._settings) as consumer:
 
             def resumed(given: dict[int, int] | None, default: Offsets) -> Offsets:
-                # Use the cursor's offset even if a relative start position has moved past it since
-                # the last page.
+                # Prefer the cursor's offset to the start position. A relative start position, such
+                # as "the last N records", may have moved past the cursor since the previous page.
                 return {
                     n: clamp((given or {}).get(n[1], default[n]), firsts[n], highs[n]) for n in ends
                 }
 
             lows, highs = offsets_at(consumer, self._settings, start, firsts, ends), ends
-            # Timestamps are in no order, so no offset marks the end of a time range. Only other
-            # kinds of `until` are resolved to offsets.
+            # The timestamps in a log may be out of order, so no offset marks the end of a time
+            # range. `until` is therefore resolved to offsets only if it is not a time.
             if times.high is None:
                 highs = offsets_at(consumer, self._settings, until, lows, ends)
             stops = highs if request.start else resumed(request.after, lows)

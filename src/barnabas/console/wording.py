@@ -52,7 +52,7 @@ def in_words(error: BaseException) -> str:
         return "\n".join(lines[:_SHOWN] + ["Further errors are not shown."] * (len(lines) > _SHOWN))
     if not isinstance(error, KafkaError):
         return _without_codes(str(error))
-    # The cluster's explanation would only repeat this sentence.
+    # For this error code, the cluster's explanation would only repeat our own sentence.
     if error.code is ErrorCode.SECURITY_DISABLED:
         return _sentence(error.code)
     return f"{_sentence(error.code)} {_without_codes(error.message or '')}".strip()

@@ -207,16 +207,16 @@ class Api:
     async def _max_ids(self, _request: Request) -> object:
         """Return the highest id of each context. Confluent's API does not have this route.
 
-        Its parameter `fetchMaxId` needs the id of an existing schema, so it can't report on a
-        context whose schemas have all been deleted permanently.
+        Confluent's parameter `fetchMaxId` is no substitute. It needs the id of an existing schema,
+        so it can't report on a context whose schemas have all been deleted permanently.
         """
         return {name: self._state.max_id(name) for name in {DEFAULT_CONTEXT, *self._state.contexts}}
 
     async def _own_configs(self, _request: Request) -> object:
         """Return all configs without inherited settings. Confluent's API does not have this route.
 
-        Its route `/config/SUBJECT` fills in an inherited compatibility level, and none of its
-        routes lists the subjects that have a config.
+        Confluent's route `/config/SUBJECT` fills in an inherited compatibility level, and none of
+        Confluent's routes lists the subjects that have a config.
         """
         return self._state.configs
 

@@ -87,10 +87,11 @@ def _unnumbered(version: Version) -> JsonObject:
 
 
 def with_contract(state: RegistryState, new: Version) -> Version:
-    """Return `new` with the metadata and rule set that it will be stored with.
+    """Return the version `new` with the metadata and rule set that it will be stored with.
 
-    If `new` has None for either, the latest version's value is used. The result is merged over the
-    config's defaults, and the config's overrides are merged over that.
+    If its metadata or its rule set is None, it inherits that of the subject's latest version. The
+    subject's config can add to both: `defaultMetadata` and `defaultRuleSet` have lower precedence
+    than the version's values, and `overrideMetadata` and `overrideRuleSet` have higher precedence.
     """
     config, live = state.config(new.subject), state.versions(new.subject)
     metadata, rules = new.metadata, new.rule_set

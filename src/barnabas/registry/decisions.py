@@ -332,10 +332,11 @@ def _retire(version: Version) -> Record:
 
 
 def skip_ids(state: RegistryState, restore: Departure, now_ms: int) -> list[Record]:
-    """Return the records that reserve the ids which may have been given out after a backup.
+    """Return the records that reserve the schema ids that were lost in a restore or a rollback.
 
-    `restore` describes the restore or rollback that took the topic back to that backup. The topic
-    has lost the later ids, but clients may still have them cached.
+    The argument `restore` describes a restore from a backup, or a rollback of the disks, that took
+    the topic back to an earlier state. The topic has lost any ids that were given out after that
+    state, but clients may still have them cached.
     """
 
     def skipped(highest: int) -> int:

@@ -83,7 +83,8 @@ def find(
 
 def _alike(given: formats.SchemaSource, stored: formats.SchemaSource) -> bool:
     pairs = [(given, stored)]
-    # For Avro, `means` already compares the references.
+    # Compare the referenced schemas too. For Avro that is unnecessary, because the method `means`
+    # already includes them.
     if given.schema_type != "AVRO":
         mine, theirs = (
             {name: each for name, each in side.dependencies() if not name.startswith(_WELL_KNOWN)}

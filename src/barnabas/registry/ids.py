@@ -26,10 +26,10 @@ def preferred(holders: Sequence[Version], subject: str) -> Sequence[Version]:
 
 
 def resolve(state: RegistryState, holder: Version, subject: str) -> Version:
-    """Return the version that the id of `holder` stands for, to a reader of `subject`.
+    """Return the version that the id of `holder` means to a client that reads `subject`.
 
-    That is `holder` itself unless the id is contested. Raises `RegistryError` if it stays
-    ambiguous.
+    That is `holder` itself unless the id is contested. Raises `RegistryError` if the id is
+    contested and the preferred holders still have different schemas.
     """
     context = context_of(holder.subject)
     if holder.id not in state.contexts[context].contested:
@@ -77,7 +77,8 @@ def guid_for(state: RegistryState, new: Version) -> str:
     contexts = state.contexts.values() if new.references else ()
     taken = {guid for context in contexts for guid in context.guids.values()}
     while state.by_guid(guid := content.guid(salt)) or guid in taken:
-        # Salt with the type, because the same text may be valid in two formats.
+        # The GUID is taken. The hash omits the schema's type, and the same text may be valid in two
+        # formats, so hash again with the type as a salt.
         salt += new.schema_type.encode()
     return guid
 

@@ -122,11 +122,12 @@ class RetiredId(msgspec.Struct, frozen=True):
 
 
 class Restored(msgspec.Struct, frozen=True):
-    """Records that ids were skipped after a restore or a rollback. It is a NOOP record's value.
+    """The value of a NOOP record which says that ids were skipped after a restore or a rollback.
 
-    `history` identifies the restore (see `barnabas.wire.lineage`), so that ids are skipped only
-    once for it. All new ids are above `floor` in every context, even in a context that the backup
-    lacks.
+    A restore from a backup, or a rollback of the disks, makes the topic forget ids that were
+    already given out. `history` identifies that event (see `wire/lineage.py`), so that ids are
+    skipped only once for it. All new ids are above `floor` in every context, even in a context that
+    the backup lacks.
     """
 
     format: int

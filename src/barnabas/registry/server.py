@@ -47,7 +47,10 @@ def url_of(host: str, port: int, *, secure: bool) -> str:
 
 
 class _Server(HttpServer):
-    """An HTTP server that stops immediately if no request is running. uvicorn takes 200 ms."""
+    """An HTTP server that stops immediately if no request is running.
+
+    uvicorn's own server would take 200 ms to stop.
+    """
 
     stopping: asyncio.Event
 

@@ -27,8 +27,9 @@ Invariants:
   indexes of it, which only `_put` and `_remove` update.
 
 `apply` does not enforce the rules of `decisions`, because another registry may have written the
-topic. It tolerates an id that has two schemas (`Context.contested`), Karapace's order of key fields
-(`tombstones`), and Redpanda's conflicting writes (`_lost_race`).
+topic. It tolerates an id that has two schemas (see `Context.contested`), keys whose fields Karapace
+wrote in another order (see the method `tombstones`), and conflicting writes by Redpanda (see
+`_lost_race`).
 """
 
 from __future__ import annotations
@@ -101,7 +102,11 @@ class RegistryState:
         self.lost_records = 0
         """How many records were deleted from the start of the topic. The store sets it."""
         self.floors: dict[str, int] = {}
-        """The `floor` of each `Restored` record, by its `history`. New ids are above all floors."""
+        """For each restore or rollback, the floor that all new ids must be above.
+
+        The keys and values are the `history` and the `floor` of the `Restored` records
+        (`records.py`).
+        """
         self.context_names = {DEFAULT_CONTEXT}
         self.configs: dict[str, JsonObject] = {}
         """The config of each subject and context, by stored name (see `subjects.join`).
@@ -224,8 +229,9 @@ class RegistryState:
     def tombstones(self, key: Key) -> list[Record]:
         """Return the tombstones that delete a key, one for each encoding of it in the topic.
 
-        Karapace has written keys with their fields in another order. Compaction compares keys as
-        bytes, so it would keep those records without a tombstone in the same encoding.
+        Karapace, another registry, has written keys with their fields in a different order.
+        Compaction compares keys as bytes, so it removes such a record only if a tombstone has the
+        same encoding.
         """
         usual = key.encode()
         return [Record(each, None) for each in (usual, *sorted(self._spellings.get(usual, ())))]

@@ -312,8 +312,9 @@ class TopicStore:
     async def _skipped_ids(self) -> list[Record]:
         """Return the records that skip ids after a restore or a rollback of the cluster.
 
-        They must be written before the next change. The list is empty if every restore and rollback
-        already has its `Restored` record. `barnabas.wire.lineage` describes how both are recorded.
+        Either event makes the topic forget ids that were already given out, so these records must
+        be written before the next change. The list is empty if every restore and rollback already
+        has its `Restored` record. `wire/lineage.py` describes how the cluster records both events.
         """
         if self._restores is None:
             self._rollbacks = await read_rollbacks(self._admin)
@@ -328,8 +329,8 @@ class TopicStore:
                     ids.append((await self._admin.describe_cluster()).cluster_id or "")
                 self._restores = [each for own in ids for each in lineage.ancestry(own)]
             except KafkaError as error:
-                # A restore lets every user read the lineage topic, so a denial means there was no
-                # restore.
+                # The lineage topic lists the cluster's restores, and each restore adds an ACL that
+                # lets every user read it. So if access is denied, there was no restore.
                 if not is_denial(error):
                     raise
                 self._restores = []

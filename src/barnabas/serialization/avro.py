@@ -157,9 +157,9 @@ class Avro(RegistrySerde[_Parsed], Generic[T]):
 def _copy(plain: Any, named: bool) -> Any:
     """Return a deep copy of a value that fastavro has read.
 
-    fastavro returns a record in a union as a (name, record) pair. The pair becomes a `Named` if
-    `named` is set, and otherwise a dict. The copy shares no lists or dicts with the schema's
-    defaults.
+    fastavro returns a record in a union as a (name, record) pair. If the argument `named` is set,
+    the pair becomes a `Named`, a dict that also carries the name. Otherwise it becomes a plain
+    dict. The copy shares no lists or dicts with the schema's defaults.
     """
     if isinstance(plain, tuple):
         value = _copy(plain[1], named)

@@ -23,9 +23,11 @@ MAX_SHOWN_CHARS: Final = 60
 Check = Callable[[Any], Any]
 _INTEGER_BITS: Final = {"int": 31, "long": 63}
 _LATER: Final = {"double": 2, "float": 3, "map": 1}
-"""The rank of the union branches that are tried last. Other types have rank 0, logical types 1.
+"""The ranks of the types that are tried late when a union's branch is chosen.
 
-So the value 1 is written as an int rather than a double, and a dict as a record rather than a map.
+Branches are tried in order of rank. Logical types have rank 1, and types that are not listed rank
+0. So the value 1 is written as an int rather than a double, and a dict as a record rather than a
+map.
 """
 
 
@@ -133,7 +135,7 @@ class Checks:
 
 
 def _first_fit(value: Any, checks: dict[str, Check], records: list[str], wanted: str) -> object:
-    """Pick the union branch for a value that names none, and return (branch name, checked value).
+    """Pick the union branch for a value that does not name one. Returns (branch, checked value).
 
     The first branch that fits wins. If several records fit, the one that needs the fewest defaults
     wins.

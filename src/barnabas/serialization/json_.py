@@ -78,8 +78,8 @@ class Json(Generic[T]):
     def dumps(self, value: T, *, as_read: bool = False) -> bytes:
         """Return the JSON of `value`.
 
-        With `as_read`, an object that was deserialized is written without the fields that were
-        missing in its JSON and got their defaults.
+        `as_read` applies to an object that was deserialized. Fields that were missing in its JSON,
+        and so got their defaults, are then left out again.
         """
         if self._shape is not None:
             data = self._shape.to_json(value, as_read=as_read)

@@ -84,7 +84,8 @@ def document(schema: Any, root: Document | None = None) -> Document:
     name = declared[1].replace("-", "") if declared else _guess(schema)
     draft = getattr(_jsonschema, f"Draft{name or 7}Validator") if name or not root else root.draft
     for each in subschemas(schema):
-        # With `$schema`, jsonschema would switch to its stock validator, which lacks our keywords.
+        # Remove `$schema`, which would make jsonschema switch to its stock validator. That one
+        # lacks our versions of keywords such as `pattern` and `multipleOf`.
         each.pop("$schema", None)
         if name != "3":
             _drop_harmless_faults(each)

@@ -27,7 +27,10 @@ _unresolvable = library("referencing.exceptions", "jsonschema").Unresolvable
 
 
 class _Exact(Decimal):
-    """A number for the validator. It is a `Decimal` because the float 19.99 is no multiple of 0.01."""
+    """A number for the validator.
+
+    It is a `Decimal` because, as a float, 19.99 would fail `multipleOf: 0.01`.
+    """
 
     def __repr__(self) -> str:
         return str(self)
@@ -143,7 +146,9 @@ class JsonSchema(RegistrySerde[_Parsed], Generic[T]):
             try:
                 check_document(parsed.validator, self._shape.to_json(cast(T, _value)))
             except Exception:
-                # `serialize` will then register the fallback schema, or raise the error.
+                # The value does not fit the usual schema. `serialize` will then use the more
+                # lenient fallback schema (`model_schemas.py`), which it has yet to register, or
+                # raise the error.
                 return True
         return False
 

@@ -54,7 +54,8 @@ def float_or_decimal(text: str) -> float | Decimal:
     if (len(text) <= _EXACT_CHARS and 1e-300 < abs(number) < 1e300) or repr(number) == text:
         return number
     exact = decimal(text)
-    # C and Java may print a double with 17 digits: 0.10000000000000001 is 0.1.
+    # C and Java may print a double with 17 digits, such as 0.10000000000000001 for 0.1. Reading
+    # such a text as a float loses nothing.
     return number if exact in (Decimal(repr(number)), Decimal(f"{number:.17g}")) else exact
 
 
@@ -74,7 +75,8 @@ class Loader:
             try:
                 return self._decode(data)
             except msgspec.DecodeError:
-                # The standard library also reads byte order marks, UTF-16 and lone surrogates.
+                # Try the standard library, which unlike msgspec accepts byte order marks, UTF-16
+                # and lone surrogates.
                 return json.loads(data, parse_float=self._number, parse_constant=_refuse)
         except RecursionError:
             raise ValueError("the JSON is nested too deep") from None

@@ -83,7 +83,11 @@ def _is_scalar(kind: Any) -> bool:
 
 
 def untyped(plain: Any) -> Any:
-    """Read a field of type `Any`, by replacing `Number` and `Named` with built-in types."""
+    """Read a field of type `Any`, so that its value has only built-in and standard types.
+
+    A `Named` becomes a plain dict. A `Number`, which is a float that remembers its JSON text,
+    becomes a plain float or a `Decimal`.
+    """
     if isinstance(plain, Number):
         return json_text.float_or_decimal(plain.text)
     if isinstance(plain, dict):

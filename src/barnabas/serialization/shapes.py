@@ -75,7 +75,8 @@ class Shape(Generic[T]):
         self._has_sets, self._nested = readers.has_sets, readers.nested
         self._defaults = readers.defaults if any(readers.defaults.values()) else {}
         if readers.plain_classes:
-            # If msgspec does not support one of the types, the readers do all the decoding.
+            # Decode JSON directly with msgspec if possible. If msgspec does not support one of the
+            # types, the functions from `readers.py` do all the decoding.
             with suppress(TypeError, NameError):
                 self._decode = msgspec.json.Decoder(kind, float_hook=float_or_decimal).decode
 
@@ -102,9 +103,11 @@ class Shape(Generic[T]):
         return data
 
     def _completed(self, value: Any) -> Any:
-        """Return a copy of `value` for `encode`, in which dataclasses are dicts with all fields.
+        """Return a copy of `value` for msgspec to encode, with each dataclass as a dict of all
+        fields.
 
-        `value` is not modified, so it can still be written with `as_read`.
+        `value` is not modified, so a later `to_json` with `as_read` can still tell which fields
+        were missing.
         """
         if type(value) in self._defaults:
             fields = {name: getattr(value, name) for name in field_names(value)}
@@ -135,8 +138,8 @@ class Shape(Generic[T]):
             try:
                 value = self._decode(data)
             except (msgspec.DecodeError, RecursionError):
-                # Fall back to the readers, which accept more spellings and name the field that is
-                # wrong.
+                # Fall back to `from_plain`, which accepts more spellings than msgspec, and names
+                # the field that is wrong.
                 pass
             else:
                 if self._cuts.watching:
@@ -145,7 +148,10 @@ class Shape(Generic[T]):
         return self.from_plain(loaded_as_written(data))
 
     def as_packed(self, value: T) -> object:
-        """Convert `value` to plain data for MessagePack. It is as for JSON, but bytes stay bytes."""
+        """Convert `value` to plain data for MessagePack.
+
+        The conversions are the same as for JSON, except that bytes stay bytes.
+        """
         return _plain(self._instance(value), _packed_scalar)
 
     def as_native(self, value: T) -> object:
@@ -192,7 +198,8 @@ class _ModelShape(Shape[T]):
         """Build a model from JSON text, without losing digits of its decimals."""
         if self._has_digits or b"NaN" in data or b"Infinity" in data or data[:1] != b"{":
             plain = loaded_as_written(data)
-            # Pydantic's JSON parser would round these numbers to floats.
+            # Pydantic's JSON parser would round long numbers to floats, so avoid it if there are
+            # any.
             if self._has_digits and _loses_digits(plain):
                 return self.from_plain(plain)
             data = dumped(plain)

@@ -27,7 +27,10 @@ _GUID_MAGIC: Final = b"\x01"
 _GUID_END: Final = 17
 MAX_ID: Final = 0x7FFFFFFF
 MAX_NESTING: Final = 32
-"""The most message indexes in a path. Real schemas stay below it, and it bounds hostile input."""
+"""The most message indexes in a path.
+
+Real schemas need fewer. The limit bounds the work that hostile input can cause.
+"""
 _MAX_VARINT_BYTES: Final = 5
 
 

@@ -274,8 +274,8 @@ def abort(
 async def _terminate(admin: Admin, transactional_id: str) -> bool:
     """Fence the producer of a transactional id, and return whether it had an open transaction.
 
-    Raises `AdminError`. The id is described first, so that an unknown id is an error too. The
-    request that fences would create it instead.
+    Raises `AdminError`, also for an unknown id. The id is described first to detect that case,
+    because the request that fences a producer would create an unknown id instead of failing.
     """
     found = await admin.describe_transactions([transactional_id])
     await admin.force_terminate_transaction(transactional_id)

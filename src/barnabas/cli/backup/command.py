@@ -241,7 +241,7 @@ class _Schedule:
                 note("Trying again at the next interval.")
                 self.runs.failed += 1
                 if self.runs.completed:
-                    with suppress(OSError):  # the next successful backup reports this error
+                    with suppress(OSError):  # the next successful backup reports an unwritable file
                         _write_metrics(self._metrics_file, self.runs)
             if every_ms is None:
                 return
@@ -250,11 +250,11 @@ class _Schedule:
     async def _wait_until_due(self, cluster: Cluster, every_ms: int) -> bool:
         """Wait until the next backup is due, going by the time of the last stored one.
 
-        Otherwise each restart would take an extra backup, and `--keep` would delete an older one
-        for it.
+        Without this wait, each restart of the command would take an extra backup, and `--keep`
+        would delete an older one to make up for it.
 
-        Returns False without waiting if a backup is due now. That includes a location that cannot
-        be read, because the backup then reports the problem.
+        Returns False without waiting if a backup is due now. A backup also counts as due if the
+        stored ones cannot be read, because the attempt to take it then reports the problem.
         """
         await cluster.retrying(cluster.refresh)
         found = await cluster.ports.executor.run(self._last_backups)

@@ -92,8 +92,9 @@ def described(repository: Repository, manifest: Manifest) -> Iterator[str]:
     for loss in manifest.losses:
         if loss.backup in existing and loss.backup != manifest.number:
             yield f"warning: {loss}"
-    # This backup is from an earlier release, which did not record lost records. Look for topics
-    # that were deleted and created again.
+    # A backup without the field `security` is from an earlier release, which did not record lost
+    # records. So compare it with the other backups, to find topics that were deleted and created
+    # again.
     if manifest.security is None:
         ids = {topic.name: topic.id for topic in manifest.topics}
         for other in _newest_first(repository):

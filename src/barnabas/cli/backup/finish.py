@@ -81,7 +81,7 @@ def finish(
 async def _plan(
     cluster: Cluster, patterns: Sequence[str], without: Collection[str], cluster_id: str | None
 ) -> tuple[dict[ConfigResource, list[ConfigChange]], list[bytes]]:
-    """Return the config changes that end the pauses, and the record keys of those pauses."""
+    """Return the config changes that end the pauses, and the keys of the stored `Pause` records."""
     admin = Admin.over(cluster)
     names = await admin.list_topics()
     if cluster_id not in (None, found := (await admin.describe_cluster()).cluster_id):

@@ -127,7 +127,8 @@ def open_repository(location: str, store_options: Sequence[str], wait_ms: int) -
 def wait_until_cancelled(repository: Repository) -> None:
     """Make Ctrl-C also stop the threads that are waiting for the store to come back.
 
-    Ctrl-C cancels the current task, so those threads are set to check for that.
+    Ctrl-C cancels only the current asyncio task. So the store is given a function with which its
+    threads check whether that task is being cancelled.
     """
     if isinstance(repository.store, WaitingStore) and (task := asyncio.current_task()):
         repository.store.cancelled = task.cancelling
@@ -156,7 +157,8 @@ def plain_errors() -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt as interrupt:
-        # The notes are on the cancellation of the work, which is the interrupt's `__context__`.
+        # Ctrl-C has cancelled the work, which may have added notes for the user to its
+        # `CancelledError`. That error is the interrupt's `__context__`.
         for each in getattr(interrupt.__context__, "__notes__", ()):
             note(each)
         raise

@@ -251,7 +251,8 @@ def _plan(
         raise Failure(f"--add-scram: {error}.", Exit.USAGE) from None
     users = [UserScramCredentialRecord(**each._asdict()) for each in logins.users]
     records = [*config_records(manifest, config, brokers), *users, *added]
-    # The cluster id is derived from the restore id. Adding the number of users keeps nodes that
-    # were restored with and without the logins from forming one cluster.
+    # The cluster id is derived from the restore id, so add the number of users to the restore id. A
+    # node that was restored with the logins and one that was restored without them then get
+    # different cluster ids, and cannot form one cluster.
     restore_id = f"{new.restore_id or ports.random.bytes(16).hex()} {len(users)}"
     return NodePlan(config, brokers, factors, configs, records, restore_id, choices.on_gap)

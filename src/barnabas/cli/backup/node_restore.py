@@ -6,8 +6,9 @@ nodes consistent:
 
 - The cluster id is derived from the backup and the brokers, so nodes that were restored differently
   refuse each other.
-- The cluster id and the topic ids also depend on the restore id. Each restore begins a new history,
-  in which offsets after the backup are reused for other records (see `wire/lineage.py`).
+- The cluster id and the topic ids also depend on the restore id, a text that differs for each
+  restore. The ids must differ, because a restored cluster reuses the offsets after the backup for
+  other records (see `wire/lineage.py`).
 - `meta.properties` is written last, so a node does not start on an interrupted restore.
 - The metadata assigns each replica to a directory id that only a restore writes. A broker that was
   formatted instead of restored therefore cannot become leader with its empty logs.
@@ -292,8 +293,8 @@ def _first_records(
         entity = [EntityData(*pair) for pair in quota.entity.items()]
         records += (ClientQuotaRecord(entity, *pair) for pair in quota.values.items())
     # Skip far ahead in the producer ids. The original cluster kept giving out ids after the backup,
-    # and the backup may be restored more than once. Skipping by the current time keeps the ids of
-    # all these clusters apart, if each uses at most a million a second.
+    # and the backup may be restored more than once. So skip 1,024 ids for each millisecond since
+    # 1970. That keeps the ids of all these clusters apart, if each uses at most a million a second.
     seen = max((p.max_producer_id for t in manifest.topics for p in t.partitions), default=-1)
     records.append(ProducerIdsRecord(-1, -1, seen + 1 + (now_ms << 10)))
     if len(encode_bootstrap(records, 0)) + RECORD_OVERHEAD * len(records) > BATCH_LIMIT:

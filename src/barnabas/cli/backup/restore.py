@@ -290,16 +290,17 @@ async def _into_cluster(
 async def _record(
     cluster: Cluster, manifest: Manifest, plan: TopicPlan, topic_id: str, service: TopicService
 ) -> list[str]:
-    """Record the restore in the lineage topic, and return the command that turns retention back on.
+    """Record the restore in the cluster, and return the command that turns retention back on.
 
-    Two things are stored. The departure says at which offsets the restored topic diverges from the
-    original (`wire/lineage.py`). The pause holds the retention and tiering configs that are turned
-    off for now (`backup/pauses.py`). The command is empty if no config was turned off.
+    Two entries are written to the lineage topic, an internal topic that lists restores. The
+    *departure* says at which offsets the restored topic diverges from the original
+    (`wire/lineage.py`). The *pause* holds the retention and tiering configs that are turned off for
+    now (`backup/pauses.py`). The command is empty if no config was turned off.
     """
     topic, pause = plan.topic, pause_of(plan.topic, topic_id)
     lineage = Lineage([*manifest.departures, topic.departure(topic_id, manifest.time_ms)])
     departures = lineage.ancestry(topic_id)
-    if plan.renumber:  # no offset of the original topic refers to the same record
+    if plan.renumber:  # renumbered records share no offsets with the original topic
         departures[0] = replace(departures[0], points=())
     step = ["backup", "finish", f"--topic={plan.name}"]
     try:

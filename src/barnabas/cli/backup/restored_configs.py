@@ -38,8 +38,8 @@ def topic_configs(topic: TopicBackup, factor: int) -> dict[str, str]:
             configs[name] = str(factor)
         else:
             configs[name] = value
-    # Set these explicitly, so that the new brokers' defaults cannot delete or compact records
-    # either.
+    # Set the cleanup policy and unlimited retention explicitly. Otherwise the topic would inherit
+    # the new brokers' defaults, which could delete or compact the restored records.
     return {"cleanup.policy": "delete"} | NO_RETENTION | configs
 
 
@@ -59,8 +59,8 @@ def config_records(
         resource = ConfigResource(ResourceType(kind), owner)
         for name, value in values.items():
             if resource == ConfigResource(ResourceType.BROKER, "") and name == MIN_ISR:
-                # Every cluster stores this default, even if nobody has set it. So the backup's
-                # value must not lower the one in the new configuration.
+                # Every cluster stores a cluster-wide min.insync.replicas, even if nobody has set
+                # it. So the backup's value must not lower the value in the new configuration.
                 fitting = min(max(int(value), config.get_int(name)), len(brokers))
                 if fitting != int(value):
                     note(f"warning: {resource}: {name} changes from {value} to {fitting}")

@@ -143,8 +143,9 @@ def dissenters(values: Mapping[int, object]) -> list[int]:
 class ExactComparison:
     """Compares the replicas of a partition without compaction, byte for byte.
 
-    `kept_since_ms` is the time after which retention cannot have deleted a batch. A follower whose
-    log starts after such a batch has lost it. It is None if retention may have deleted any batch.
+    Retention cannot yet have deleted a batch whose timestamp is later than `kept_since_ms`. If a
+    follower's log starts after such a batch, the follower has lost the batch. `kept_since_ms` is
+    None if retention may have deleted any batch.
     """
 
     def __init__(self, differences: Differences, leader: int, kept_since_ms: int | None) -> None:

@@ -52,9 +52,9 @@ ATTEMPTS: Final = 3
 POLL_MS: Final = 100
 #: How long an in-sync follower may take to learn the leader's high watermark.
 CATCH_UP_MS: Final = 10_000
-#: Limits the memory for one pass over a compacted partition. A suspect is a key whose last record
-#: is not on every replica. If there are more, the keys are split into shards and compared
-#: separately.
+#: The most suspects that one pass over a compacted partition keeps in memory. A suspect is a key
+#: whose last record is not on every replica. If there are more suspects, the keys are split into
+#: shards, and each shard is compared separately.
 MAX_SUSPECTS: Final = 250_000
 #: Allowance for the difference between this machine's clock and the brokers'.
 CLOCK_MARGIN_MS: Final = 600_000

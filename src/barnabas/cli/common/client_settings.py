@@ -103,7 +103,8 @@ def producer_configs(
 def _unknown(role: Role, name: str, value: str) -> str | None:
     """The error message if this kind of client has no setting called `name`, otherwise None."""
     if name in CLIENT_NAMES or name in unsupported_configs.SECURITY:
-        # Don't parse such a setting on its own, because the client would warn that it is unused.
+        # Every kind of client knows the security settings. Don't test one by parsing it without the
+        # others, because the client would warn that it is unused.
         return None
     try:
         _parser(role)({name: value}, {})

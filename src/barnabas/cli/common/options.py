@@ -46,10 +46,10 @@ class GivenSettings:
     def overriding(self, own: Container[str]) -> dict[str, str]:
         """The settings that override those of a Connect worker or a Streams application.
 
-        `own` has the names that the worker or application sets itself. A file that was named only
-        by BARNABAS_COMMAND_CONFIG does not override those. It is ignored entirely if `own` includes
-        `security.protocol`. Otherwise a worker would run with the login of the administrator whose
-        shell started it.
+        `own` has the names of the settings that the worker or application sets itself. If the
+        settings file was named only by BARNABAS_COMMAND_CONFIG, it does not override these
+        settings, and it is ignored entirely if `own` includes `security.protocol`. Without this
+        rule, a worker would run with the login of the administrator whose shell started it.
         """
         file = self.file
         if self.file_from_environment:
@@ -93,7 +93,7 @@ def _keep_file(context: click.Context, _option: click.Parameter, path: str | Non
 def _bootstrap(context: click.Context, _option: click.Parameter, value: str) -> str:
     """Choose the bootstrap address.
 
-    -b takes precedence over the setting bootstrap.servers, and that over BARNABAS_BOOTSTRAP.
+    The order of precedence is -b, then the setting bootstrap.servers, then BARNABAS_BOOTSTRAP.
     """
     if context.get_parameter_source("bootstrap") is click.core.ParameterSource.COMMANDLINE:
         return value

@@ -22,7 +22,11 @@ _NAME_IT: Final = f"name one with --schema-registry URL or {URL} in --command-co
 
 
 def _url(context: click.Context, _option: click.Parameter, value: str | None) -> str | None:
-    """Choose the registry's URL: the option first, then the client settings, then the variable."""
+    """Choose the registry's URL.
+
+    The order of precedence is --schema-registry, then the client settings, then the environment
+    variable BARNABAS_SCHEMA_REGISTRY.
+    """
     if context.get_parameter_source("schema_registry") is click.core.ParameterSource.COMMANDLINE:
         return value
     return given_settings().get(URL) or value
@@ -44,8 +48,9 @@ def registry_option(command: Command) -> Command:
 def using_registry(bootstrap: str, url: str | None) -> Iterator[RegistryAdmin]:
     """Yield a registry client, and turn its errors within the block into `Failure`.
 
-    `DEFAULT_URL` is assumed only for the default bootstrap address. For any other cluster, that
-    registry would probably have the wrong schema ids.
+    If `url` is None, `DEFAULT_URL` is used, but only with the default bootstrap address. The
+    registry at `DEFAULT_URL` probably does not belong to any other cluster, and so would have the
+    wrong schema ids for it.
     """
     from barnabas.cli.common.client_settings import client_settings
     from barnabas.serialization.registry.schemas import RegistryError, RegistryUnavailable

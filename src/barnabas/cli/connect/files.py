@@ -28,7 +28,11 @@ class WorkerPlan(NamedTuple):
     settings: dict[str, str]
     connectors: list[ConnectorFile]
     exclusive: dict[str, str] | None = None
-    """The connectors that only one worker of the group may run; see `WorkerConfig.exclusive`."""
+    """The connectors that only one standalone worker of a group may run at a time.
+
+    It maps each connector's name to the name by which the group knows it
+    (`connect/runtime/worker_config.py`).
+    """
 
 
 def read_documents(path: str) -> list[dict[str, Any]]:
@@ -72,7 +76,8 @@ def _yaml(text: str) -> list[Any]:
             raise ValueError("it has more than 20 aliases")
         return [each for each in yaml.load_all(text, Loader) if each]
     except yaml.MarkedYAMLError as error:
-        # PyYAML's message quotes the faulty line, which may contain a password.
+        # Report only the line's number and the problem. PyYAML's full message quotes the faulty
+        # line, which may contain a password.
         line = error.problem_mark.line + 1 if error.problem_mark else "?"
         raise ValueError(f"line {line}: {error.problem}") from None
     except yaml.YAMLError as error:

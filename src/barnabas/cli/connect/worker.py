@@ -129,9 +129,10 @@ def _check(connectors: Sequence[ConnectorFile], config: WorkerConfig, plugins: P
         try:
             load = partial(connector_config.load, each.config, config, plugins, validate=True)
             spec = load()
-            # The output form (Java's or Barnabas's) may depend on the connector's history, which is
-            # stored in the cluster. Then a config that is valid in either form passes here. The
-            # worker validates it again once it knows the form.
+            # Some connectors write either in Java's output form or in Barnabas's, depending on
+            # which they have written before (`connect/runtime/output_forms.py`). Only the cluster
+            # knows that. So if the config leaves the form open, it passes here if it is valid in
+            # either form. The worker validates it again once it knows the form.
             if spec.problems and (not spec.form_is_open or load(form=BARNABAS).problems):
                 spec.checked()
         except ConfigError as error:
@@ -195,8 +196,9 @@ async def _watch(worker: Worker, totals: dict[tuple[str, int], Counters], option
             ]
             alive = [each for each in leaves if each.state != FAILED]
             count = sum(each.records + each.bad for each in totals.values())
-            # Read `awaited` before `waiting`, because a sink task that gets partitions changes them
-            # in the opposite order.
+            # A sink task that gets partitions first stops being idle, and then removes their topics
+            # from those that it awaits. Read the two in the opposite order, so that such a task
+            # cannot seem to be idle and to await nothing.
             awaited = _awaited_topics({key: totals[key] for key in tasks})
             waiting = all(each.runner and each.runner.counters.is_idle for each in alive)
             if count != seen or not waiting or not worker.group.settled.is_set():

@@ -283,8 +283,9 @@ def _configs(broker: int, entries: Sequence[ConfigEntry]) -> Iterator[Finding]:
 def _overrides_file(entry: ConfigEntry) -> bool:
     """Whether a config has a dynamic value that differs from its static value.
 
-    Equal values are not reported, because a node sets min.insync.replicas dynamically to its static
-    value by itself. Kafka's eligible leader replicas require that.
+    Equal values are not reported, because a node copies its static min.insync.replicas into a
+    dynamic config by itself. Kafka's feature "eligible leader replicas" requires that dynamic
+    config.
     """
     dynamic = (ConfigSource.DYNAMIC_BROKER_CONFIG, ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG)
     if entry.source not in dynamic:

@@ -149,8 +149,8 @@ async def _paused(admin: Admin) -> dict[str, dict[str, str]]:
     try:
         return await held_configs(admin)
     except AdminError as failure:
-        # Drop the error's partial results. They belong to a call inside `held_configs`, and are not
-        # paused topics.
+        # Drop the error's partial results, which the caller would take for topics whose retention
+        # is paused. They are the results of an admin call inside `held_configs`.
         raise ClientError(str(failure)) from None
 
 
@@ -179,8 +179,8 @@ class _Survey:
         hanging = [] if silent & {each.id for each in brokers} else await self._hanging(topics)
         restored = any(each.name == LINEAGE_TOPIC for each in topics)
         paused = await self._partly("restored topics", _paused(admin)) if restored else {}
-        # This request comes last, because a broker with a hung disk then stops responding on this
-        # connection.
+        # Request the log directories last. A broker with a hung disk blocks on this request, and
+        # responds to nothing further on the connection.
         directories = await self._partly("log directories", admin.describe_log_dirs(ids))
         return ClusterFacts(
             described.cluster_id,

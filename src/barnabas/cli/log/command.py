@@ -166,7 +166,10 @@ def _items(path: str, records: bool | None, verify: bool, journals: Journals) ->
 
 
 def _shifted(items: Iterator[Item], tail: JournalTail) -> Iterator[Item]:
-    """Convert the positions of items read from the journal to positions in the segment."""
+    """Convert the items' positions from positions in `tail` to positions in the segment.
+
+    `tail` is the end of the segment, with the batches that are still only in the node's journal.
+    """
     try:
         for item in items:
             yield item | {"position": cast("int", item["position"]) + tail.position}

@@ -66,8 +66,8 @@ class Journals:
 def tail_of(content: Buffer, entries: list[Entry]) -> JournalTail | None:
     """Work out what the journal's `entries` add to a segment's `content`.
 
-    Returns None if the segment already has them all, or if it ends before the first one that it
-    lacks.
+    Returns None if the segment already has all the entries. It also returns None if there is a gap
+    between the end of the segment and the first entry that the segment lacks.
     """
     lacking = (e for e in entries if content[e.position : e.position + len(e.data)] != e.data)
     first = next(lacking, None)
@@ -103,8 +103,10 @@ def _read(directory: Path) -> dict[tuple[str, int], list[Entry]]:
     with suppress(FileNotFoundError):
         (directory / names.CLEAN_SHUTDOWN).stat()
         if not (directory / names.JOURNAL_GUARD).exists():
-            # A clean shutdown marker without the journal's guard directory means that the journal
-            # is stale. Another program has used the directory since.
+            # The guard is an empty directory that exists while the journal may hold batches
+            # (`server/log/journal_restore.py`). A clean shutdown marker without the guard means
+            # that the journal is stale: another program has used the log directory after the
+            # journal was written.
             return {}
     found: dict[tuple[str, int], list[Entry]] = {}
     for content in sorted(contents, key=generation_of):

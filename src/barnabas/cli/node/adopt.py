@@ -1,9 +1,12 @@
-"""`barnabas adopt`: declares that a copied node, an object store or stray records belong here.
+"""`barnabas adopt`: makes a cluster accept a copied node, an object store or stray records.
 
-A node does not assume this by itself, because a copy could damage the original's cluster or object
-store (`server/storage/ownership.py`). `adopt node` and `adopt store` edit the file
-`barnabas.place`, which the node reads at its next start. `adopt records` produces the records of
-segment files to a topic.
+A node that finds itself in a copied directory does not join the original's cluster or write to the
+original's object store, because it could damage them (`server/storage/ownership.py`). `adopt node`
+and `adopt store` allow it to. They edit the file `barnabas.place`, which the node reads at its next
+start.
+
+Stray records are in segment files that belong to no topic. `adopt records` produces them to a
+topic.
 """
 
 from __future__ import annotations
@@ -62,9 +65,10 @@ def command() -> None:
     "dynamic quorum, at these new addresses.",
 )
 def node(data: Path, voters: str | None) -> None:
-    """Let a copy of a node's directory replace the original, in its cluster, tiers and backups.
+    """Let a copy of a node's directory take the place of the original node.
 
-    Stop the original first, and do not start it again.
+    The copy replaces the original in its cluster, in tiered storage and in backups. Stop the
+    original first, and do not start it again.
     """
     if voters is None:
         _change(data, OwnershipRecord.adopted)
@@ -83,8 +87,8 @@ def store(data: Path) -> None:
     """Let a node write to and delete from the store at barnabas.remote.url.
 
     Use it when an empty store replaces a lost one. Use it for a copied node if the original node is
-    gone, or if the store was copied too. After a rollback, it lets the node resume deleting from
-    the store.
+    gone, or if the store was copied too. If the node's disks were rolled back to older contents,
+    the command lets the node resume deleting from the store.
     """
     _change(data, lambda owned: owned._replace(borrowed=False, takes_store=True))
 

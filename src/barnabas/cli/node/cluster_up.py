@@ -158,9 +158,10 @@ def existing_nodes(root: Path, overrides: dict[str, str]) -> list[LocalNode]:
 def _separate_copy(cluster: Sequence[LocalNode]) -> None:
     """Check that the cluster's ports are free, and allow a copied cluster folder to start.
 
-    A copy has the same ports as the original, so its nodes would normally refuse to start in case
-    they join the original's controllers. If all the ports are free, the original is not running and
-    the nodes can reach only each other. The recorded controllers are then cleared.
+    A copy has the same ports as the original, so its nodes could join the original's controllers.
+    They would normally refuse to start for that reason. If all the ports are free, the original is
+    not running and the nodes can reach only each other. The original's controllers are then removed
+    from each node's `barnabas.place`, the file that records where the node last ran.
     """
     with closing(open_disk()) as disk:
         moved = {}

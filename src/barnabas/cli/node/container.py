@@ -14,8 +14,9 @@ import click
 from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.options import examples
 
-#: The file from which the health check learns the address of the node's metrics port. It may hold
-#: `STARTING` or `NO_NODE` instead. /dev/shm is private to each container, and empty at its start.
+#: The file from which the health check learns the address of the node's metrics port. It holds
+#: `STARTING` instead while the node starts, and `NO_NODE` if the container runs no node with a
+#: metrics port. /dev/shm is private to each container, and empty when the container starts.
 STATE_FILE: Final = Path("/dev/shm/barnabas-health")
 STARTING: Final = "starting"
 NO_NODE: Final = "none"
@@ -25,8 +26,8 @@ IN_IMAGE: Final = "BARNABAS_IN_IMAGE"
 #: A key in click's `Context.meta`. If it is set, Kafka's configs come only from the properties
 #: file, and not from environment variables.
 FILE_ONLY: Final = "barnabas.file_only"
-#: Matches a relative path that assumes the working directory `/`. Three of the four Kafka images
-#: run their commands there.
+#: Matches a relative path that assumes the working directory `/`, such as `opt/kafka/`. Three of
+#: the four Kafka images in `images/` run their commands in `/`.
 _FROM_ROOT: Final = re.compile(r"(?<![\w/.$})-])(\./)?(opt/(kafka|bitnami)|usr/bin|etc/kafka)/")
 _OWN_FOLDER: Final = "/var/lib/barnabas"
 _PASS_ON: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}

@@ -157,8 +157,8 @@ def _run(hooks: Hooks, service: Service) -> None:
         exported = _run_command(command, service.variables)
         if hooks.sets_jvm_options and exported:
             service.variables = exported
-    # Apply only what the scripts changed in the file. A mounted file lacks the configs that the
-    # variables set, so it cannot replace the properties.
+    # Apply only the changes that the scripts made to the file, instead of loading the whole file.
+    # If the user has mounted the file, it lacks the configs that environment variables set.
     if in_image():
         after = load_properties(hooks.config_file)
         for name in before.keys() - after.keys():
@@ -281,8 +281,8 @@ def _format(service: Service, config: BrokerConfig) -> None:
     from barnabas.server.storage.formatting import parse_voters
 
     homes = [Path(each) for each in (*config.log_dirs, config.metadata_log_dir)]
-    # Format only directories without a node's files. The node checks any other case itself, because
-    # the cause may be a disk that is not mounted.
+    # Format the directories only if none of them has a node's files. If only some are empty, a disk
+    # may not be mounted, so leave that case to the node's own checks.
     if any(re.search(r"^meta\.|-\d+$", each.name) for home in homes for each in home.glob("*")):
         return
     voters = None

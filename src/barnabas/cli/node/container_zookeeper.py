@@ -41,8 +41,8 @@ def prepare_broker(
 ) -> bool:
     """Generate a `broker.id` in `properties` if `needs_id`, and create a new cluster with `users`.
 
-    A broker that already has data needs neither. Returns False if a signal interrupted the work.
-    Raises `Failure`.
+    Both steps are skipped for a broker that already has data. Returns False if a signal interrupted
+    the work. Raises `Failure`.
     """
     reserved = properties.get("reserved.broker.max.id", "1000").strip()
     if not reserved.isdecimal():

@@ -18,8 +18,9 @@ from barnabas.security.layers import merged
 from barnabas.server.config import own
 from barnabas.server.config.listener_security import STANDARD_AUTHORIZER
 
-#: The four Kafka images. If volumes of several are mounted, the earliest image's is used. For
-#: mounted config files, the order is reversed.
+#: The four Kafka images. If the data volumes of several images are mounted, the image that comes
+#: first in this tuple wins. If the config files of several are mounted, the image that comes last
+#: wins.
 IMAGES: Final = (confluent.IMAGE, bitnami.IMAGE, wurstmeister.IMAGE, apache.IMAGE)
 #: The first line of a properties file that Barnabas wrote. It distinguishes such a file from one
 #: that the user has mounted.
@@ -96,7 +97,8 @@ def read_service(
         service.properties = {**file, **ours}
         _to_kafka_4(service)
     if file_only or not any(each.sets_jvm_options for each in service.hooks):
-        # Otherwise this is done after the hook has run, because the hook may write the JAAS file.
+        # If a hook (an init script) can set JVM options, the JVM's settings are applied only after
+        # the hook has run, because the hook may write the JAAS file.
         jvm.apply(service, container)
     if "log.dirs" not in service.properties:
         service.properties["log.dirs"] = _data(service, container, default_data)
@@ -148,9 +150,10 @@ def _to_kafka_4(service: Service) -> None:
 def _data(service: Service, container: Container, default: str) -> str:
     """Choose the log directory for a service that does not set `log.dirs`.
 
-    A known directory that already holds data comes first, then a directory on a mounted volume,
-    then the default. Most images set `log.dirs` themselves, so their volumes take precedence over
-    `log.dir`.
+    The candidates are the default (`log.dir`, if it is set) and the log directories of the four
+    images. A candidate that already holds data is preferred, then one on a mounted volume, then the
+    default. A volume wins over `log.dir` because most images set `log.dirs` themselves, which
+    overrides `log.dir`.
     """
     named = service.properties.get("log.dir")
     default = named or default

@@ -1,4 +1,4 @@
-"""`barnabas health`: a node's HTTP health checks, for engines and scripts that run commands."""
+"""`barnabas health`: calls a node's HTTP health checks, for container engines and scripts."""
 
 from __future__ import annotations
 

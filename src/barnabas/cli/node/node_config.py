@@ -125,7 +125,11 @@ def _advertised(properties: Mapping[str, str], options: StartOptions) -> str:
 
 
 def for_container(properties: Mapping[str, str], options: StartOptions) -> StartOptions:
-    """Apply `everywhere` to the options if the environment configures no cluster and no listeners."""
+    """Return the options for a node in a container, whose environment has set `properties`.
+
+    If those properties configure neither a cluster nor listeners, the options are adjusted so that
+    the node listens on every address (the function `everywhere`).
+    """
     return (
         everywhere(options) if is_partial(properties) and "listeners" not in properties else options
     )

@@ -48,8 +48,8 @@ def command(files: tuple[str, ...], data: str | None, from_env: bool) -> None:
 
     Brokers refuse metadata that is older than the metadata they have already seen, in KRaft and in
     ZooKeeper. Stop all brokers, run this command for each, and start them again. The controller
-    then skips the producer ids and leader epochs that may have been used. In each partition, the
-    replica with the longest log becomes the leader.
+    then skips the producer ids and leader epochs that may have been given out after the backup was
+    taken. In each partition, the replica with the longest log becomes the leader.
 
     The command also lets a voter that has lost its metadata log vote for a voter that still has it.
 

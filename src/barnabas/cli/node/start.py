@@ -220,8 +220,9 @@ def _run(properties: dict[str, str], log_format: str, service: Service | None) -
             max_memory_bytes=max_memory_bytes(),
         )
         manager = ServiceManager(os.environ, loop)
-        # Keep the handler for the dump signal until the node has stopped. The signal's default
-        # action kills the process, and a slow stop may need a dump too.
+        # SIGQUIT makes the process log a dump of its state. Keep that handler until the node has
+        # stopped, because a slow stop may need a dump too, and SIGQUIT's default action kills the
+        # process.
         with dump_on_signal(loop, lambda: _described(node, ports)):
             try:
                 await _serve(node, config, log_format, stop, manager, service)

@@ -12,7 +12,8 @@ from typing import Final
 
 _GROUPING: Final = {".": ",", ",": "."}
 #: The pattern of a number, for each decimal mark. An integer of more than 18 digits does not match,
-#: because it is probably an id and readers would round it. `12E3` is taken for a code.
+#: because it is probably an id and readers would round it. Nor does `12E3`, which is more likely a
+#: product code or similar than a number with an exponent.
 _NUMBER: Final = {
     mark: re.compile(
         rf"-?(0|[1-9]\d{{0,17}}|[1-9]\d{{0,2}}([{group}]\d{{3}}){{1,5}}|(?=[{mark}]\d))"

@@ -48,8 +48,9 @@ class DecodingWriter:
         key_format: str | None,
         value_format: str | None,
     ) -> None:
-        """A format of None leaves keys or values undecoded. Raises `Failure` for an unusable
-        format.
+        """Wrap `writer`. Raises `Failure` for an unusable format.
+
+        If `key_format` or `value_format` is None, keys or values stay undecoded.
         """
         self._writer = writer
         self._formats = {"key": key_format, "value": value_format}

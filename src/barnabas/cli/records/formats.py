@@ -157,7 +157,10 @@ class RawReader:
 
 
 class JsonReader:
-    """Turns JSON lines into records. Each record gets `headers`, followed by its line's headers."""
+    """Turns JSON lines into records.
+
+    Each record gets the headers that were passed to the constructor, followed by those in its line.
+    """
 
     def __init__(self, headers: Headers) -> None:
         self._headers = headers

@@ -152,10 +152,11 @@ class LineInput:
         may_be_json: bool = False,
         suffix: str = "",
     ) -> None:
-        """`guessed` means that no option chose the format, so unlikely input causes a warning.
+        """Set up the parser.
 
-        `may_be_json` allows the input to be read as a JSON document. `suffix` is the extension of
-        the file's name.
+        The argument `guessed` is True if no option chose the format. Input that looks like another
+        format, such as a table, then causes a warning. `may_be_json` allows the input to be read as
+        a JSON document. `suffix` is the extension of the file's name.
         """
         self._may_be_json, self._named_json = may_be_json, suffix == ".json"
         self._max_bytes = max_bytes
@@ -216,7 +217,8 @@ class LineInput:
         try:
             records = list(self._reader(items))
         except BadInput as error:
-            # The reader has counted items, so translate its number to the item's line in the file.
+            # The reader takes each item for one line, so `error.number` is the number of an item.
+            # Translate it to the line of the file on which that item begins.
             line = document.lines[error.number - self._items_read - 1]
             raise BadInput(line, error.reason) from None
         self._items_read += len(items)
@@ -255,10 +257,10 @@ class CsvInput:
         by_schema: bool = False,
         keep_quotes: bool = False,
     ) -> None:
-        """`columns` names the columns of a table that has no header.
+        """Set up the parser. The argument `columns` names the columns of a table without a header.
 
-        Cells become JSON strings, except in the columns of `numbers`. That is the result of
-        `number_columns` from an earlier pass over the same table.
+        Cells become JSON strings, except in the columns that the argument `numbers` lists.
+        `numbers` is the result of `number_columns` from an earlier pass over the same table.
         """
         self._numbers = numbers or {}
         self._wants_numbers = numbers is not None

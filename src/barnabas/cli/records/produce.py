@@ -152,7 +152,7 @@ class InputOptions:
         if self.key_field is not None:
             reader = FieldReader(self.key_field, headers)
         elif self.form == "json":
-            # JSON may need six bytes to write one, as in \u0000.
+            # Allow longer lines, because JSON may escape one byte as six, as in \u0000.
             reader, max_bytes = JsonReader(headers), 6 * max_bytes
         if exact:
             return ExactInput(reader, None if self.whole else self.delimiter, max_bytes)

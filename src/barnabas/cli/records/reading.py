@@ -254,7 +254,7 @@ class Printer:
         try:
             out.write(text)
             out.flush()
-        except OSError:  # the batch was not delivered, so restore the previous printed offset
+        except OSError:  # the batch was not printed, so restore the previous offset
             if before is None:
                 self._printed.pop(name, None)
             else:

@@ -109,7 +109,8 @@ class SendJob:
         bad = None
         async with Sender(cluster, self.config) as producer:
             producer.on_batch = self.tally.count
-            # `_see_timestamp` checks every record instead.
+            # Turn off the producer's warning about timestamps that seem to be in seconds.
+            # `_see_timestamp` checks every record for that mistake instead.
             producer.warns_of_seconds = False
             try:
                 async for records in self._read(source, cluster.ports.clock, f"to {self.topic}"):

@@ -42,7 +42,11 @@ class Export(msgspec.Struct, forbid_unknown_fields=True, rename="camel"):
     configs: dict[str, Config] = {}
     modes: dict[str, str] = {}
     max_ids: dict[str, int] = {}
-    """By context, the highest id that was ever assigned, if no exported schema has that id."""
+    """The highest id that each context has ever assigned.
+
+    A context is a namespace of subjects with its own ids. It is left out if an exported schema has
+    its highest id.
+    """
     dangling: list[tuple[str, int]] | msgspec.UnsetType = msgspec.UNSET
     """The (subject, version) pairs that references name, but that the registry did not have."""
 
@@ -151,8 +155,8 @@ def restore(registry: RegistryAdmin, given: Export, *, dry_run: bool = False) ->
             for scope, config in sorted(configs.items()):
                 registry.configure(scope, config)
         except RegistryError as error:
-            # The registry has refused a request, so it is reachable. Restore the subjects' modes,
-            # which would otherwise stay IMPORT.
+            # An error with an HTTP status means that the registry is still reachable. In that case
+            # restore the subjects' modes, which would otherwise stay IMPORT.
             if error.status:
                 for subject in sorted(changed):
                     registry.set_mode(subject, modes[subject])

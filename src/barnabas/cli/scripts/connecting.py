@@ -62,7 +62,10 @@ class Target:
     def settings(
         self, role: Role, defaults: Mapping[str, object], options: Mapping[str, object]
     ) -> dict[str, object]:
-        """Return a client's settings. `options` override `given`, which overrides `defaults`."""
+        """Return the settings for a client of the kind `role`.
+
+        The user's settings (`self.given`) override `defaults`, and `options` override both.
+        """
         with click.Context(click.Command(None)):
             given_settings().file.update(self.given)
             defaults = {API_TIMEOUT: 60_000, **defaults}

@@ -122,8 +122,9 @@ class Flags:
                 self.refuse(f'Option "[{name}]" can\'t be used with option "[{other}]"')
 
     def action(self, names: str, message: str) -> str:
-        """Return the flag among `names` that was given. Refuses the command line unless there is
-        just one.
+        """Return the one flag among `names` that was given.
+
+        Refuses the command line if it has none of these flags, or several.
         """
         found = self.among(names)
         if len(found) != 1:

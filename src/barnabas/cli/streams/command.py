@@ -173,14 +173,19 @@ def describe(program: str, mermaid: bool) -> None:
 
 
 class _Plan(NamedTuple):
-    """What a reset will do. `topics` and `manifest` (the manifest's topic, if any) are deleted."""
+    """What a reset will do.
+
+    It deletes the topics in `topics` and in `manifest`. The list `manifest` has the topic that
+    stores the application's manifest, if there is one.
+    """
 
     changes: list[Change]
     topics: list[str]
     unmoved: dict[tuple[str, int], int]
     """The offsets of inputs that are not rewound.
 
-    They are committed again without their metadata, because that describes the deleted state.
+    They are committed again without their commit metadata, because the metadata describes the state
+    that the reset deletes.
     """
     manifest: list[str]
     doubtful: list[str]
@@ -333,7 +338,8 @@ async def _owned(
 ) -> tuple[set[str], Ownership]:
     """Return the topics that the manifest records, and the application's internal topics.
 
-    The first result omits topics that the manifest has adopted by their names alone.
+    When a manifest is first written, it also lists existing topics that merely have names like the
+    application's internal topics. Their owner is in doubt, so the first result omits them.
     """
     from barnabas.streams.config import streams_settings
     from barnabas.streams.deployment.ownership import ownership, readable_manifest

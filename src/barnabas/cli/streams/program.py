@@ -42,7 +42,7 @@ def load(program: str, *, may_start: bool = False) -> KafkaStreams | Topology:
     stops: dict[str, Any] = dict.fromkeys(calls, _intercept)
     source, colon, name = program.rpartition(":")
     if not colon or (program.endswith(".py") and not source.endswith(".py")):
-        source, name = program, ""  # a colon belongs to the path, as after a drive on Windows
+        source, name = program, ""  # no :NAME; any colon is part of the path, as in C:\app.py
     try:
         with patch.multiple(KafkaStreams, **stops):
             found = _pick(_import(source), source, name)

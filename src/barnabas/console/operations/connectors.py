@@ -34,8 +34,8 @@ class ConnectorConfig(Named):
 class ValidateConnector(ConnectorConfig):
     """A request to validate a config.
 
-    If `exists` is true, each `[hidden]` value is filled in from the existing connector of this
-    name.
+    The page shows each secret as `[hidden]`. If `exists` is true, such values are filled in from
+    the existing connector of this name.
     """
 
     exists: bool = False

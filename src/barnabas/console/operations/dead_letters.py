@@ -55,7 +55,10 @@ class DeadLetters:
         return {"topics": [rows.get(name, {"name": name}) for name in names], "warnings": warnings}
 
     async def _shelf(self, topic: str) -> tuple[DeadLetterTopic, list[int]]:
-        """Open a dead-letter topic without its offline partitions, and return their numbers too."""
+        """Open a dead-letter topic without its offline partitions.
+
+        Returns the opened topic, and the numbers of the offline partitions.
+        """
         offline = (await self._monitor.readable(topic)).offline
         return await DeadLetterTopic(self._monitor.client, topic).open(without=offline), offline
 

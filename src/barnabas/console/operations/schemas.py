@@ -89,7 +89,8 @@ class Schemas:
     def _registry(self) -> RegistryAdmin | None:
         """Create a registry client, or return None if no registry is configured.
 
-        A client is never reused, because the registry can reuse the number of a deleted version.
+        A client is never reused, because it caches versions by number, and the registry can give
+        the number of a deleted version to another schema.
         """
         return registry_of(self._config.consumer, self._config.schema_registry, retries=0)
 
@@ -165,7 +166,8 @@ class Schemas:
             try:
                 return [] if registry.find(name, content) else registry.problems(name, content)
             except SchemaNotFound:
-                # Some registries do not check a schema for a subject that does not exist yet.
+                # Some registries respond with "not found" for a subject that does not exist yet.
+                # Any schema is compatible with such a subject.
                 if registry.numbers(name):
                     raise
                 return []

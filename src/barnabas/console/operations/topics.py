@@ -63,7 +63,7 @@ class Produce(Named):
     key_schema: SchemaChoice | None = None
     value_schema: SchemaChoice | None = None
     key_bytes: bytes | None = None
-    """The stored key of a record that is produced again. It replaces `key`.
+    """The key as raw bytes, for producing an existing record again. If set, `key` is ignored.
 
     Likewise `value_bytes` replaces `value`, and `header_bytes` has headers as raw bytes.
     """

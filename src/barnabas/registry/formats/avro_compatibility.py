@@ -17,7 +17,7 @@ _PROMOTIONS: Final = {
     "bytes": ("string",),
     "string": ("bytes",),
 }
-"""For each type of a reader, the other types of a writer that it can read."""
+"""For each type in a reader's schema, the other types that it can read from a writer's schema."""
 _NAMED: Final = ("record", "enum", "fixed")
 _MAX_PROBLEMS: Final = 20
 LOGICAL: Final = "barnabas.logical"
@@ -185,7 +185,8 @@ def _logical(reader: Any, writer: Any, path: str) -> Iterator[Problem]:
     if mine is None or (theirs is None and (mine.name, reader.type) != ("uuid", "string")):
         return
     if theirs is not None and mine.is_from_connect and theirs.is_from_connect:
-        return  # Connect reads each record with the schema that wrote it
+        # Kafka Connect reads each record with the writer's schema, so the change is safe.
+        return
     if theirs is None or mine.name != theirs.name:
         detail = (
             f"the reader has {mine.name}, and the writer {theirs.name if theirs else 'any text'}"

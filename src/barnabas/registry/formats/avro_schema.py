@@ -31,7 +31,8 @@ _DROPPED: Final = frozenset(
 )
 """Keys that don't count as custom properties of a type when schemas are compared.
 
-Java drops a reserved key from a type that has no use for it. The last two are added by fastavro.
+Most are reserved by Avro, and Java drops them from a type that has no use for them. The two that
+start with `__` are added by fastavro.
 """
 _STRING_CLASS: Final = "avro.java.string"
 """A property that Java's code generator adds to every string and map."""

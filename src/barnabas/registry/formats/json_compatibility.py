@@ -228,6 +228,12 @@ class Comparison:
         return any(_is_undeclared(case, name) for name in Facts().meeting(node).required())
 
     def _union(self, part: Node, name: str, case: Facts, path: str) -> Iterator[Problem]:
+        """Check a case against the reader's `anyOf` or `oneOf`. `name` says which of the two.
+
+        One branch must allow every value of the case. If none does, the problems of the closest
+        branch are reported. For `oneOf`, it must also be proven that no value of the case matches a
+        second branch.
+        """
         branches: list[Node] = part.rules[name]
         known, nearest = set(case.parts), []
         for branch in sorted(branches, key=lambda each: not known.issuperset(each.parts)):
@@ -328,12 +334,17 @@ class Comparison:
                 yield from found
 
     def _is_other_alternative(self, part: Node, case: Facts) -> bool:
-        """Whether `part` stands for another alternative of the writer's union than `case` does.
+        """Whether the reader's `part` is the new version of a different alternative than `case`.
 
-        LENIENT lets a reader's closed object omit properties of the writer. By that rule alone, any
-        closed object could stand in for an alternative that the reader has dropped. To prevent
-        this, `part` only counts as the new version of the alternative whose property names are most
-        like its own.
+        Suppose that the writer's union has the alternatives Cat and Dog, and the reader has kept
+        only Cat, with `additionalProperties: false`. LENIENT lets a reader skip properties that it
+        does not declare, so by that rule alone the reader's Cat could read a Dog. This method
+        prevents that: it returns True if `part` is Cat and `case` is Dog.
+
+        The result is True if the property names of `part` are more like those of another
+        alternative, and `part` can read that alternative. It is also True if `part` has no property
+        name in common with the alternative of `case`, and the union has other alternatives with
+        properties.
         """
         names = _declared(part)
         for union, keyword in case.decided:
@@ -353,8 +364,10 @@ class Comparison:
     def _unnamed(self, read: Members, case: Facts, path: str) -> Iterator[Problem]:
         """Check the properties that neither the reader nor the writer lists by name.
 
-        For each of the reader's patterns, and for its `additionalProperties`, a single part of the
-        writer must be enough to prove it.
+        The reader constrains them with `patternProperties` and `additionalProperties`. The writer
+        may constrain them in several parts, such as the entries of an `allOf`. These parts are not
+        combined: each of the reader's constraints passes only if one of the writer's parts implies
+        it alone.
         """
         written = case.members() or [Members({}, {}, ANYTHING)]
         if self._lenient and _is_open(case):

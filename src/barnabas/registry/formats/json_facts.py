@@ -62,12 +62,15 @@ class Items(NamedTuple):
 class Facts(NamedTuple):
     """What is known about one JSON value.
 
-    The value satisfies the keywords of every node in `parts`, and matches no schema in `excluded`.
-    A *case* is a `Facts` in which the value's `kind` is known, and perhaps the `value` itself.
+    The value satisfies the keywords of every node (subschema) in `parts`, and matches no schema in
+    `excluded`. A *case* is a `Facts` in which the value's `kind` is known, and perhaps the `value`
+    itself.
 
-    `decided` has the unions and conditions for which a branch has been assumed and added to
-    `parts`. Unions and conditions in the first `held` parts are not split, because an outer step of
-    the proof does that.
+    To *split* a union or a condition is to assume each of its branches in turn. `decided` has the
+    unions and conditions for which a branch has been assumed and added to `parts`.
+
+    `held` is a count. Unions and conditions in `parts[:held]` are not split, because an outer step
+    of the proof splits them.
     """
 
     parts: tuple[Node, ...] = ()
@@ -78,7 +81,10 @@ class Facts(NamedTuple):
     held: int = 0
 
     def holding(self) -> Facts:
-        """Return the same facts for an inner step of the proof, which splits only parts it adds."""
+        """Return the same facts for an inner step of the proof.
+
+        That step may split only the unions and conditions in the parts that it adds itself.
+        """
         return self._replace(held=len(self.parts))
 
     def meeting(self, *nodes: Node) -> Facts:
@@ -233,7 +239,9 @@ def members_of(part: Node, applied: Iterable[Node]) -> Iterator[Members]:
 def items_of(part: Node, applied: Iterable[Node], covering: tuple[str, ...]) -> Iterator[Items]:
     """Yield the constraints of `part` on an array's elements.
 
-    `applied` is as in `members_of`. A keyword in `covering` counts as evaluating every element.
+    `applied` has `part` and the subschemas that apply to the same value. If one of those subschemas
+    has a keyword that is listed in `covering`, such as `items`, every element counts as evaluated
+    and `unevaluatedItems` has no effect.
     """
     yield Items(part.rules.get("prefixItems", []), part.rules.get("items", ANYTHING))
     if evaluated := _evaluated(part, applied, "unevaluatedItems", covering):

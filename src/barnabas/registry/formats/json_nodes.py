@@ -191,7 +191,9 @@ class Graph:
         if required:
             yield "allOf", required
         for name in schema.keys() & ("$dynamicRef", "$recursiveRef"):
-            yield "unjudged", (name, object())  # its target depends on the rest of the schema
+            # The target of such a reference depends on the rest of the schema. The new `object()`
+            # keeps it from comparing equal to any other.
+            yield "unjudged", (name, object())
 
 
 def value_of(value: Any) -> Value:

@@ -44,8 +44,9 @@ class JsonSchema(Parsed):
                 for name, each in source.dependencies()
             ]
             bases |= {each.id() or name for name, each in named}
-            # A reference is named by the `$ref` as it was written, which is relative to the base
-            # URI of the referring schema. So register it under every possible base.
+            # The name of a referenced schema is the `$ref` as it was written, which is relative to
+            # the base URI of the referring schema. So register each referenced schema under its
+            # name joined to every possible base URI.
             relative = [
                 (urljoin(base, name), each) for base in sorted(bases) for name, each in named
             ]

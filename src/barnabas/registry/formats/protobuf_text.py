@@ -42,13 +42,14 @@ class Printer:
     that was compiled. If it is given, type names are spelled as in that text, and otherwise they
     are full names.
 
-    Records identify their message by its position in the file, and the entry type of a map takes a
-    position too. Printing must not change the position of any nested message. Where `map<K, V>`
-    would change one, the entry type is written out as a message instead.
+    Records identify their message by its position in the file, so printing must not change the
+    position of any nested message. Each map field has an *entry type*, a nested message that protoc
+    generates for it, which takes a position too. Where printing `map<K, V>` would change a
+    position, the entry type is written out as a message instead.
 
-    Java's deserializer counts only the entry types that are written out. `entries_count` says that
-    the file came from a serializer that counts all of them. They are then written out whenever one
-    of them comes before a message.
+    Java's deserializer counts only the entry types that are written out. The argument
+    `entries_count` is True if the file came from a serializer that counts all entry types. In that
+    case, entry types are written out whenever one of them comes before a message.
     """
 
     def __init__(
@@ -166,7 +167,8 @@ class Printer:
         if len(span) != 3:
             return full
         written = self._lines[span[0]][span[1] : span[2]].decode(errors="replace")
-        name = written.rpartition(",")[2].strip(" >")  # a map's span covers both of its types
+        # For `map<K, V>`, the source text has both types, so take the one after the comma.
+        name = written.rpartition(",")[2].strip(" >")
         return name if name and full.endswith(f".{name.removeprefix('.')}") else full
 
     def _extensions(self, scope: _Scope) -> list[str]:
@@ -245,7 +247,8 @@ class Printer:
     def _is_shadowed(self, full_name: str) -> bool:
         """Whether an option's name needs a leading dot, because part of the package would hide it.
 
-        protoc resolves the first component of a name starting from the innermost package.
+        protoc resolves the first component of a name starting from the innermost package. In the
+        package `a.b`, for example, it would take `b.option` to mean `a.b.option`.
         """
         return full_name.partition(".")[0] in self._file.package.split(".")[1:]
 

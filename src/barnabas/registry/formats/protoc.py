@@ -102,7 +102,8 @@ def _serve() -> None:
             faulthandler.cancel_dump_traceback_later()
             result = None if failed else Path("out").read_bytes()
             response = (result, Path("messages").read_bytes()[:10_000])
-            # Windows can't delete a folder that is in use, so leave it and release its stderr file.
+            # Windows can't delete the temporary folder while it is in use. So change to another
+            # directory, and point stderr away from the file `messages`.
             os.chdir("/")
             with Path(os.devnull).open("wb") as null:
                 os.dup2(null.fileno(), sys.stderr.fileno())

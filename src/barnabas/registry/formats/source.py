@@ -77,9 +77,11 @@ class Parsed(ABC):
 
     @abstractmethod
     def means(self, stored: Self, *, loose: bool) -> bool:
-        """Whether this schema could be `stored` after a client library has parsed and printed it.
+        """Whether this schema and the argument `stored` differ only in how a library prints them.
 
-        `identity.find` lists the further differences that `loose` ignores.
+        Client libraries parse a schema and print it again before they send it, so a request's text
+        may differ from the registered one. With `loose`, further differences are ignored, such as
+        the order of fields and keywords. `find` in `registry/identity.py` lists them.
         """
 
     @abstractmethod

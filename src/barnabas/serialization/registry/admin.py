@@ -201,9 +201,9 @@ class RegistryAdmin(RegistryClient):
         return None
 
     def max_id(self, known: Stored) -> int:
-        """Return the highest id that the context of `known` has given out.
+        """Return the highest id that has been given out in the context of the version `known`.
 
-        If the registry does not report it, the id of `known` is returned.
+        If the registry does not report it, that version's own id is returned.
         """
         target = _path("schemas", "ids", known.id, subject=known.subject, fetchMaxId=True)
         return int(self._call("GET", target, Config).get("maxId", known.id))

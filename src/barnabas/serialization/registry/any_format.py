@@ -102,7 +102,8 @@ class AnyFormat:
         plain = json_format.MessageToDict(
             value, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
         )
-        for field in found.fields:  # Protobuf's JSON has 64-bit integers as strings
+        # Protobuf's JSON mapping turns 64-bit integers into strings, so convert them back.
+        for field in found.fields:
             is_long = field.cpp_type in (field.CPPTYPE_INT64, field.CPPTYPE_UINT64)
             if is_long and isinstance(plain.get(field.name), str):
                 plain[field.name] = int(plain[field.name])
@@ -130,7 +131,8 @@ def file_descriptor(registry: RegistryClient, schema: Schema) -> Any:
         elif (file := well_known(name)) is None:
             if not GOOGLE.fullmatch(name):
                 raise ValueError(f"the schema imports {name}, which is not among its references")
-            # An empty file is enough if the import only declares options for another language.
+            # This is one of Google's files that is not available here. Substitute an empty file,
+            # which is enough if the real one only declares options for another language.
             file = make(name=name)
         for needed in file.dependency:
             if needed not in added:

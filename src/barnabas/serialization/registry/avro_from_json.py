@@ -27,9 +27,10 @@ from barnabas.serialization.registry.schemas import Schema
 _TIME: Final = r"\d\d:\d\d(:\d\d([.,]\d{1,6}0*)?)?(Z|[-+]\d\d(:?\d\d)?)?"
 """Matches a time with at most microseconds. `fromisoformat` would silently cut off nanoseconds."""
 _LATER: Final = {"double": 2, "float": 3, "map": 4, "bytes": 5, "fixed": 5}
-"""The rank of the union branches that are tried last. Other types have rank 0, logical types 1.
+"""The ranks of the types that are tried late when a union's branch is chosen.
 
-So text is written as a string rather than being decoded as base64.
+Branches are tried in order of rank. Logical types have rank 1, and types that are not listed rank
+0. So text is written as a string rather than being decoded as base64.
 """
 _NUMBERS: Final = ("int", "long", "float", "double", "boolean")
 

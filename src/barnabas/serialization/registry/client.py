@@ -143,9 +143,10 @@ class RegistryClient:
     # -- requests --
 
     def schema(self, schema_id: int | str, form: str = "", *, subject: str = "") -> Schema:
-        """Return the schema that has `schema_id`, an id or a GUID, in `form`.
+        """Return the schema that has `schema_id`, which is an id or a GUID, in the given `form`.
 
-        An id is looked up in the schema context of `subject`.
+        Each of the registry's contexts (namespaces of subjects) counts its ids separately. An id is
+        looked up in the context that `subject` belongs to.
         """
         key = (schema_id, form, subject)
         known = self._schemas.get(key)

@@ -25,9 +25,10 @@ _MESSAGES: Final = {
         *(f"int32 {each}" for each in ("hours", "minutes", "seconds", "nanos")),
     ),
 }
-"""Well-known files with a single message, given as the message's name and its fields.
+"""The well-known files that define a single message, each with that message's name and fields.
 
-Connect writes the two Google types, so they are defined here to work without Google's package.
+Kafka Connect writes Google's `Date` and `TimeOfDay`. They are defined here, so that they work
+without Google's Python package for these types.
 """
 
 

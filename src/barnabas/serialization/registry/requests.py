@@ -197,7 +197,8 @@ def _decode_response(answer: HttpResponse, what: str, read: Callable[[Any], T]) 
     if not 200 <= answer.status < 300:
         code, message = _error_details(answer.body)
         if answer.status == 404 and code // 100 != 404:
-            # The registry's own codes are 40401 and up. This is a proxy, or a wrong path.
+            # A registry's 404 has an error code of 40401 or above in its body. Any other 404 comes
+            # from a proxy, or from a wrong path.
             raise _UnusableResponse(f"status 404, not from a schema registry: {message}")
         kind = SchemaNotFound if answer.status == 404 else RegistryError
         raise kind(

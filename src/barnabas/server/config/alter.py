@@ -83,8 +83,8 @@ def validate_broker_configs(
     return changed
 
 
-# Sizes of thread pools. A change of one allocates new threads or buffers in Kafka, so Kafka lets a
-# single change at most halve or double the value.
+# The configs that set the sizes of thread pools. In Kafka, changing one of them allocates new
+# threads or buffers, so Kafka lets a single change at most halve or double the value.
 _STEPPED = (
     "background.threads",
     "log.cleaner.threads",

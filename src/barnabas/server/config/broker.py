@@ -107,8 +107,8 @@ class BrokerConfig:
             if unknown:
                 raise ConfigError(*(f"{name} is not a known config." for name in unknown))
         static = dict(properties)
-        # Validate the id before it is copied to its synonym, so that an error names the config that
-        # is really in the file.
+        # `node.id` and `broker.id` are synonyms. Validate them before one is copied to the other,
+        # so that an error names the config that is really in the file.
         _read_all({name: static[name] for name in ("node.id", "broker.id") if name in static}, ())
         if "node.id" in static:
             static.setdefault("broker.id", static["node.id"])

@@ -121,7 +121,10 @@ def _select(known: Iterable[str], also: Iterable[str], names: Sequence[str] | No
 
 
 def describe_broker(config: BrokerConfig, names: Sequence[str] | None = None) -> Iterator[Entry]:
-    """Describe this broker's configs. It yields them one by one, as all together take milliseconds."""
+    """Describe this broker's configs.
+
+    The entries are yielded one by one, because building all of them takes milliseconds.
+    """
     shown = [k.name for k in definitions.BROKER.values() if not k.hidden and k.dynamic != "D"]
     for name in _select(shown, config.originals, names):
         yield _broker_entry(config, name, _broker_synonyms(config, name))
@@ -169,10 +172,11 @@ def _broker_value(config: BrokerConfig, name: str) -> str | None:
 
 
 def _broker_synonyms(config: BrokerConfig, name: str) -> tuple[Synonym, ...]:
-    """Return every source of a value for the broker config `name`, highest precedence first.
+    """Return the sources of a value for the broker config `name`, highest precedence first.
 
-    As in Kafka, the list starts at the first source that has exactly this name. Synonyms with a
-    higher precedence than that source are left out.
+    As in Kafka, the list starts at the first source that has exactly this name, and omits the
+    synonyms that come before it. For example, the list for `log.roll.hours` omits a `log.roll.ms`
+    that overrides it.
     """
     key = dynamic.key_of(name)
     sensitive = key is None or key.sensitive

@@ -135,7 +135,7 @@ _CLAMPED: Final = tuple(
 
 
 def clamp(originals: MutableMapping[str, str]) -> None:
-    """Clamp the groups' dynamic assignment intervals to their static minimum and maximum."""
+    """Clamp each `group.KIND.assignment.interval.ms` to its configured minimum and maximum."""
     for name, lowest, highest in _CLAMPED:
         if name in originals:
             low, value, high = (_int(originals, each) for each in (lowest, name, highest))

@@ -42,7 +42,8 @@ def listener_settings(config: BrokerConfig, listener: str, mechanism: str = "") 
     found: dict[str, str] = {}
     for prefix in ("", own, f"{own}{mechanism.lower()}."):
         if prefix == own and config.protocols.get(listener) == "SASL_SSL":
-            # As in Kafka (KIP-684), a SASL_SSL listener honours this config only with its prefix.
+            # As in Kafka (KIP-684), a SASL_SSL listener ignores the plain `ssl.client.auth`. It
+            # honours only `listener.name.LISTENER.ssl.client.auth`.
             found.pop("ssl.client.auth", None)
         found = merged(found, _with_prefix(config, prefix))
     return found
@@ -141,7 +142,7 @@ def unused(config: BrokerConfig) -> Iterator[str]:
     if not config.get_str("authorizer.class.name"):
         names = {"super.users", "allow.everyone.if.no.acl.found"} & config.originals.keys()
         yield from no_effect(names, "without authorizer.class.name everybody may do everything")
-    # `problems` reports this error.
+    # Ignore invalid settings here, because the function `problems` reports them.
     with suppress(SecurityConfigError):
         yield from dict.fromkeys(_unused(config))
     yield from _open_metrics(config)

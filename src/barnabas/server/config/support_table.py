@@ -142,7 +142,8 @@ _REMOVED: Final = (
 )
 
 # Names that are not in Kafka's broker config definitions, but are not reported as unknown. Other
-# parts of Kafka read them, or plug-ins do. The config that names such a plug-in's class is refused.
+# parts of Kafka read them, or plug-ins do. This covers only a plug-in's settings: the config that
+# names its class, such as `config.providers` itself, is refused.
 _PLUGIN: Final = (
     "super.users",
     "allow.everyone.if.no.acl.found",

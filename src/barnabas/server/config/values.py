@@ -16,7 +16,7 @@ from barnabas.wire.addresses import host_port
 
 Value: TypeAlias = bool | int | float | str | tuple[str, ...] | None
 
-# The characters that Java's `String.trim` removes: code points 0 to 32, the space.
+# The characters that Java's `String.trim` removes: code points 0 to 31, and the space (32).
 _BLANKS = "".join(map(chr, range(33)))
 _COMMA = re.compile(r"\s*,\s*", re.ASCII)
 _INTEGER = re.compile(r"[+-]?\d{1,20}")

@@ -1,7 +1,7 @@
 """Parses the configs of a broker that keeps its metadata in ZooKeeper.
 
-The names are those of Kafka 3.9. The login has `barnabas.zookeeper.` configs, because no JAAS file
-is read.
+The names are those of Kafka 3.9. The login to ZooKeeper is set with `barnabas.zookeeper.*` configs,
+because the node reads no JAAS file.
 """
 
 from __future__ import annotations

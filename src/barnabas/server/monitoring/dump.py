@@ -26,8 +26,8 @@ Line = tuple[str, dict[str, object]]
 def describe(node: Node, executor: Executor) -> Iterator[Line]:
     """Yield the lines of the dump, each as a title and its fields.
 
-    They cover the node's stage, the executor, the metadata log, each listener with its busiest
-    connections, and the logs with the most unsynced records.
+    They cover the stage of the node's life cycle, the executor's unfinished jobs, the metadata log,
+    each listener with its busiest connections, and the logs with the most unsynced records.
     """
     yield (
         "node",

@@ -63,8 +63,8 @@ class HttpServer:
     """An HTTP server. `routes` maps each path to the function that builds its response.
 
     Once `logins` is set, requests need HTTP Basic authentication. The paths in `probes` are exempt,
-    because an orchestrator's health checks have no credentials. Without a login they return only
-    their status, with no details.
+    because an orchestrator's health checks have no credentials. A request for such a path without a
+    login gets only the status, with no details.
     """
 
     def __init__(
@@ -287,5 +287,8 @@ class HttpConnection:
 
 
 def _may_begin(head: bytearray) -> bool:
-    """Whether these bytes can start an HTTP request. A Kafka or TLS client thus fails promptly."""
+    """Whether these bytes can start an HTTP request.
+
+    The check lets the server reject a Kafka or TLS client without waiting for a complete head.
+    """
     return all(0x20 < byte < 0x7F for byte in head[:3])

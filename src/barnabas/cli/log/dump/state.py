@@ -43,7 +43,8 @@ def dump_producer_snapshot(view: memoryview) -> Iterator[Item]:
 def dump_journal(view: memoryview) -> Iterator[Item]:
     """Read a journal, which holds a log directory's most recent appends. Raises `Damage`.
 
-    An incomplete last frame is not damage, because its appends were never acknowledged.
+    A journal consists of frames, each with a group of appends and a checksum. An incomplete last
+    frame is not damage, because its appends were never acknowledged.
     """
     holes: list[int] = []
     for entry in read_frames(bytes(view), holes.append):

@@ -35,7 +35,8 @@ _DEFAULT_PASSWORD: Final = "bitnami"
 _MECHANISMS: Final = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512"
 _MODULES: Final = "org.apache.kafka.common.security"
 
-#: Variables that the image also reads without CFG. That spelling overrides KAFKA_CFG_*.
+#: Variables that the image reads both as KAFKA_NAME and as KAFKA_CFG_NAME. If both are set,
+#: KAFKA_NAME wins.
 _ALIASES: Final = prefixed(
     """ADVERTISED_LISTENERS AUTO_CREATE_TOPICS_ENABLE BROKER_ID CONTROLLER_QUORUM_VOTERS
     DEFAULT_REPLICATION_FACTOR DELETE_TOPIC_ENABLE INTER_BROKER_LISTENER_NAME LISTENERS

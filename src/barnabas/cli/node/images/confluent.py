@@ -46,8 +46,9 @@ IMAGE: Final = Image(
 def with_secrets(properties: Mapping[str, str], read: Callable[[str], str]) -> dict[str, str]:
     """Return `properties` with the image's TLS settings translated to Kafka's configs.
 
-    `read` returns a file's text. The image uses its settings only if an advertised listener's name
-    ends in SSL. Otherwise a config that is also given under Kafka's name keeps that value.
+    `read` returns a file's text. A value may be given both as one of the image's settings and as
+    Kafka's config. The image's setting then wins if an advertised listener's name ends in SSL,
+    because the image uses its settings only in that case. Otherwise Kafka's config wins.
     """
     result = dict(properties)
     preferred = "SSL://" in properties.get("advertised.listeners", "")

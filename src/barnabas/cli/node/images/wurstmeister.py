@@ -67,8 +67,9 @@ def run_commands(service: Service, container: Container) -> None:
 def apply(service: Service, container: Container) -> None:
     """Translate the image's settings to Kafka 4's configs, and collect its topics and init script."""
     properties = service.properties
-    # Confluent's image refuses a service like this. So it was written for one of the images that
-    # start from Kafka's bundled `server.properties`.
+    # Confluent's image refuses a service on ZooKeeper that lacks `advertised.listeners` or sets
+    # `port` or `advertised.port`. Such a service was therefore written for one of the images that
+    # start from Kafka's bundled `server.properties`, so apply that file's configs as defaults.
     if "zookeeper.connect" in properties and (
         "advertised.listeners" not in properties or {"port", "advertised.port"} & properties.keys()
     ):
@@ -109,8 +110,8 @@ def _listeners(service: Service, container: Container) -> None:
 
 
 def _topics(service: Service) -> list[Topic]:
-    # The image's script splits at every single character of the separator. Its manual writes a
-    # newline as $'\n'.
+    # The image's script treats each character of the separator variable as a separator. The image's
+    # manual tells users to write a newline as $'\n', so that spelling is translated first.
     separators = service.get("KAFKA_CREATE_TOPICS_SEPARATOR", ",").replace("$'\\n'", "\n")
     listed = service.get("KAFKA_CREATE_TOPICS").strip("\"'")
     topics = []

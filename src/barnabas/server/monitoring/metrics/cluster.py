@@ -182,11 +182,12 @@ def replicas(node: NodeContext, opened: Partitions) -> Iterator[str]:
 
 
 def open_transactions(opened: Partitions) -> Iterator[str]:
-    """Yield the last stable offset of each partition led here that an open transaction holds back.
+    """Yield the last stable offset of each partition in which an open transaction holds it back.
 
-    Consumers with read_committed wait at this offset, so an offset that does not move reveals a
-    hanging transaction. Kafka counts late transactions instead. That count relies on the records'
-    timestamps, which a producer may set to any time.
+    Only partitions that this broker leads are included. Consumers with read_committed wait at this
+    offset, so an offset that does not move reveals a hanging transaction. Kafka instead counts the
+    transactions that have been open for too long. That count relies on the records' timestamps,
+    which a producer may set to any time.
     """
     name = "barnabas_open_transaction_offset"
     yield head(name, "gauge", "The last stable offset, while a transaction holds it back.")

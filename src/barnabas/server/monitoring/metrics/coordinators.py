@@ -21,7 +21,7 @@ STREAMS_STATES: Final = ("Empty", "NotReady", "Assigning", "Reconciling", "Stabl
 #: The average and the maximum load time cover the partitions loaded within this window, as in
 #: Kafka.
 LOADS_MS: Final = 30_000
-#: How many groups are counted in one step of a scrape.
+#: How many groups a scrape counts before it gives the event loop a chance to run.
 GROUPS_PER_STEP: Final = 100
 #: These limit the size of a scrape. Clients control how many committed offsets there are, and how
 #: long group ids are.

@@ -10,7 +10,8 @@ from barnabas.metrics.prometheus import counter, gauge, head, text
 if TYPE_CHECKING:
     from barnabas.server.share.sessions import ShareSessions
 
-#: How long an offset that a share group gave up on is reported.
+#: When a share group gives up on delivering a record, the record's offset is reported for this
+#: long.
 RECENT_MS: Final = 3_600_000
 _TYPES: Final = ("Gap", "Accept", "Release", "Reject", "Renew")
 

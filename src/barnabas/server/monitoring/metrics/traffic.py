@@ -87,8 +87,8 @@ def requests(
 
 
 def _phase(name: str, phase: str, times: ApiTimes, now_ms: int) -> Iterator[str]:
-    # Kafka reports a consumer's Fetch under both names. Here every Fetch is reported under both,
-    # which matches Kafka as long as there are no followers.
+    # Kafka reports a consumer's fetch as both "Fetch" and "FetchConsumer". Here every fetch is
+    # reported under both labels, which matches Kafka as long as no follower fetches.
     labels = ("Fetch", "FetchConsumer") if times.name == "Fetch" else (times.name,)
     for label in labels:
         of = None if phase == "total" else times.total
