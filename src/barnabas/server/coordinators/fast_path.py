@@ -2,8 +2,9 @@
 
 Instead of being decoded, a request is looked up in a cache by its bytes. For a commit, the key is
 the bytes before the offset. A request enters the cache when it is first decoded. Everything that
-may have changed since then is checked on every use: authorization, topics, shard, member and
-generation. After a cache miss or a failed check, the request takes the normal path
+may have changed since then is checked on every use: authorization, topics, member, generation, and
+whether this node still runs the group's *shard* (the state machine of its partition of
+__consumer_offsets). After a cache miss or a failed check, the request takes the normal path
 (`handlers/heartbeat.py`, `handlers/offset_commit.py`).
 
 The fast path exists for consumers that commit after every record. With librdkafka and synced
@@ -316,8 +317,8 @@ class Commits(_Base):
         """The topic and partition of a commit that can be cached, or None for any other commit.
 
         The commit must name one existing partition, and have no metadata or unknown tagged fields.
-        If a later request starts with the same bytes, only the offset, the leader epoch and `_end`
-        can follow.
+        If a later request starts with the same bytes, only the offset, the leader epoch and the
+        fixed closing bytes (one of `_end`) can follow.
         """
         if not self._learns or message.unknown_tags or len(message.topics) != 1:
             return None

@@ -119,7 +119,9 @@ class GroupCoordinator:
     ) -> None:
         """Run `decide` on the group's shard. The effects that it returns respond to `ticket`.
 
-        Afterwards, evict issued member ids and joining members that exceed the node's limits.
+        Afterwards this enforces two limits of the node. It evicts the oldest member ids that were
+        issued with MEMBER_ID_REQUIRED if there are too many. It also evicts members between
+        JoinGroup and SyncGroup if they take too much memory.
         """
         self.runtime.run(group_id, self._and_resolve(group_id, decide), ticket)
         while self._issued_ids.too_many:
@@ -138,7 +140,7 @@ class GroupCoordinator:
     def _and_resolve(
         self, group_id: str, decide: Callable[[GroupShard, Now], Effects]
     ) -> Callable[[GroupShard, Now], Effects]:
-        """Wrap a decision so that it also starts resolving the regular expressions that it queued."""
+        """Wrap `decide` so that it also starts matching any regular expressions that it queued."""
 
         def both(shard: GroupShard, now: Now) -> Effects:
             effects = decide(shard, now)

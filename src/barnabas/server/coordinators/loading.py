@@ -1,6 +1,7 @@
 """Loads a shard by replaying its partition, a few milliseconds at a time.
 
-A load runs in the scheduler's time slices, so that a large partition does not block the event loop.
+A *shard* is a coordinator's state machine for one partition of its internal topic. A load runs in
+the scheduler's time slices, so that a large partition does not block the event loop.
 """
 
 from __future__ import annotations
@@ -45,7 +46,10 @@ class LoadPorts(NamedTuple):
     executor: Executor
     clock: Clock
     keep: Callable[[], None]
-    """The function `ports.Machine.keep`, which marks the objects loaded so far as long-lived."""
+    """Marks the objects loaded so far as long-lived, so that the garbage collector skips them.
+
+    This is the function `ports.Machine.keep`.
+    """
 
 
 class DamagedAt(LogDamaged):

@@ -54,7 +54,11 @@ class _Committed:
 
 
 class Sender(Enum):
-    """The origin of a marker, which decides how the producer state limit applies."""
+    """The origin of a marker.
+
+    A marker can add producer state, and the node limits that state. The origin decides whether the
+    marker may exceed the limit (`replicas/producer_state_limit.py`).
+    """
 
     OWN_COORDINATOR = auto()
     OTHER_BROKER = auto()

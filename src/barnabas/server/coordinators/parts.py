@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class ShardLogs(NamedTuple):
-    """Access to the partitions in which shards keep their records."""
+    """Access to the partitions of the internal topics in which coordinators keep their records."""
 
     partitions: Partitions
     has_files: Callable[[str, int], bool]

@@ -124,7 +124,7 @@ class Coordinators:
         return [(kind.name, each.runtime) for kind, each in self._in_use()]
 
     def start(self) -> None:
-        """Load the shards that earlier runs stored, to resume sessions and transactions."""
+        """Load the coordinators' state from earlier runs, to resume sessions and transactions."""
         for topic in KINDS:
             if topic in self._node.image.topics.by_name:
                 self.of(topic).runtime.load_all()
@@ -135,7 +135,7 @@ class Coordinators:
             each.publish(old, new, delta)
 
     def leads(self, topic: str, index: int) -> None:
-        """Load a partition's shard, if it has one. Called when this broker becomes its leader.
+        """Have the topic's coordinator, if it has one, load a partition that this broker now leads.
 
         The load does not wait for a request, because transactions must end and sessions must expire
         even if no client sends one.

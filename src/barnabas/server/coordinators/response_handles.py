@@ -1,6 +1,7 @@
 """The two implementations of `core.effects.Ticket`, through which a shard responds to a request.
 
-A shard may respond immediately, or when its records are committed.
+A *shard* is a coordinator's state machine for one partition of its internal topic. It may respond
+immediately, or when its records are committed.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class RequestHandle:
             # many connections.
             request.close("no memory for a large response: clients are not reading theirs")
         else:
-            request.respond([out])  # a list payload is counted as unsent response memory
+            request.respond([out])  # only a list counts towards the limit on unsent responses
 
     def fail(self, error: ErrorCode) -> None:
         """Send an error response."""

@@ -1,7 +1,8 @@
 """`CoordinatorRuntime`: runs the shards of one internal topic on this node.
 
 A *shard* is the state machine of one partition of the topic. It does no I/O. A *decision* is one
-call into a shard, and returns `Effects` (`core/effects.py`). The runtime carries them out:
+call into a shard, and returns `Effects` (`core/effects.py`). A *ticket* is the handle through which
+a request gets its response. The runtime carries out the effects:
 
 1. Decide: call the shard with the request and the current time.
 2. Append the decision's records to the partition's log.
@@ -79,7 +80,8 @@ log = logging.getLogger("barnabas.server")
 S = TypeVar("S", bound=Shard)
 
 #: At this interval during a load, the requests that are waiting for it fail with
-#: COORDINATOR_LOAD_IN_PROGRESS. Letting them wait saves a new group on a fresh node a retry.
+#: COORDINATOR_LOAD_IN_PROGRESS. Requests wait instead of failing immediately, so that a new group
+#: on a freshly started node does not have to retry.
 LOAD_WAIT_MS: Final = 1_000
 #: The most requests that may wait for one shard to load.
 LOAD_WAITERS_MAX: Final = 10_000
@@ -97,7 +99,8 @@ class Settings(NamedTuple):
     write_timeout_ms: int
 
 
-#: Stands in for the response of a fast-path ticket, which holds its encoded response itself.
+#: A placeholder response for a request that took the fast path (`fast_path.py`). The ticket of such
+#: a request already holds the encoded response.
 _CACHED_RESPONSE: Final = Message()
 
 
@@ -362,7 +365,7 @@ class CoordinatorRuntime(Generic[S]):
         return ErrorCode.NONE
 
     def reply_later(self, slot: Slot[S], ticket: Ticket, now_ms: int) -> None:
-        """Queue a fast-path ticket until everything that is appended so far is committed.
+        """Queue the response to a request of `fast_path.py` until the log so far is committed.
 
         The ticket holds its encoded response itself. The caller must have just appended a record,
         because this does not check whether the log is already committed.
@@ -379,7 +382,7 @@ class CoordinatorRuntime(Generic[S]):
     ) -> None:
         """Queue replies and orders until the log is committed up to its current end.
 
-        They are released immediately if it already is, and nothing is queued before them.
+        They are released immediately if the log is already committed and the queue is empty.
         """
         hosted = slot.hosted
         assert hosted is not None
@@ -412,7 +415,7 @@ class CoordinatorRuntime(Generic[S]):
     # -- partitions ------------------------------------------------------------------------------
 
     def notify(self, key: PartitionKey) -> None:
-        """Release the replies that are now committed, or unload a shard whose partition is lost.
+        """Release the replies that are now committed, or unload a shard that can no longer serve.
 
         The partition calls this (`Watcher`) when its high watermark moves or this node stops
         serving it.
@@ -530,8 +533,8 @@ class CoordinatorRuntime(Generic[S]):
             job = node.scheduler.job(BACKGROUND, lambda: bool(slot.waiting))
             count = await load_shard(hosted, slot.shard, self._types, ports, job)
         except DamagedAt as damage:
-            # The healer moves leadership to another replica if it can, repairs this one, and logs
-            # the damage.
+            # This calls `replicas/healer.py`, which moves leadership to another replica if it can,
+            # repairs this replica, and logs the damage.
             self._logs.on_damage(hosted.log, damage.offset)
             error = ErrorCode.KAFKA_STORAGE_ERROR
         except KafkaError as failure:
@@ -598,6 +601,7 @@ class CoordinatorRuntime(Generic[S]):
             ticket.fail(ErrorCode.NOT_COORDINATOR)
 
     def _timer(self, number: int, key: TimerKey) -> None:
-        # Only timers delete expired state, so only they need `held_back`.
+        # `held_back` is how far the wall clock may wrongly be ahead. Only timers need it, because
+        # only timers delete expired state.
         held_back = self._node.checked_clock.held_back_ms()
         self.act(number, lambda shard, now: shard.timer(key, now._replace(held_back=held_back)))

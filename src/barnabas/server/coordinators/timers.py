@@ -1,7 +1,9 @@
 """The timers of a coordinator's shards.
 
-Most are members' session timers. There are many of them, and they are postponed far more often than
-they fire, so postponing is made cheap.
+A *shard* is the coordinator's state machine for one partition of its internal topic.
+
+Most timers are members' session timers. There are many of them, and they are postponed far more
+often than they fire, so postponing is made cheap.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ COARSE_MS: Final = 1_024
 
 
 class Timers:
-    """The timers of all shards of a coordinator, on one heap and one timer of the clock.
+    """The timers of all shards of a coordinator, kept in one heap and run by one clock callback.
 
     Each timer is in a *bucket*, which is a time at or before its deadline. Postponing a timer is
     one dictionary write: the timer moves to a later bucket only when the time of its current bucket

@@ -128,8 +128,9 @@ class TransactionCoordinator:
         """Take an unused producer id, and start fetching a new block of ids if none is left.
 
         Raises `KafkaError` COORDINATOR_LOAD_IN_PROGRESS until the block arrives. The fetch must
-        start here, because aborting a timed-out transaction with an exhausted epoch needs an id,
-        and has no client request that could start it.
+        start here, and not only in a request handler. Aborting a timed-out transaction needs a new
+        id if the producer has reached its highest epoch, and no client request is involved in that
+        abort.
         """
         ids = self._producer_ids
         if not ids.at_hand:

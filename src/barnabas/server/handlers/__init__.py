@@ -20,8 +20,9 @@ from typing import Final
 
 from barnabas.wire.apis import API, keys, module_name
 
-#: APIs whose large responses go through the response limiter (`requests/response_limiter.py`).
-#: These are the read-only APIs, and three whose handlers call the limiter themselves.
+#: APIs whose large responses are built one at a time, by the response limiter
+#: (`requests/response_limiter.py`). These are the read-only APIs, and three whose handlers call the
+#: limiter themselves.
 GATED: Final = {api.key for api in API.values() if api.read_only} | keys(
     "Metadata", "CreateTopics", "ElectLeaders"
 )

@@ -45,7 +45,8 @@ async def handle(
     )
     if len(responses) == 1:
         return responses[0]
-    # Merge the results of the chunks, in the order in which the request names the entities.
+    # The controller has handled a large request in chunks. Merge their results, in the order in
+    # which the request names the entities.
     slices = broker.slices
     results = await slices.join(each.entries for each in responses)
     found = dict(zip(await slices.map(entity_of, results), results, strict=True))

@@ -66,8 +66,8 @@ async def handle(
 def _check_other_owner(broker: Broker, request: Request, owner: Principal) -> None:
     """Raise `KafkaError` unless the client may create a token that another user owns.
 
-    Reserved users are always refused, because a token would get around the ban on setting their
-    passwords.
+    An owner that is listed in `barnabas.reserved.users` is always refused. Clients may not set
+    those users' passwords, and a token would get around that ban.
     """
     reserved = {name.strip() for name in broker.config.get_str(RESERVED_USERS).split(";")}
     if owner.name in reserved or not broker.allowed.resource(

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Request
 
 QUOTA_ERROR_FROM: Final = 6
-#: Requests for up to this many topics bypass the response limiter.
+#: Requests for up to this many topics bypass the response limiter, which lets only one large
+#: response be built at a time (`requests/response_limiter.py`).
 FEW_TOPICS: Final = 16
 
 

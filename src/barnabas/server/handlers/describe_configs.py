@@ -50,7 +50,8 @@ if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Request
 
-#: Requests for up to this many resources (40 kB each) bypass the response limiter.
+#: Requests for up to this many resources (40 kB of response each) bypass the response limiter,
+#: which lets only one large response be built at a time (`requests/response_limiter.py`).
 FEW: Final = 10
 #: How many config results are cached and shared within one response.
 CACHED_RESULTS: Final = 1_000
@@ -115,7 +116,11 @@ async def handle(
 
 
 def _is_bounded(broker: Broker, kind: int, name: str) -> bool:
-    """Whether the resource is a topic or has stored configs. A client cannot make those up."""
+    """Whether the resource is a topic or has stored configs.
+
+    The cluster has a limited number of these, whereas a client can invent any number of group
+    names.
+    """
     return kind == TOPIC or (kind, name) in broker.image.configs.resources
 
 

@@ -35,8 +35,9 @@ if TYPE_CHECKING:
     from barnabas.server.replicas.directory_moves import Move
     from barnabas.wire.partitions import TopicPartition
 
-#: How many elements each partition counts as towards the response limiter's allowance. Reading a
-#: partition's file sizes is expensive, and occupies a thread that the logs also need.
+#: Requests with many elements are served one at a time (`common/limited_request.py`). Each
+#: partition counts as this many elements, because reading its file sizes is expensive, and occupies
+#: a thread that the logs also need.
 DISK_ELEMENTS: Final = 32
 
 
@@ -121,7 +122,8 @@ def _partition(
         copied = max(hosted.log.log_start_offset, move.copy.offset if move.copy else 0)
         lag = max(0, hosted.log.end_offset - copied)
     elif hosted is not None and hosted.log.access.serves:
-        # The journal may hold records that are not in the segment files yet.
+        # Some records may be only in the write-ahead journal (`log/journal.py`), and not yet in the
+        # segment files.
         size = max(size, known_size(hosted.log) or size + hosted.log.pending_bytes)
     described = DescribeLogDirsPartition(key[1], size, lag, is_future_key=move is not None)
     if broker.tiers is not None and move is None and (remote := broker.tiers.remote_size(hosted)):

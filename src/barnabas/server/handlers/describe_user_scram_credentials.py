@@ -66,9 +66,10 @@ async def handle(
 
 
 async def _logins(broker: Broker, request: Request) -> DescribeUserScramCredentialsResponse:
-    """Return all SCRAM credentials, with salts and keys, and the files of `--secure`, for a backup.
+    """Return all SCRAM credentials, with salts and keys, and the security files, for a backup.
 
-    Only a super user that has logged in as itself gets them. No ACL grants this right, and a
+    The security files are the CA and the settings that `barnabas start --secure` created. Only a
+    super user that has logged in as itself gets any of this. No ACL grants this right, and a
     delegation token does not pass it on. ANONYMOUS is refused too, because it is often made a super
     user only so that nodes can talk over a PLAINTEXT listener.
     """
@@ -99,7 +100,7 @@ async def _logins(broker: Broker, request: Request) -> DescribeUserScramCredenti
 
 
 def _secure_files(broker: Broker) -> dict[str, str]:
-    """Read the files that `--secure` created, if the node has them. Blocks on the disk.
+    """Read the files that `barnabas start --secure` created, if any. This blocks on the disk.
 
     The folder comes from the static config, so no request can redirect the read to another folder.
     """

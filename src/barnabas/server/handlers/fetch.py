@@ -63,7 +63,8 @@ def handle(broker: Broker, request: Request) -> Payload | None:
             FetchRequest, version, request.view, request.body, budget=DECODED_AT_ONCE
         )
     except ProtocolError:
-        # The frame is too short to have exceeded the element budget, so it is malformed.
+        # Decoding fails if the request is malformed, or if it has more than `DECODED_AT_ONCE`
+        # elements. A frame with no more bytes than that must be malformed.
         if request.size <= DECODED_AT_ONCE:
             raise
         # Create the decoder now: the request drops its frame before the task starts.
@@ -87,7 +88,9 @@ async def _large(
     if payload is not None:
         request.respond(payload)
     else:
-        request.connection.update_reading()  # the connection may need to read ahead now
+        # The fetch is waiting for records. Let the connection decide again whether to read further
+        # requests, or to end the wait early.
+        request.connection.update_reading()
 
 
 def _handle_decoded(broker: Broker, request: Request, message: FetchRequest) -> Payload | None:

@@ -42,7 +42,9 @@ async def handle(
                 )
             except KafkaError as error:
                 if error.code is ErrorCode.NOT_COORDINATOR:
-                    continue  # the shard has just moved, and its new broker lists its groups
+                    # This partition of __consumer_offsets has just moved to another broker, which
+                    # lists its groups.
+                    continue
                 return ListGroupsResponse(error_code=error.code)
             broker.slices.expect(len(answer.groups))
             found += answer.groups

@@ -158,8 +158,9 @@ async def _find(
     if client:
         committed = message.isolation_level == READ_COMMITTED
         bound = hosted.last_stable_offset if committed else replica.high_watermark
-    # A new leader's high watermark may be behind the old leader's until it reaches the start of the
-    # new epoch. Until then, a client could see the end offset move backwards (KIP-207).
+    # A new leader's high watermark may be behind the old leader's until the watermark reaches the
+    # first offset of the new epoch. Until then, a client could see the end offset move backwards
+    # (KIP-207).
     fresh = client and replica.epoch_start_offset > replica.high_watermark
     if timestamp == LATEST:
         if fresh:

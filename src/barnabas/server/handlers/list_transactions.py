@@ -39,8 +39,9 @@ _STATES: Final = frozenset(STATE_NAMES.values())
 #: ns) for each character of the id and each instruction of the pattern. A match that may take
 #: longer, such as one on a 30,000-character id, runs in a thread.
 STEPS_ON_LOOP: Final = 100_000
-#: The most slices of work that one match may take before the request fails. Without RE2 the matcher
-#: is Python code, so it competes with the event loop even in a thread.
+#: The matcher yields after each portion of work. The request fails if one match yields more often
+#: than this. Without RE2 the matcher is Python code, so it competes with the event loop even in a
+#: thread.
 SLICES_MAX: Final = 500
 
 
@@ -129,7 +130,9 @@ async def _list(broker: Broker, filters: Filters) -> list[TransactionState]:
             )
         except KafkaError as error:
             if error.code is ErrorCode.NOT_COORDINATOR:
-                continue  # the shard has just moved, and its new broker lists its transactions
+                # This partition of __transaction_state has just moved to another broker, which
+                # lists its transactions.
+                continue
             raise
         broker.slices.expect(len(answer.transaction_states))
         found += answer.transaction_states

@@ -187,9 +187,10 @@ def _form(topic: MetadataRequestTopic) -> tuple[bool, bool]:
 
 
 def _check(version: int, forms: Set[tuple[bool, bool]]) -> ErrorCode:
-    """Return the error that fails the entire request, or NONE. `forms` has the topics' `_form`s.
+    """Return the error that fails the entire request, or NONE.
 
-    If any topic has an id, names are ignored, so a missing name is then no error from v12 on.
+    `forms` has the (has an id, has a name) pairs of the requested topics. From v12 on, a topic may
+    lack a name if any topic has an id, because all names are then ignored.
     """
     by_id = any(has_id for has_id, _ in forms)
     unnamed = any(not has_name for _, has_name in forms)

@@ -224,8 +224,9 @@ async def _single(
     broker: Broker, version: int, asked: OffsetFetchRequestGroup, found: OffsetFetchResponseGroup
 ) -> OffsetFetchResponse:
     """Convert one group's result to the response format before version 8."""
-    # The loops below pass iterators, so that the response limiter does not count the elements
-    # again.
+    # `each` counts a list's elements towards the size at which responses are built one at a time
+    # (`common/limited_request.py`). These elements were counted already, so the loops below pass
+    # iterators instead of lists.
     each = broker.slices.each
     topics = found.topics
     error = found.error_code

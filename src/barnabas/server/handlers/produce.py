@@ -57,7 +57,8 @@ def handle(broker: Broker, request: Request) -> Payload | None:
         work = _append_slowly(broker, produce, left)
     else:
         return produce.complete()
-    request.exclusive = True  # later requests wait, so that sequences stay in order
+    # Later requests on this connection wait, so that the producer's sequence numbers stay in order.
+    request.exclusive = True
     broker.spawn(work, request)
     return None
 
@@ -65,7 +66,10 @@ def handle(broker: Broker, request: Request) -> Payload | None:
 async def _decode(
     broker: Broker, request: Request, reading: Generator[None, None, ProduceRequest]
 ) -> None:
-    """Decode a request that `read_produce` could not parse with the generated codec, and run it."""
+    """Decode a request with the generated codec, and run it.
+
+    This is for requests that the faster `read_produce` could not parse.
+    """
     message = await read_large(broker, request, reading)
     if message is None:
         return

@@ -68,8 +68,8 @@ async def handle(
         sessions.close(session, failed=False)
     elif message.max_records > 0 and message.max_bytes > 0:
         size = await _Fetch(broker, request, message, session, results).run()
-        # Record the size of a large response, so that the connection's limit for the next one can
-        # grow.
+        # A connection's limit on the response size starts small, and grows as the client reads
+        # large responses. Record this response's size for that limit.
         if size * FETCH_GROWTH > FETCH_FIRST_BYTES:
             request.connection.responses.large = max(request.connection.responses.large, size)
     errors = [(name, each.error_code) for name, each in results.items()]
@@ -178,7 +178,8 @@ class _Fetch:
         request.connection.parked = self
         request.patience_ns = wait_ms * 1_000_000
         timer = self._broker.wait_for_peer(wait_ms, self.hurry)
-        # If the connection has already paused reading, this ends the wait early.
+        # A connection that has paused reading cannot notice a disconnect. If it has paused already,
+        # this call ends the wait early.
         request.connection.update_reading()
         leaders: list[ShareLeader] = []
         try:
@@ -202,15 +203,15 @@ class _Fetch:
                 leader.wake(also_patient=False)
 
     def _explain(self, leaders: list[ShareLeader]) -> None:
-        """Tag the results of partitions that hold back records from this worker with the reason."""
+        """For each partition that holds records back from this worker, add the reason as a tag."""
         has_waited = not self._size and self._message.max_wait_ms > 0
         for leader in leaders:
             name = (leader.key.topic_id, leader.key.partition)
             result = self._results.get(name) or PartitionData(name[1])
             reason = None if result.acquired_records else leader.held_back()
             # Reasons other than delays and dead letters are reported only if the fetch waited and
-            # got nothing. A busy partition is often at its lock limit while other partitions keep
-            # the worker busy.
+            # got nothing. It is normal for one partition to be at its lock limit while the worker
+            # gets enough records from others.
             if (
                 reason is HeldBack.DELAYS
                 or reason is HeldBack.DEAD_LETTERS
@@ -237,7 +238,7 @@ class _Fetch:
         return self._session.closed or connection.gone or connection.ended
 
     async def _leaders(self) -> list[ShareLeader]:
-        """Return the leaders of the session's partitions, and record errors for those that fail.
+        """Return the `ShareLeader` of each partition in the session, or record its error.
 
         The list is rotated for each call, so that every partition is sometimes served first.
         """

@@ -150,7 +150,11 @@ async def _commit_in_parts(
 async def _verify(
     broker: Broker, request: Request, message: TxnOffsetCommitRequest, place: TopicPartition
 ) -> Verification | None:
-    """Verify the transaction with its coordinator, and return the guard for the append."""
+    """Verify the transaction with its coordinator (KIP-890).
+
+    Returns the verification guard, an object that the append must present to show that the
+    transaction was verified. Returns None if no verification is needed.
+    """
     adds = request.api_version >= ADDS_FROM
     if not adds and not broker.config.get_bool("transaction.partition.verification.enable"):
         return None

@@ -33,7 +33,7 @@ log = logging.getLogger("barnabas.server")
 
 REFRESH_MS: Final = 1_000
 STALE_MS: Final = 5_000
-"""An older copy is not used until it has been refreshed.
+"""A copy that is older than this is not used until it has been refreshed.
 
 So the deletion of a schema takes effect within this time, provided that the topic can be read.
 """
@@ -59,10 +59,10 @@ class SchemaCache:
         self.topic = node.config.get_str(SCHEMAS_TOPIC)
         self.state = RegistryState()
         self.accepted: dict[object, dict[str, tuple[bytes, ...]]] = {}
-        """The record prefixes (schema ids) that have passed, by topic and rules, and then by key or
-        value.
+        """The schema ids that have passed validation, as the first bytes of a key or value.
 
-        The validator fills it. It is replaced with an empty dict whenever `state` changes.
+        The outer dict is keyed by topic and rules, and the inner one by "key" or "value". The
+        validator fills it. It is replaced with an empty dict whenever `state` changes.
         """
         self.topic_exists = True
         self._history: tuple[bytes, int] | None = None

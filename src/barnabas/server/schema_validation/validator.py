@@ -5,6 +5,8 @@ loop, and other batches on a dedicated thread. Payloads are decoded in worker pr
 
 A schema is refused only after the registry's topic has been read to its end. So a schema that has
 only just been registered is accepted.
+
+A *prefix* is the first bytes of a key or a value, which hold its schema id.
 """
 
 from __future__ import annotations
@@ -49,8 +51,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 MAX_PREFIXES: Final = 256
-"""The most accepted record prefixes (schema ids) that are cached for a topic's keys, or its values.
-"""
+"""How many accepted prefixes are cached for a topic's keys, and how many for its values."""
 MAX_NAMED_SCHEMAS: Final = 4096
 WORKERS: Final = 4
 """The most worker processes that run at a time. Each topic uses at most one of them."""
@@ -98,7 +99,7 @@ class Validator:
         """Check a batch fully, and return its error, or None if it may be appended."""
         header = self._header(hosted, data, version)
         if header is None or not hosted.log.config.schema_rules:
-            # The append that follows refuses a batch with a bad header.
+            # A bad header needs no error here, because the append that follows refuses the batch.
             return None
         if header.records_count > WALK_RECORDS:
             return Appended(ErrorCode.MESSAGE_TOO_LARGE)
@@ -249,7 +250,7 @@ class Validator:
 
 
 def _extended(known: tuple[bytes, ...], part: str, found: list[Findings]) -> tuple[bytes, ...]:
-    """Add the prefixes that have just passed in front of `known`, keeping at most `MAX_PREFIXES`."""
+    """Return the newly accepted prefixes and then those in `known`, up to `MAX_PREFIXES` in all."""
     passed = sorted({prefix for each in found for of, prefix in each.passed if of == part})
     return tuple(dict.fromkeys([*passed, *known]))[:MAX_PREFIXES]
 

@@ -5,11 +5,11 @@ partition's leader keeps it in memory, and stores its changes with the share coo
 (`coordinators/share/`).
 
 - `partition.py` is the state machine of a share partition. Begin there. `runs.py` is its data
-  structure, and `settings.py` has the group's configs. All three are pure.
+  structure, and `settings.py` has the group's configs. None of the three does I/O.
 - `leader.py` drives one share partition. It reads the log through `reading.py`, calls the share
   coordinator through `state_client.py`, and writes dead-letter records through `dead_letters.py`.
-- `sessions.py` has the members' share sessions, and creates a leader for each partition that they
-  fetch from.
+- `sessions.py` has the members' share sessions, and creates a `ShareLeader` for each partition that
+  they fetch from.
 - `offsets.py` runs on the group coordinator instead. It initializes, resets and deletes share
   partitions.
 - `service.py` builds all of these for the handlers.

@@ -165,8 +165,8 @@ class DeadLetterWriter:
     ) -> tuple[list[int], dict[int, Record]]:
         """Read the original records for as many of the leading `offsets` as one read covers.
 
-        Returns the covered offsets, and the records by offset. A record that is no longer in the
-        log is missing from the second.
+        Returns the covered offsets, and the records by offset. If a record is no longer in the log,
+        its offset is covered but has no record.
         """
         log_start = source.log.earliest_offset
         if offsets[0] < log_start:
@@ -229,7 +229,7 @@ class DeadLetterWriter:
         if isinstance(hosted, ErrorCode):
             return hosted
         if hosted.log.volume.usable < hosted.log.volume.reserve:
-            # Dead letters must not use the disk's reserve, which is kept for the node's internal
+            # Dead letters must not use the free disk space that is reserved for the node's internal
             # records.
             return ErrorCode.KAFKA_STORAGE_ERROR
         appended = append_own(hosted, batch)
@@ -251,8 +251,8 @@ def _letter(
 ) -> NewRecord:
     """Build the dead-letter record for one offset.
 
-    It has Kafka's dead-letter headers. If a worker reported an error, that is added under the
-    header names that `Consumer.process` uses.
+    It has Kafka's dead-letter headers. If the client reported an error with its acknowledgement,
+    that is added under the header names that `Consumer.process` uses.
     """
     message = EXHAUSTED if run.attempts >= settings.delivery_limit else REJECTED
     reason = {

@@ -1,7 +1,11 @@
 """`ShareLeader`: drives one `SharePartition` with its log, its share coordinator and timers.
 
-`SharePartition` (`partition.py`, which also defines *worker* and *run*) only makes decisions. A
-`ShareLeader` does the I/O for it, and is in one of three states:
+A *run* is a range of consecutive offsets in the same state. A *worker* is a client that reports why
+it releases a record. A record is *given up* if its delivery stops without any client having
+accepted it. `partition.py` has the details.
+
+`SharePartition` only makes decisions. A `ShareLeader` does the I/O for it, and is in one of three
+states:
 
   state   | fields               | it ends when
   ------- | -------------------- | --------------------------------------------------------------
@@ -203,7 +207,7 @@ class ShareLeader:
         self._timer_ms = 0
         self._in_flight = self._weight = 0
         self._full_since: tuple[int, int] = (-1, 0)
-        """The partition's `end` when it last ran out of capacity, and the monotonic time of that.
+        """The offset at which the limits last blocked new records, and since when (monotonic ms).
         """
         self._quiet_until_ms: dict[str, int] = {}
         self._record_bytes = 1_024
@@ -382,9 +386,10 @@ class ShareLeader:
     def wake(self, *, also_patient: bool = True) -> None:
         """Wake waiting fetches if records are available.
 
-        Of the fetches that take any amount, only the one that has waited longest is woken. It wakes
-        the next one when it finishes, if records are left. Fetches that wait for `min_bytes` are
-        all woken, unless `also_patient` is False, and each checks whether there is enough for it.
+        Of the fetches whose `min_bytes` is at most 1, only the one that has waited longest is
+        woken. It wakes the next one when it finishes, if records are left. Fetches with a higher
+        `min_bytes` are all woken, unless `also_patient` is False, and each checks whether there is
+        enough for it.
         """
         if not self.waiters or self.next_offset() is None:
             return
@@ -400,7 +405,7 @@ class ShareLeader:
         """React to a change of the log or its leadership (`replicas.partition.Watcher`)."""
         del key
         epoch = self.hosted.replica.leader_epoch
-        # If an epoch was skipped, another broker may have led in between.
+        # If the leader epoch has risen by more than one, another broker may have led in between.
         if self.hosted.error() or epoch > self._leader_epoch + 1:
             self.close(self.hosted.error() or ErrorCode.NOT_LEADER_OR_FOLLOWER)
             return
@@ -520,7 +525,8 @@ class ShareLeader:
     async def _read_state(self) -> SharePartition:
         index, epoch = self.key.partition, self._leader_epoch
         inherited = False
-        # Get the stored leader epoch from the summary first, because READ replaces it with ours.
+        # Get the stored leader epoch with a SUMMARY request first, because a READ request replaces
+        # the stored epoch with ours.
         if epoch > 0:
             asked = summary_request.PartitionData(index, epoch)
             stored_epoch = (await self._call_while_loading(SUMMARY, asked)).leader_epoch
@@ -550,11 +556,13 @@ class ShareLeader:
     async def _rewind_if_diverged(self, stored_epoch: int) -> None:
         """Rewind if the stored state covers offsets that an unclean election has replaced.
 
-        State that was stored in `stored_epoch` cannot describe records of later epochs. So if it
-        reaches into a later epoch of this log, it is about records that were lost.
+        State that was stored in the leader epoch `stored_epoch` cannot describe records of later
+        epochs. So if the state covers offsets that belong to a later epoch in this log, it
+        describes records that were lost.
 
-        This reads with `stored_epoch`, which leaves the stored epoch unchanged. If the load is
-        interrupted, the next load therefore repeats the check.
+        The READ request here carries `stored_epoch` instead of the current epoch, so the share
+        coordinator keeps the old epoch. If the load is interrupted, the next load therefore repeats
+        the check.
         """
         asked = read_request.PartitionData(self.key.partition, stored_epoch)
         result = await self._call_while_loading(READ, asked)
@@ -674,7 +682,8 @@ class ShareLeader:
         failures = 0
         while self._current() is partition and (ranges := partition.archiving()):
             # Write no dead letters if they were turned off meanwhile, or if this is the dead-letter
-            # topic itself. In that case they would be delivered to this group again, without end.
+            # topic itself. Dead letters that were written back to this topic would be delivered to
+            # this group again, without end.
             if partition.settings.dead_letter_topic in ("", self.hosted.topic):
                 if partition.settings.dead_letter_topic:
                     text = "offset %d failed in the group's own dead letter topic, and stays there"

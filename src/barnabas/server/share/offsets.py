@@ -3,6 +3,8 @@
 Each operation has three steps. It records its intent in the group, sends requests to the share
 coordinator, and records the result in the group (`groups/share/partitions.py`). The operations of
 one group run one at a time.
+
+A group's *shard* is the state machine of its partition of __consumer_offsets.
 """
 
 from __future__ import annotations
@@ -223,8 +225,8 @@ class ShareOffsets:
         firsts = await self._log_offsets(ends, _EARLIEST)
         for name, first in firsts.items():
             start, complete = summaries[name].start_offset, summaries[name].delivery_complete_count
-            # `complete` may include records that were deleted from the log, so read the exact
-            # ranges.
+            # The count of finished records (`complete`) may include records that were deleted from
+            # the log. In that case, read the exact ranges from the share coordinator.
             if first > start and complete:
                 purged[name] = read_request.PartitionData(name[1], NO_EPOCH)
             else:

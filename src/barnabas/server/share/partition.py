@@ -1,4 +1,6 @@
-"""`SharePartition`: the delivery state of one partition's records for one share group. Pure.
+"""`SharePartition`: the delivery state of one partition's records for one share group.
+
+This module does no I/O.
 
 **States.** Consecutive offsets with the same state form a *run* (`runs.py`). A record that is
 ACKNOWLEDGED or ARCHIVED is *finished*, and is never delivered again.
@@ -17,8 +19,8 @@ ACKNOWLEDGED or ARCHIVED is *finished*, and is never delivered again.
 A group without a dead-letter topic skips ARCHIVING.
 
 **Locks.** An acquired record is locked for one member (`Run.owner`) until `Run.until_ms`, and only
-that member may acknowledge it. The delivery is *lost* if the lock expires or the member's session is
-closed first. Locks are never stored, so a new leader delivers locked records again.
+that member may acknowledge it. The delivery is *lost* if the lock expires or the member's session
+is closed first. Locks are never stored, so a new leader delivers locked records again.
 
 **Attempts.** A record is given up after `delivery_limit` attempts. For ordinary clients every
 delivery is an attempt, as in Kafka. A *worker* is a client that reports why it releases a record
@@ -30,11 +32,12 @@ deliveries are excused. `Run.crashes` counts such losses in a row, and is used t
 record that kills its workers:
 
 - After two losses a record is a *suspect*. A worker gets one suspect at a time, along with its
-  other records. Each suspect that ends without a loss allows one more at a time. This separates the
-  harmful record from its neighbours without stopping the partition.
+  other records. Each time a suspect's delivery ends without a loss, a worker may hold one more
+  suspect at the same time. This separates the harmful record from its neighbours without stopping
+  the partition.
 - After four losses a record is delivered by itself, and its worker runs it *alone*. Once the worker
-  confirms that with an `ALONE` renewal, a further loss counts as an attempt, and so do the earlier
-  ones.
+  confirms that with an `ALONE` renewal, a further loss counts as an attempt, and so do the record's
+  earlier losses.
 
 **Writes.** A change takes effect in memory immediately, and is collected for the next write to the
 share coordinator. Writes are numbered. Each is retried until it succeeds, so nothing is ever rolled
@@ -67,7 +70,9 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.share_tags import GivenUp, HeldBack
 
 GAP, ACCEPT, RELEASE, REJECT, RENEW = range(5)
-"""Kafka's acknowledgement types. The negative ones below are selected by Barnabas's tagged fields.
+"""Kafka's acknowledgement types.
+
+The negative types below are Barnabas's additions, which a worker selects with tagged fields.
 """
 UNSEEN: Final = -1
 """A release of a record that the application never saw. It undoes the acquisition."""
@@ -83,10 +88,10 @@ BATCH_OVERSHOOT: Final = 10_000
 SUSPECT_CRASHES: Final = 2
 ALONE_CRASHES: Final = 4
 SPARE_RUNS: Final = 2_000
-"""How far redeliveries may exceed `max_runs`.
+"""By how many runs redeliveries may exceed the limit `DeliverySettings.max_runs`.
 
-This many offsets from `start` on can always be redelivered, so a full partition still makes
-progress.
+This many offsets from the first unfinished one on can always be redelivered, so a full partition
+still makes progress.
 """
 EXACT_DELAYS: Final = 1_000
 """With more delayed runs than this, workers' delays are rounded up so that neighbours share a run.
@@ -139,7 +144,10 @@ class Changes(NamedTuple):
 
 
 class _SuspectAllowance(NamedTuple):
-    """A worker's allowance of suspects: `free` more, among those with exactly `crashes` losses."""
+    """Which suspects a worker may get next.
+
+    `free` is how many more it may get. `crashes` is the exact number of losses that they must have.
+    """
 
     crashes: int
     free: int
@@ -270,7 +278,7 @@ class SharePartition:
         return HeldBack.NOT_READY if has_new or self.runs.ready else None
 
     def capacity(self, overshoot: int = 0) -> int:
-        """How many new records may be acquired. If any may, `overshoot` more are allowed.
+        """How many new records may be acquired. Unless that is 0, up to `overshoot` is added.
 
         Kafka counts every offset from the first unfinished one as locked, so one long job stops its
         partition. Barnabas does the same only for groups that use neither workers nor delays. For
@@ -427,8 +435,8 @@ class SharePartition:
         elif verdict == REJECT:
             self._give_up(run, "rejected", now, error)
         elif verdict == POSTPONED:
-            # The worker could not run the record alone. Undo this delivery, and keep the count of
-            # crashes.
+            # If the record must run alone and the worker has not confirmed that, the worker could
+            # not run it. Then undo this delivery, and keep the count of crashes.
             if runs_alone(run) and not run.liable:
                 run.deliveries -= 1
             else:

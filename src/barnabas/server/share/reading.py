@@ -59,10 +59,11 @@ class LogReader:
     async def read(
         self, offset: int, upper: int, max_bytes: int, *, at_least_one: bool, aborted: bool = False
     ) -> Slice:
-        """Read batches from `offset` up to `upper`, like `log.read.read`. Raises `KafkaError`.
+        """Read batches from `offset` up to `upper`, like `read` in `log/read.py`.
 
         This waits only if the data is not in the page cache. For records in tiered storage the
-        result is empty until they have been downloaded. The partition's watchers are notified then.
+        result is empty until they have been downloaded. When the download ends, the partition
+        notifies the readers that wait on it. Raises `KafkaError`.
         """
         log = self._hosted.log
         with self.reporting(offset):

@@ -1,4 +1,4 @@
-"""`Runs`: the state of a share partition's offsets, stored as ranges. Pure.
+"""`Runs`: the state of a share partition's offsets, stored as ranges. It does no I/O.
 
 A *run* is a range of consecutive offsets that have the same state. Runs are split when part of one
 changes, and equal neighbours are joined again. `partition.py` describes the states.
@@ -32,8 +32,8 @@ DETAILED_RUNS: Final = 64
 class Run:
     """Consecutive offsets in the same state, from `first` to `last` inclusive.
 
-    The fields up to `error` are those of `StateRange`, in the same order, and are described there.
-    The others exist only in memory.
+    The fields up to `error` are those of `StateRange` (`coordinators/share/ranges.py`), in the same
+    order, and are described there. The others exist only in memory.
     """
 
     first: int
@@ -47,7 +47,7 @@ class Run:
     error: bytes = b""
     owner: str = ""
     liable: bool = False
-    """Whether losing the current delivery, with its owner or its lock, counts as an attempt."""
+    """Whether the current delivery counts as an attempt if its lock expires or its session ends."""
     until_ms: int = 0
     """The monotonic time at which an acquired run's lock expires or an available run's delay ends.
     """

@@ -1,4 +1,4 @@
-"""The configs that decide how a share group's records are delivered. Pure."""
+"""The configs that decide how a share group's records are delivered. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -52,7 +52,10 @@ class DeliverySettings(NamedTuple):
     """Whether dead letters have the record's key and value."""
     copy_headers: bool = False
     back_off_ms: int = BACK_OFF_MS
-    """The first delay after a worker's `FAILED` release, if the group configures no delay."""
+    """The first redelivery delay after a client has released a record as `FAILED`.
+
+    It applies only if the group configures no delay. `partition.py` defines `FAILED`.
+    """
     back_off_multiplier: float = BACK_OFF_MULTIPLIER
     max_runs: int = 16_000
     """No new record is delivered while a share partition's runs and locked records add up to this.

@@ -44,7 +44,7 @@ PARTITIONS_PER_REQUEST: Final = 100
 CONNECTIONS: Final = 4
 """The number of connections to each broker.
 
-Groups are spread over them, so that one group seldom waits for the sync of another.
+Groups are spread over them, so that one group seldom waits while another's write is synced to disk.
 """
 
 

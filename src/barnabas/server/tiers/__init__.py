@@ -14,11 +14,11 @@ The life cycle of a segment:
 2. **Uploading.** The batches, an index and the producer state are written under keys that are
    unique to this attempt (`upload.py`). Readers ignore such an incomplete segment, so a crash here
    does no harm.
-3. **Published.** The description object is written last, and makes the remote segment complete. The
-   records now exist in both tiers.
+3. **Published.** The *description*, a JSON object with the segment's metadata, is written last, and
+   makes the remote segment complete. The records now exist in both tiers.
 4. **Verified.** When `local.retention.*` makes the local segment due, each replica reads the copy
-   back and compares it with its own batches (`Copier.verify_due`). A damaged copy is distrusted and
-   uploaded again.
+   back and compares it with its own batches (`Copier.verify_due`). A damaged copy no longer counts
+   as a copy, so the segment is uploaded again.
 5. **Remote only.** The replica writes the log start and its leader epochs to the file
    `barnabas.tier`, and then deletes the local segment (`retention.py`). The records are now read
    from the store (`reader.py`, `search.py`). A new replica does not copy them (`new_replica.py`).

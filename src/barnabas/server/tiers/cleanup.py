@@ -1,4 +1,4 @@
-"""`Cleanup`: the only code that deletes published objects.
+"""`Cleanup`: the only code that deletes completely uploaded segments from the object store.
 
 A partition's leader deletes a remote segment in three cases:
 
@@ -10,8 +10,9 @@ All segments are deleted if the topic is deleted, or if tiering is turned off wi
 `remote.log.delete.on.disable`.
 
 A leader that has been replaced without knowing it must not delete. Two things stop it: its
-followers no longer confirm a new log start, and it finds its successor's leader marker in the
-store. Nothing is deleted while a copy of the cluster may use the same objects (`Presence`).
+followers no longer confirm a new log start, and it finds its successor's *leader marker*, an empty
+object that each new leader writes to the store. Nothing is deleted while a copy of the cluster may
+use the same objects (`Presence`).
 """
 
 from __future__ import annotations
@@ -69,8 +70,8 @@ class Cleanup:
         self._copier = copier
         self._leads = leads
         self._alone = alone
-        #: The ids of the existing topics that have a topic marker in the store, and so may have
-        #: objects.
+        #: The ids of the existing topics that may have objects in the store. Such a topic has a
+        #: marker object there (`TopicMarker` in `layout.py`).
         self.marked: set[bytes] = set()
         self._emptied_ms: dict[bytes, int] = {}
         #: The topics that have objects in the store, but neither exist nor are known to be deleted.

@@ -32,7 +32,8 @@ from barnabas.server.tiers.upload import LocalDamage, Upload
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.lineage import generation
 
-#: The window of a throttle: the number of samples, and the milliseconds of each.
+#: The window over which the upload and download throttles measure their rates: the number of
+#: samples, and the milliseconds of each.
 RATE_WINDOW: Final = (11, 1_000)
 OTHER_RECORDS: Final = (
     "%s has other records at offset %d than the disk. Either the disk is damaged, or a copy of this "
@@ -42,7 +43,7 @@ ON_KAFKA: Final = "its replica on broker %d could not read the store, because th
 
 
 def _local_headers(disk: Disk, paths: list[str], offsets: range) -> Generator[BatchHeader]:
-    """Yield the headers of the local batches that overlap `offsets`. Blocks.
+    """Yield the headers of the local batches that overlap `offsets`. This blocks on the disk.
 
     A missing file is skipped, and a damaged file is read up to the damage.
     """
@@ -156,8 +157,8 @@ class Copier:
     async def verify(self, remote: RemoteLog, offsets: range) -> bool:
         """Read back the copies of `offsets`, and compare them with the local batches.
 
-        Returns False if some of the offsets have no copy. A damaged copy is marked as distrusted,
-        and its error is raised.
+        Returns False if some of the offsets have no copy. A damaged copy is marked so that it no
+        longer counts as a copy (`RemoteLog.distrust`), and its error is raised.
 
         An intact copy whose records differ from the local ones may belong to another cluster. It is
         left alone, and `LogDamaged` is raised.

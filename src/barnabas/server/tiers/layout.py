@@ -1,6 +1,6 @@
-"""The keys and objects of tiered storage, and the rule for which belong to a replica's log. Pure.
+"""The keys and objects of tiered storage, and the rule for which segments belong to a log.
 
-Under the cluster id, the store has these keys:
+This module does no I/O. Under the cluster id, the store has these keys:
 
       topics/<topic id>.json                   a `TopicMarker`
       seen/<broker id>                         a broker's position in the metadata (`marks.py`)
@@ -11,8 +11,8 @@ Under the cluster id, the store has these keys:
           <leader epoch>.leader                an empty marker that each new leader writes
           <offset>.start                       an empty marker of the log start, before deletions
 
-A *stem* has the segment's base and end offsets, the leader epoch of its records, the leader epoch
-at the time of the upload, and a random part.
+A *stem* is the common prefix of a segment's keys. It has the segment's base and end offsets, the
+leader epoch of its records, the leader epoch at the time of the upload, and a random part.
 
 A remote segment never crosses leader epochs. An epoch and an offset together identify one record
 for ever. So a segment belongs to a replica's log at exactly those offsets for which the replica has

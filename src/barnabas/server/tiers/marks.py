@@ -1,15 +1,15 @@
 """`Marks`: ties an object store to one cluster, and to one history of that cluster.
 
-Each broker keeps a *mark* in the store: an object with its position in the metadata log (`Seen`),
-like the one on its disks. A cluster begins a new *history* when it is rolled back to older
-metadata. Comparing the marks with the metadata detects two problems:
+Each broker keeps a *mark* in the store: an object with its position in the metadata log (`Seen`).
+The broker also records that position on its disks. A cluster begins a new *history* when it is
+rolled back to older metadata. Comparing the marks with the metadata detects two problems:
 
 - **The wrong store.** A store that should have marks and has none is a different location, such as
   a folder that is not mounted. Nothing is written to it.
 - **A rollback.** Marks that are ahead of the metadata show that the cluster was rolled back. The
-  new history then skips the leader epochs in the marks. A segment is valid only in its own epoch
-  (`layout.py`), so the segments of the abandoned history are not served, and do not conflict with
-  new uploads.
+  new history then continues with leader epochs above those in the marks. A segment is valid only in
+  its own epoch (`layout.py`), so the segments of the abandoned history are not served, and do not
+  conflict with new uploads.
 
 A disk snapshot that is started while the original cluster is stopped looks exactly like a rollback.
 In that case both clusters need the older objects. So a rollback is recorded in the store as a
@@ -106,9 +106,10 @@ class Marks:
     async def floors(self, found: Floors | None, former: Seen) -> Floors | None:
         """At startup, work out the leader epochs and producer ids that the controller must skip.
 
-        `found` is the result of the same check on the disks, and `former` is the position that the
-        disks had recorded. The store's marks can raise the result, or reveal a rollback that the
-        disks did not show. Returns None if nothing has to be skipped.
+        The argument `found` has the values to skip according to the disks, and `former` is the
+        position in the metadata log that the disks had recorded. The store's marks can raise those
+        values, or reveal a rollback that the disks did not show. Returns None if nothing has to be
+        skipped.
         """
         node, marks, self._former = self._node, {}, former
         with suppress(OSError, ValueError, msgspec.DecodeError):  # TimeoutError is an OSError
@@ -124,7 +125,7 @@ class Marks:
                 ahead[node.node_id],
             )
             found, self._departed = found or Floors(-1, -1), True
-            with suppress(OSError):  # the first `check` writes the fork again
+            with suppress(OSError):  # if this fails, the first `check` records the fork
                 async with asyncio.timeout(START_WAIT_S):
                     await self.note_fork()
         # Another broker's mark may be ahead just because that broker is running, so it proves no
@@ -250,7 +251,8 @@ class Marks:
             return True
         if owned.store:
             return owned.store != store.url and not self._has_topics
-        # Release 0.2 wrote no marks, so its store is recognised by the topic markers.
+        # Release 0.2 wrote no marks, so its store is recognised by its `TopicMarker` objects
+        # (`layout.py`).
         folder = layout.markers_folder(self._node.cluster_id)
         return not self._relies() or await self._lanes.run(lambda: any(store.list(folder)))
 

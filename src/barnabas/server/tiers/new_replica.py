@@ -20,8 +20,8 @@ from barnabas.server.tiers.upload import restore_producers
 def read_remote_part(store: ObjectStore, folder: str, offsets: range, epoch: int) -> RemotePart:
     """Read the leader epochs of `offsets`, and the producer state at their end.
 
-    `epoch` is the leader epoch of the last of these offsets. Blocks. Raises `DamagedObject` and
-    `OSError`.
+    `epoch` is the leader epoch of the last of these offsets. This blocks on the store. Raises
+    `DamagedObject` and `OSError`.
     """
     end = offsets.stop
     found = [

@@ -1,5 +1,7 @@
 """Reads the objects of a remote segment (`layout.py`), and checks every byte against its checksum.
 
+A segment's *description* is the JSON object with its metadata.
+
 All functions block. They raise `DamagedObject` if the content is wrong, and `OSError` if the store
 fails.
 """

@@ -84,7 +84,7 @@ class RemoteReader:
         at_least_one: bool,
         aborted: bool,
     ) -> ReadResult | ColdRead | None:
-        """Read like `log.read.read`, but at an offset below the local segments.
+        """Read like `read` in `log/read.py`, but at an offset below the local segments.
 
         Returns None if the records are still being loaded. The partition's readers are woken when a
         load ends. Raises `KafkaError`.
@@ -111,7 +111,7 @@ class RemoteReader:
                     self._read_ahead(remote, span, opened, number)
                     offsets = range(offset, min(span.end, upper))
                     return _slice(chunk, offsets, max_bytes, at_least_one, aborted)
-            offset = span.end  # the span has no records from `offset` on
+            offset = span.end  # this segment has no records from `offset` on
         offset = max(offset, remote.log.log_start_offset)
         return read(
             remote.log, offset, max_bytes, upper, at_least_one=at_least_one, aborted=aborted
@@ -192,8 +192,10 @@ class RemoteReader:
         del self._failed[key]
 
     async def _attempts(self, remote: RemoteLog, load: Load) -> Loaded | None:
-        """Try a load up to `ATTEMPTS` times. A failure may affect only one request, or only one
-        copy.
+        """Try a load up to `ATTEMPTS` times.
+
+        A retry can succeed, because a failure may affect only one request to the store, or only one
+        copy of the records.
         """
         for _ in range(ATTEMPTS - 1):
             remote.counts["remotefetchrequests"] += 1
@@ -239,10 +241,10 @@ class RemoteReader:
     async def _get(
         self, remote: RemoteLog, segment: RemoteSegment, job: Callable[[], Loaded]
     ) -> Loaded | None:
-        """Run a download from `segment`. If the segment is damaged or missing, distrust it.
+        """Run a download from `segment`. If the segment is damaged or missing, mark it as bad.
 
         The first such failure returns None, so that the reader looks for another copy. If a segment
-        that is already distrusted fails and is still listed, the error is raised.
+        that is already marked fails again and is still in the store's listing, the error is raised.
         """
         try:
             return await self._lanes.run(job)

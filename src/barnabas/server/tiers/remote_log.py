@@ -1,7 +1,8 @@
 """`RemoteLog`: one replica's view of its partition's objects in the store.
 
 A *span* is a range of offsets together with the remote segment that holds it (`layout.py`). A
-*visit* is one run of the background work for the partition (`service.py`).
+*visit* is one run of the background work for the partition (`service.py`). A *leader marker* is an
+empty object that each new leader writes to the partition's folder.
 """
 
 from __future__ import annotations
@@ -40,7 +41,8 @@ class RemoteLog:
         self.counts = counts
         self.listing = Listing({}, [], [])
         self.listed = False
-        #: How many listings in a row showed nothing from any leader, although the log is tiered.
+        #: How many listings in a row showed neither a leader marker nor a segment, although the log
+        #: is tiered.
         self.unclaimed_listings = 0
         #: The monotonic times at which the next visit is due, and at which a visit must list the
         #: folder again.
@@ -52,7 +54,8 @@ class RemoteLog:
         self.saved_start = -1
         self.saving = False
         #: The result of the last verification: the value of `Log.replaced` at that time, and the
-        #: offset below which the copies were read back. It is void once `Log.replaced` has changed.
+        #: offset below which the copies were read back. `Log.replaced` increases when compaction, a
+        #: truncation or a move replaces the log's files, and that makes the result void.
         self.verified = (-1, 0)
         #: The monotonic time since which closed segments have been waiting for their upload, or
         #: None.
@@ -102,8 +105,8 @@ class RemoteLog:
     def abandoned(self, since_ms: int) -> list[RemoteSegment]:
         """On a leader, find the segments with records that are not in this replica's log.
 
-        Only complete segments count that were uploaded in an earlier leader epoch, and after
-        `since_ms`.
+        A segment counts only if it is complete, and was uploaded in an earlier leader epoch and
+        after the time `since_ms`.
         """
         ranges, epoch = self.ranges(), self.hosted.replica.leader_epoch
         return sorted(

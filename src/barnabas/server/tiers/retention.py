@@ -1,9 +1,9 @@
 """Retention for tiered logs. It never calls the store, so it keeps working while the store is down.
 
 There are two kinds. The leader moves the log start according to `retention.*`, which counts both
-tiers. Each replica deletes its local segments according to `local.retention.*`. It deletes a
-segment only if that is below the log start, or if it has just read the segment's copy back from the
-store.
+tiers. Each replica deletes its local segments according to `local.retention.*`. A local segment is
+deleted only if it is below the log start, or if the replica has just read the segment's copy back
+from the store.
 """
 
 from __future__ import annotations
@@ -67,8 +67,9 @@ def deleted_until(remote: RemoteLog) -> int:
     """The log start after skipping the holes that an earlier leader's retention has left in the
     store.
 
-    The store's start markers say how far that leader deleted. Such holes appear only after an
-    unclean election, on a replica that missed the move of the log start.
+    Before it deletes, a leader writes an empty marker object with the new log start (`layout.py`).
+    These markers say how far the earlier leader deleted. The holes appear only after an unclean
+    election, on a replica that missed the move of the log start.
     """
     start, local = remote.log.earliest_offset, remote.log.log_start_offset
     noted = min(max(remote.listing.starts, default=0), local)
@@ -144,8 +145,9 @@ class TieredRetention:
     async def _save(self, remote: RemoteLog, state: TierState | None, removable: int) -> None:
         """Write the file `barnabas.tier`, or remove it if `state` is None.
 
-        Local segments below `removable` may be deleted only after the write has succeeded.
-        Truncating, moving or deleting the log, and stopping the node, all wait for the write.
+        The file holds the log start and the leader epochs. Local segments below the offset
+        `removable` may be deleted only after the write has succeeded. Truncating, moving or
+        deleting the log, and stopping the node, all wait for the write.
         """
         log, logs = remote.log, self._manager.logs
         home, job_done = logs.homes[log.topic, log.partition], self._manager.begin_job()

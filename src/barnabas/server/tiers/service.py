@@ -60,8 +60,8 @@ RELIST_INTERVALS: Final = 20
 STALLED_MS: Final = 30_000
 BEHIND_MS: Final = 600_000
 FORECAST_S: Final = 1.0
-#: A leader writes its marker to the store at its first visit. If this many listings in a row show
-#: nothing from any leader, the replica reports a problem.
+#: At its first visit, a leader writes an empty marker object to the partition's folder. If this
+#: many listings in a row show neither such a marker nor a segment, the replica reports a problem.
 UNCLAIMED_LISTINGS: Final = 5
 UNCLAIMED: Final = (
     "nothing from its leader is there. barnabas.remote.url must be the same place on all brokers"
@@ -279,11 +279,12 @@ class TieredStorage:
         return remote.abandoned(self.marks.adopted_ms) if judges else []
 
     def _shows_fork(self, remote: RemoteLog) -> bool:
-        """Whether the store has segments that only another history of this cluster can explain.
+        """Whether the store has segments that show a fork of this cluster's history.
 
-        Only committed records are uploaded, and only an unclean election can remove those from the
-        log. A segment that the log lacks, and that is not older than the last unclean election,
-        therefore shows a fork (`marks.py`).
+        A *fork* arises when the cluster is rolled back to older metadata, or started from a copy of
+        its disks. Only committed records are uploaded, and only an unclean election can remove
+        those from the log. A segment that the log lacks, and that is not older than the last
+        unclean election, therefore shows a fork (`marks.py`).
         """
         state = self._node.image.topics.partition(remote.hosted.topic, remote.hosted.index)
         lost = self._abandoned(remote)
@@ -403,7 +404,10 @@ class TieredStorage:
             await self._cleanup.purge(remote)
 
     async def _offload(self, remote: RemoteLog) -> bool:
-        """Verify a copy that is due, and delete its local segment. Returns True if that freed one."""
+        """If local retention would delete a segment, verify its copy and then delete the segment.
+
+        Returns True if more local segments may be deleted than before.
+        """
         before = remote.log.removable_below
         if await self._copier.verify_due(remote):
             await self._retention.apply(remote)

@@ -3,6 +3,9 @@
 The index, the producer state and the aborted transactions are computed from the batches, and each
 batch's checksum is verified as it is read. So data that was damaged on the local disk never becomes
 the only copy.
+
+The *description* is the object with the segment's metadata. It is written last, and readers ignore
+a segment that has none (`layout.py`).
 """
 
 from __future__ import annotations

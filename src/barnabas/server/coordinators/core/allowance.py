@@ -1,10 +1,11 @@
 """A memory limit on one kind of client-created state: members, offsets, producers or configs.
 
-A decision checks the limit before it adds anything. Replay only counts the usage and never refuses
-a record, so a log can always be loaded.
+The code that handles a request checks the limit before it adds anything. Replaying the log only
+counts the usage and never refuses a record, so a log can always be loaded.
 
-Usage is measured twice. `total` is all the estimated bytes. `excess` is the part of the total by
-which entries are larger than a normal entry, and it has a lower limit.
+Usage is measured twice. `total` is all the estimated bytes. `excess` counts only the extra bytes of
+unusually large entries, such as a member with huge metadata. It is part of `total`, and has a lower
+limit of its own.
 """
 
 from __future__ import annotations
@@ -81,8 +82,9 @@ class Allowance:
 class Account:
     """The memory that one shard uses of a shared `Allowance`.
 
-    The usage counts against the allowance only between `open` and `close`, so a shard that fails to
-    load leaves nothing charged.
+    A shard is a coordinator's state machine for one partition of its internal topic. Its usage
+    counts against the allowance only between `open` and `close`, so a shard that fails to load
+    leaves nothing charged.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,8 @@
 """The effects of a coordinator's decision, and the interfaces of shards and waiting requests.
 
-A decision is a call into a shard for a request or a timer. It does no I/O: it returns `Effects`,
-which `coordinators/runtime.py` carries out.
+A *shard* is a coordinator's state machine for one partition of its internal topic. A *decision* is
+one call into a shard, for a request or a timer. It does no I/O: it returns `Effects`, which
+`coordinators/runtime.py` carries out.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ class Now(NamedTuple):
     wall: int
     monotonic: int
     held_back: int = 0
-    """Subtracted from `wall` when deleting expired state, because the wall clock may be ahead."""
+    """How far the wall clock may wrongly be ahead, in ms (`log/checked_clock.py`).
+
+    Code that deletes expired state subtracts this from `wall`, so that it deletes nothing early.
+    """
 
 
 class Ticket(Protocol):

@@ -1,8 +1,9 @@
 """The group coordinator's state machine: groups of every type, and their committed offsets.
 
-Nothing here does I/O. `coordinators/runtime.py` calls a shard and carries out the effects that it
-returns. Begin with `shard.py`, which dispatches each request, record and timer. `state.py` holds
-the data that all of them work on.
+A *shard* holds the groups of one partition of __consumer_offsets, and does no I/O.
+`coordinators/runtime.py` calls a shard and carries out the effects that it returns, such as
+appending records and sending responses. Begin with `shard.py`, which dispatches each request,
+record and timer. `state.py` holds the data that all of them work on.
 
 | Package     | Contents                                                                     |
 |-------------|------------------------------------------------------------------------------|

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class GroupCounters:
-    """The event counts of one group coordinator, shared by all its shards.
+    """The event counts of one group coordinator, over all its partitions of __consumer_offsets.
 
     Records that are replayed during a load are not counted.
     """

@@ -49,7 +49,7 @@ class ExtensionTimer(ABC):
 
 
 class ExtensionGroup(ABC):
-    """The base class of share groups and streams groups: the interface that the shard uses.
+    """The base class of share groups and streams groups: the interface that `GroupShard` uses.
 
     The defaults suit a group type that has no committed offsets.
     """

@@ -1,4 +1,4 @@
-"""The shard's part of the fast path for classic members' repeated heartbeats and offset commits.
+"""The groups' side of the fast path for classic members' repeated heartbeats and offset commits.
 
 A consumer sends the same Heartbeat throughout a generation, and commits that differ only in the
 offset. `KnownMember` and `KnownOffsetKey` cache the parsed fields that stay the same. The member is

@@ -25,9 +25,15 @@ more counts as excess.
 """
 PROTOCOL_BYTES: Final = 250
 COPIES: Final = 3
-"""How many copies of each id are charged. Timers and tables keep copies from other requests."""
+"""How many copies of each id are charged.
+
+Each request decodes its ids into new strings, and timers and tables keep some of those copies.
+"""
 SHORT_BYTES: Final = 256
-"""An empty group is not charged if it keeps at most this much, normally its protocol type."""
+"""An empty group is not charged if its client-supplied data takes at most this many bytes.
+
+Normally that data is only the protocol type.
+"""
 
 
 def ids_bytes(*ids: str | None) -> int:
@@ -53,7 +59,7 @@ def _weight(group: AnyGroup, members: int = 0, client_bytes: int = 0) -> tuple[i
 
 
 class GroupMemory:
-    """The memory charged for the groups of one shard."""
+    """The memory charged for the groups of one partition of __consumer_offsets."""
 
     def __init__(self) -> None:
         self.account = Account()
@@ -74,8 +80,8 @@ class GroupMemory:
     def admit(self, group: AnyGroup, members: int, client_bytes: int, *, at_least: int = 0) -> None:
         """Raise `KafkaError` unless `group` fits with these additional members and bytes.
 
-        `group` is taken to replace any other group that is charged under the same id. `at_least` is
-        the minimum number of bytes that must be free.
+        If another group is charged under the same id, the check assumes that `group` replaces it.
+        `at_least` is the minimum number of bytes that must be free.
         """
         old = self._weights.get(group.group_id, (0, 0))
         new = _weight(group, members, client_bytes)

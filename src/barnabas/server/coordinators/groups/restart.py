@@ -1,4 +1,4 @@
-"""Restarts the sessions of all members after a shard is loaded.
+"""Restarts the sessions of all members after a partition of __consumer_offsets is loaded.
 
 A classic group also starts a rebalance if it exceeds the current size limit, or if a crash
 interrupted the rebalance that follows a downgrade (`consumer/downgrade.py`).
@@ -24,7 +24,7 @@ AT_ONCE: Final = 1_000
 
 
 class Restart:
-    """Restarts the sessions of a shard's groups in small steps, while the shard is already active.
+    """Restarts the groups' sessions in small steps, while the groups already serve requests.
 
     Changes between the steps are harmless. A session that is already running is restarted again,
     and members that were removed are skipped.

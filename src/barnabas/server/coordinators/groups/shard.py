@@ -87,13 +87,13 @@ NEW_GROUPS_BYTES_MAX: Final = 1 << 18
 GROUP_BYTES: Final = 2_000
 """The estimated memory of a group, without its id."""
 NEW_SHARE: Final = 16
-"""An early expiry scan also waits until the new groups are 1/16 of all groups and offsets.
+"""An expiry scan starts early only if the new groups are also 1/16 of all groups and offsets.
 
-The reason is that a scan has to visit all of those.
+A scan has to visit every group and offset, so it is not worth starting for fewer new groups.
 """
 
 FENCE_AGAIN_MS: Final = 500
-"""The delay before an expired member is removed again after the write failed, as in Kafka."""
+"""The delay before a failed write that removes an expired member is retried, as in Kafka."""
 
 
 class GroupShard:
@@ -353,7 +353,10 @@ class GroupShard:
             state.offsets.put_pending(origin.producer_id, place, committed)
 
     def _adopt(self, record: GenerationRecord) -> bool:
-        """Apply the generation that a group in memory has just written. False if there is no group."""
+        """Apply a generation record to the classic group in memory that has just written it.
+
+        Returns False if there is no classic group with that id.
+        """
         group = self.state.classic(record.group_id)
         if group is not None:
             completing = group.state is ClassicGroupState.COMPLETING

@@ -1,4 +1,7 @@
-"""`GroupsState`: the groups, offsets and settings of one shard, on which all group code works."""
+"""`GroupsState`: the groups, offsets and settings of one shard, on which all group code works.
+
+A *shard* (`shard.py`) is the state machine of one partition of __consumer_offsets.
+"""
 
 from __future__ import annotations
 
@@ -50,8 +53,9 @@ class GroupsState:
     """The groups and offsets of one partition of __consumer_offsets.
 
     `settings` may be replaced at any time. `new_id()` returns a unique string. `configs(group id)`
-    returns the numeric configs that are set for that group. `given` limits the issued member ids,
-    and `joining` limits the memory of joining members. All shards of a node share these two.
+    returns the numeric configs that are set for that group. The argument `given` limits the issued
+    member ids, and `joining` limits the memory of joining members. All shards of a node share these
+    two.
     """
 
     def __init__(
@@ -85,9 +89,10 @@ class GroupsState:
         If the write fails, the pair is never used.
         """
         self.removed = ""
-        """The id of the consumer group that was last deleted; cleared by a classic group's record.
+        """The id of the consumer group whose tombstone was last replayed.
 
-        While loading, a classic group's record with this same id identifies a downgrade.
+        Replaying a classic group's record clears it. If that record has this same id during a load,
+        the consumer group was downgraded to a classic group.
         """
         self.resolving: dict[str, None] = {}
         """The groups whose regular expressions are being matched against topics."""

@@ -38,7 +38,7 @@ R = TypeVar("R", bound=PartitionResult)
 
 @dataclass(frozen=True, eq=False)
 class StateApi(Generic[R]):
-    """The message classes of one API, and the shard's method for one partition of a request."""
+    """One API's message classes, and the `ShareShard` method for one partition of a request."""
 
     request: Callable[[str, list[Any]], Message]
     request_topic: Callable[[bytes, list[Any]], Message]

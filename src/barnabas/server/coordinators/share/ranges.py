@@ -2,6 +2,8 @@
 
 Where ranges overlap, the one with the higher delivery count wins, and then the one with the higher
 state number. This is Kafka's rule. It makes a write harmless if it arrives twice or late.
+
+A *worker* is a client that uses Barnabas's tagged fields for job queues (`wire/share_tags.py`).
 """
 
 from __future__ import annotations
@@ -39,14 +41,18 @@ class StateRange(NamedTuple):
     due_ms: int = 0
     """The wall time before which available records are not redelivered; 0 for no delay."""
     excused: int = 0
-    """How many deliveries are exempt from the limit, because the record itself did not fail."""
+    """How many deliveries are exempt from the delivery limit, as the record itself did not fail."""
     crashes: int = 0
     """How many excused deliveries in a row ended with the loss of the worker.
 
     Only losses of a worker that may also have been processing other records count here.
     """
     delay_bits: int = 0
-    """The bit length of a worker's requested delay. It bounds the wait if a clock is wrong."""
+    """The bit length of the delay in ms that a worker requested, including room for jitter.
+
+    A leader that loads the range waits at most `2 ** delay_bits` ms, even if a wrong clock has put
+    `due_ms` further ahead.
+    """
     error: bytes = b""
     """The error to put into the dead-letter record, in the format of `share_tags.ERROR`."""
 

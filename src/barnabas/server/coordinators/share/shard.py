@@ -1,8 +1,8 @@
 """`ShareShard`: the state machine of one partition of __share_group_state.
 
-A *share partition* is one topic partition as one share group consumes it. Its state (`StoredSharePartition`) is a
-start offset, below which all records are finished, and the delivery state of the offsets above it
-(`ranges.py`). Five requests act on that state:
+A *share partition* is one topic partition as one share group consumes it. Its state
+(`StoredSharePartition`) is a start offset, below which all records are finished, and the delivery
+state of the offsets above it (`ranges.py`). Five requests act on that state:
 
 | Request      | Effect                                                    | Record             |
 |--------------|-----------------------------------------------------------|--------------------|
@@ -125,7 +125,10 @@ class StoredSharePartition:
     merged_count: int = 0
     ranges: list[StateRange] = field(default_factory=list)
     given_up: bytes = b""
-    """The encoded tag `share_tags.GIVEN_UP`: the latest records that no worker ever accepted."""
+    """The latest records whose delivery was given up without any client having accepted them.
+
+    They are encoded as the tagged field `GIVEN_UP` of `wire/share_tags.py`.
+    """
 
     def note_given_up(self, tags: bytes) -> None:
         """Add the `GIVEN_UP` entries from the tagged fields of a write request or a record."""
@@ -348,8 +351,8 @@ class ShareShard:
         effects.refused = lambda _: Effects().set_timer(REFRESH, later_ms)
         if len(effects.records) == REFRESHED_AT_ONCE:
             return effects.set_timer(REFRESH, now.monotonic + 1)
-        # A snapshot that is followed by updates is rewritten by the next refresh, even if no
-        # request arrives until then.
+        # Keep `_changed` set if a recent snapshot is followed by updates. The next refresh then
+        # rewrites that snapshot, even if no request arrives before it.
         self._changed = any(
             each.updates and each.snapshot_offset >= self._idle_below
             for each in self.stored.values()

@@ -49,7 +49,7 @@ def describe(state: TransactionsState, transactional_id: str) -> Described:
 
 
 def list_transactions(state: TransactionsState, filters: Filters, now: Now) -> list[Listed]:
-    """The shard's transactional ids that match the filters."""
+    """The transactional ids in `state` that match the filters."""
     return [
         Listed(name, transaction.producer_id, STATE_NAMES[transaction.state])
         for name, transaction in state.transactions.items()

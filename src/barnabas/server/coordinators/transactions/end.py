@@ -115,7 +115,8 @@ def _check_bumping(transaction: Transaction, request: EndTxnRequest) -> ErrorCod
 
     A retry carries the epoch from before the bump.
     """
-    # Check this first, because the producer already has its next epoch or producer id.
+    # Check for a Prepare state first. In that state the producer has already been given its next
+    # epoch or producer id, so the checks below could wrongly refuse it.
     if transaction.state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
     epoch = request.producer_epoch
@@ -146,8 +147,8 @@ def _outcome(
 ) -> TransactionLogValue:
     """Build the Prepare record for a commit or an abort, under transaction version `version`.
 
-    From `EPOCH_PER_TRANSACTION` on, the record bumps the epoch. If the epoch is exhausted, it also
-    reserves the producer's next id.
+    From `EPOCH_PER_TRANSACTION` on, the record bumps the epoch. If the epoch is already the highest
+    that a producer may have, the record also reserves a new producer id.
     """
     bumps = version >= EPOCH_PER_TRANSACTION
     fresh = state.new_producer_id() if bumps and transaction.exhausted else NO_PRODUCER_ID

@@ -95,7 +95,8 @@ def _check(transaction: Transaction | None, request: AddPartitionsToTxnTransacti
     if not request.transactional_id:
         return ErrorCode.INVALID_REQUEST
     if transaction is not None and transaction.state in PREPARED and not request.verify_only:
-        # Check this before the producer id, because the producer may already have its next id.
+        # Check for a Prepare state before the producer id. The response to EndTxn may have given
+        # the producer a new id, which is not current until the transaction is complete.
         return ErrorCode.CONCURRENT_TRANSACTIONS
     if transaction is None or transaction.producer_id != request.producer_id:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING

@@ -1,7 +1,7 @@
 """Handles InitProducerId with a transactional id.
 
 The producer gets a producer id, and an epoch that fences all earlier producers with that
-transactional id.
+transactional id. An epoch is *exhausted* if it is the highest that a producer may have.
 """
 
 from __future__ import annotations
@@ -53,7 +53,8 @@ def init_producer_id(
         transaction.producer_id = state.new_producer_id()
         # An epoch in the request is ignored for a new transactional id.
         return _begin(state, transaction, request, (transaction.producer_id, 0), ticket, now)
-    # Check this before the producer id, because the producer may already have its next id.
+    # Check for a Prepare state before the producer id. The response to EndTxn may have given the
+    # producer a new id, which is not current until the transaction is complete.
     if transaction.state in PREPARED:
         return Effects().reply(ticket, refuse_init(ErrorCode.CONCURRENT_TRANSACTIONS))
     if not _is_valid_producer(transaction, request):
@@ -140,7 +141,7 @@ def _begin(
     now: Now,
     last_epoch: int = NO_EPOCH,
 ) -> Effects:
-    """Record `given`, a (producer id, epoch), as the transactional id's producer, and respond."""
+    """Store the transactional id's new (producer id, epoch), the argument `given`, and respond."""
     effects = Effects()
     value = transaction.value(TxnState.EMPTY, now.wall)
     value.producer_id, value.producer_epoch = given

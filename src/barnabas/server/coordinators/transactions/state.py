@@ -1,4 +1,4 @@
-"""`TransactionsState`: the transactional ids and settings of one shard."""
+"""`TransactionsState`: the transactional ids and settings of one `TransactionShard`."""
 
 from __future__ import annotations
 
@@ -52,8 +52,8 @@ class TransactionsState:
     def write(self, effects: Effects, transactional_id: str, value: TransactionLogValue) -> None:
         """Append a record in the value version that the cluster supports.
 
-        Fields that version 0 lacks are kept in memory, so that a producer still gets the next id
-        that it was promised.
+        Fields that version 0 lacks are kept in memory, so that a new producer id that EndTxn has
+        returned still takes effect when the transaction completes.
         """
         version = 1 if self.version() >= 1 else 0
         self.unstored.pop(transactional_id, None)

@@ -94,7 +94,7 @@ IDLE_STATES: Final = (TxnState.EMPTY, *COMPLETE)
 
 
 class SendMarkers(NamedTuple):
-    """A shard's request to write a transaction's markers, once its Prepare record is committed."""
+    """An instruction to write a transaction's markers, once its Prepare record is committed."""
 
     transactional_id: str
     producer_id: int
@@ -105,7 +105,7 @@ class SendMarkers(NamedTuple):
 
 
 class UnstoredFields(NamedTuple):
-    """The fields that a version 0 record lacks."""
+    """The fields of a transaction that version 0 of its __transaction_state record lacks."""
 
     previous_producer_id: int
     next_producer_id: int
@@ -115,8 +115,8 @@ class UnstoredFields(NamedTuple):
 ID_BYTES: Final = 1024
 """The memory charged for a transactional id.
 
-If the id is longer than `ORDINARY_ID_BYTES`, the rest is charged on top, as excess
-(`core/allowance.py`).
+If the id is longer than `ORDINARY_ID_BYTES`, the rest is charged on top, as *excess*. That is the
+memory of unusually large entries, which has a lower limit (`core/allowance.py`).
 """
 ORDINARY_ID_BYTES: Final = 256
 PARTITION_BYTES: Final = 150

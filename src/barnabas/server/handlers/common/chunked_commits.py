@@ -61,8 +61,8 @@ async def commit_in_parts(
 ) -> list[Any]:
     """Commit a large request in chunks, and return the response to each chunk, in order.
 
-    `decide` runs on the group's shard for each chunk. `refuse` builds the response for a chunk that
-    failed.
+    The group coordinator runs `decide` for each chunk. `refuse` builds the response for a chunk
+    that failed.
     """
     parts, tickets = list[M](), list[FutureHandle]()
     runtime = broker.coordinators.groups.runtime

@@ -166,7 +166,8 @@ async def in_order(
 ) -> list[Answer]:
     """Merge the local and the controller's results, in the order of the request.
 
-    Each None in `settled` is replaced by the next item of `answers`.
+    The list `settled` has this node's results. Each None in it is replaced by the next of the
+    controller's results, which are in `answers`.
     """
     rest = iter(answers)
     return await broker.slices.map(lambda answer: next(rest) if answer is None else answer, settled)

@@ -9,7 +9,8 @@ others get a decoded message, and return one of these:
 
 An *entry* (`ApiRoute`) is one row of a listener's dispatch table. At its first request it imports
 the handler. Depending on the API, it also wraps the handler to forward requests to the controller,
-to take a fast path, to defer requests, or to use the response limiter.
+to take a fast path, to defer requests, or to build large responses one at a time
+(`requests/response_limiter.py`).
 """
 
 from __future__ import annotations
@@ -141,7 +142,7 @@ def _message_entry(
             reading = request.decode_in_slices(api.request)
             try:
                 next(reading)
-            except StopIteration as whole:  # a large frame with few elements
+            except StopIteration as whole:  # few elements, so it was decoded in one step
                 message = whole.value
             else:
                 longest = Longest(broker.loop_cpu_ns)
@@ -224,9 +225,10 @@ def _deferred_entry(
 async def read_large(
     broker: Broker, request: Request, reading: Generator[None, None, M]
 ) -> M | None:
-    """Wait out the connection's CPU throttle, then decode a large request in time slices.
+    """Decode a large request in time slices.
 
-    If the request is malformed, this closes the connection and returns None.
+    This first waits if the connection is throttled for using too much processor time. If the
+    request is malformed, this closes the connection and returns None.
     """
     size = request.size
     memory = request.connection.memory

@@ -46,8 +46,8 @@ def gated_entry(
 ) -> Callable[[Request], Payload | None]:
     """Wrap a dispatch entry so that its large responses go through the limiter.
 
-    A request that is not read-only must not run twice, so it takes the `plain` path. If its frame
-    is large, it instead waits for the limiter before it is decoded.
+    A request that is not read-only must not run twice, so it goes to the unwrapped entry, the
+    argument `plain`. If its frame is large, it instead waits for the limiter before it is decoded.
     """
 
     def handle(request: Request) -> Payload | None:
@@ -133,7 +133,8 @@ class _LimitedRequest:
             request.forget_frame()
             self._view = request.view
         elif request.size > SMALL_ELEMENTS:
-            # At one byte per element, the frame could exceed the allowance, so decode it in slices.
+            # An element can be as small as one byte, so this frame may have more than
+            # `SMALL_ELEMENTS` elements. Decode it in time slices.
             message = await paced(request.decode_in_slices(self._api.request), broker.slices.run)
         else:
             message = request.decode(self._api.request)

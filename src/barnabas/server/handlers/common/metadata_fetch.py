@@ -108,7 +108,10 @@ async def _ask(
 
 
 class _Wait:
-    """A fetch that waits for the metadata log to change. It implements `request.Parked`."""
+    """A fetch that waits for the metadata log to change.
+
+    It implements `Parked` (`datapath/network/request.py`), so the connection can end the wait.
+    """
 
     def __init__(self) -> None:
         self._news: asyncio.Future[None] = asyncio.get_running_loop().create_future()

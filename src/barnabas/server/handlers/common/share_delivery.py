@@ -113,10 +113,10 @@ async def acknowledge(
 
 
 def _refined(plain: Acknowledgement, tags: bytes) -> Acknowledgement:
-    """Refine a standard acknowledgement with the tagged fields that a queue worker has added.
+    """Refine a standard acknowledgement with the tagged fields that a job queue client has added.
 
-    The tags (`wire/share_tags.py`) can select one of Barnabas's extra verdicts, and carry a delay
-    and an error text.
+    The tags (`wire/share_tags.py`) can select one of Barnabas's extra acknowledgement types, and
+    carry a delay and an error text.
     """
     verdict, delay_ms = plain.verdict, 0
     if verdict == RENEW and find_tag(tags, share_tags.SUSPECT) is not None:

@@ -77,7 +77,7 @@ def _disks(broker: Broker) -> Iterator[Condition]:
 
 
 async def _strays(broker: Broker) -> list[Condition]:
-    """Find the partition folders that were set aside as strays.
+    """Find the partition folders that were renamed to `*-stray` and are no longer served.
 
     They are listed from the disk each time, because the operator may delete them at any time.
     """

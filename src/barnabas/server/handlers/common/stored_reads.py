@@ -1,4 +1,4 @@
-"""The slow paths of a `DelayedFetch`, for records that are not in a log's in-memory tail.
+"""The slow paths of a `DelayedFetch`, for records that a log no longer keeps in memory.
 
 The fetch may have to open the partition, read segment files, wait for the disk, or download from
 the object store. A `FetchPass` collects the results of one pass over the fetch's partitions
@@ -34,7 +34,8 @@ async def open_partitions(
         if payload is not None:
             fetch.request.respond(payload)
         else:
-            # If the connection has paused reading meanwhile, this ends the fetch's wait early.
+            # A connection that has paused reading cannot notice a disconnect. If it has paused
+            # meanwhile, this call ends the fetch's wait early.
             fetch.request.connection.update_reading()
 
 
@@ -49,9 +50,10 @@ def read_stored(
 ) -> FetchResult:
     """Add up to `most` bytes of records below offset `upper` to `result`, and return `result`.
 
-    If the read fails, this returns a new result with the error. `first` means that the response has
-    no records yet, so at least one complete batch is read whatever its size. A read that has to
-    wait for the disk is added to `look.cold`, and runs on the executor later.
+    If the read fails, this returns a new result with the error. The argument `first` means that the
+    response has no records yet, so at least one complete batch is read whatever its size. A read
+    that has to wait for the disk is added to the `cold` reads of the current pass (the argument
+    `look`), and runs on the executor later.
     """
     partition = result.partition
     try:

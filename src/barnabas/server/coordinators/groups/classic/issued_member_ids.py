@@ -16,7 +16,7 @@ class IssuedMemberId(NamedTuple):
 
 
 class IssuedMemberIds:
-    """A bounded queue of recently issued member ids, shared by all shards of a node.
+    """A bounded queue of recently issued member ids, shared by all groups of a node.
 
     An id is valid until its session ends or newer ids push it out of the queue. A normal client
     rejoins with its id immediately, so a flood of joins evicts only the flood's ids. A client that

@@ -28,12 +28,13 @@ class _Joining(NamedTuple):
 
 
 class JoiningMembers:
-    """Tracks the memory of members between JoinGroup and SyncGroup, across all shards of a node.
+    """Tracks the memory of members between JoinGroup and SyncGroup, across all groups of a node.
 
-    A client may join with large metadata and disconnect. Its member then stays in the group for
-    five minutes, or for a session of up to half an hour. When the limit is exceeded, the oldest
-    disconnected member is evicted, or else the oldest large member. Normal groups stay far below
-    the limit, because the metadata of all their members must fit in one record.
+    A client may join with large metadata and disconnect. Its member then stays in the group until
+    it times out. That takes five minutes for a new member, and otherwise one session timeout, which
+    can be half an hour. When the limit is exceeded, the oldest disconnected member is evicted, or
+    else the oldest large member. Normal groups stay far below the limit, because the metadata of
+    all their members must fit in one record.
     """
 
     def __init__(self, size: int = JOINING_BYTES_MAX) -> None:

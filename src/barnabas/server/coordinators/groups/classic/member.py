@@ -147,7 +147,8 @@ class ClassicMember:
     def waits(self) -> bool:
         """Whether the member has a waiting request, which keeps its session from expiring.
 
-        This is false for a new member, whose disconnect would otherwise go unnoticed.
+        This is always false until the member's first join phase has ended. Otherwise a new member
+        could disconnect unnoticed, and stay in the group for as long as its JoinGroup waits.
         """
         return not self.is_new and (self.joining is not None or self.syncing is not None)
 

@@ -24,7 +24,7 @@ class TopicSet:
     """A set of topic names, stored as 8-byte hashes.
 
     A set of strings would take 20 times as much memory as the names take on the wire. A hash
-    collision would only keep an offset from being deleted.
+    collision makes a topic look subscribed, which only keeps its offsets from being deleted.
     """
 
     __slots__ = ("_hashes",)

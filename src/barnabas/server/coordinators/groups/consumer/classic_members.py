@@ -135,7 +135,7 @@ def _replaces_last(state: GroupsState, group: ConsumerGroup, former: ConsumerMem
 
 
 def _is_reconciled(group: ConsumerGroup, epoch: int, replaced: ConsumerMember | None) -> bool:
-    """Whether every member except the replaced one has reached its target."""
+    """Whether every member except the member `replaced` has reached its target for `epoch`."""
     return group.assignment_epoch == epoch and all(
         each is replaced or each.reconciled_to(epoch) for each in group.members.values()
     )

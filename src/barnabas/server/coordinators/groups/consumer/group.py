@@ -265,7 +265,7 @@ class ConsumerGroup:
                 if holders is None:
                     continue
                 for partition in partitions:
-                    # Keep a partition that another member has taken in a later epoch.
+                    # Leave the entry if another member has taken the partition in a later epoch.
                     if holders.get(partition) == member.epoch:
                         del holders[partition]
                 if not holders:
@@ -273,7 +273,7 @@ class ConsumerGroup:
 
     @property
     def derived_bytes(self) -> int:
-        """The estimated memory of assignments and resolved regular expressions."""
+        """The estimated memory of assignments, and of the topics that regular expressions match."""
         return (self._entries + self.targets.total) * ENTRY_BYTES + len(self._holders) * TOPIC_BYTES
 
     def held(self, topic_id: bytes) -> Container[int]:
@@ -303,7 +303,10 @@ class ConsumerGroup:
         return self.names.keys() | self.by_regex.keys()
 
     def topics_with(self, old: ConsumerMember, new: ConsumerMember, existing: Set[str]) -> set[str]:
-        """The `existing` topics that the group would subscribe to if `new` replaced `old`."""
+        """The topics that the group would subscribe to if the member `new` replaced `old`.
+
+        Only topics in the set `existing` are returned.
+        """
         dropped = () if old.regex == new.regex else self.regexes_only_of([old])
         return self.topics_without([old], dropped, existing) | intersect_names(existing, new.names)
 
@@ -315,7 +318,10 @@ class ConsumerGroup:
     def topics_without(
         self, members: Iterable[ConsumerMember], regexes: Iterable[str], existing: Set[str]
     ) -> set[str]:
-        """The `existing` topics that stay subscribed without these members and regexes."""
+        """The topics that the group would still subscribe to without `members` and `regexes`.
+
+        Only topics in the set `existing` are returned.
+        """
         names: Counter[str] = Counter()
         by_regex: Counter[str] = Counter()
         for member in members:
@@ -335,7 +341,10 @@ class ConsumerGroup:
         }
 
     def subscriptions(self, member: ConsumerMember, existing: Set[str]) -> set[str]:
-        """The `existing` topics that a member subscribes to, by name or by a resolved regex."""
+        """The topics in the set `existing` that a member subscribes to, by name or by regex.
+
+        A regular expression counts only once it has been matched against the topics.
+        """
         names = intersect_names(existing, member.names)
         resolved = self.resolved.get(member.regex or "")
         return names if resolved is None else names | intersect_names(existing, resolved.topics)

@@ -93,7 +93,10 @@ class ConsumerMember(NamedTuple):
         return self.regex or "", self.names
 
     def moved_to(self, epoch: int) -> ConsumerMember:
-        """Return the member in `epoch`. Its current epoch, even if equal, becomes the previous one."""
+        """Return a copy of the member with the epoch `epoch`.
+
+        The old epoch becomes `previous_epoch`, even if it equals the new one.
+        """
         return self._replace(epoch=epoch, previous_epoch=self.epoch)
 
     def moved(

@@ -104,7 +104,10 @@ def reconcile(
 
 
 def _owns_any(owned: Owned, held: Epochs) -> bool:
-    """Whether the member may still use any partition in `held`. True if it omitted `owned`."""
+    """Whether the member may still be using any of the partitions in `held`.
+
+    It may if it reports one of them as owned, or if its heartbeat omits the owned partitions.
+    """
     if owned is None:
         return True
     return any(p in held.get(each.topic_id, NOTHING) for each in owned for p in each.partitions)
@@ -148,7 +151,8 @@ def _next(
         if assigned:
             keep = {p: since for p, since in assigned.items() if p in target}
             revoke = {p: since for p, since in assigned.items() if p not in target}
-        # The member has just confirmed the revocation of these, so it may take them back.
+        # The member has just confirmed that it gave up the partitions in its `revoking` field. They
+        # still count as held by this member, but are free for it to take back.
         own = member.revoking.get(topic, NOTHING)
         wanted = [p for p in ordered if p not in keep]
         taken = held(topic)

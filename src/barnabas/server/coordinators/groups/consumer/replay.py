@@ -118,7 +118,8 @@ def _replay_assignment(group: ConsumerGroup, key: Message, value: Message | None
         if value is not None:
             group.put(read_current(_member(group, key.member_id), value))
         elif key.member_id in group.members:
-            # Release the member's partitions. The tombstone of its metadata record removes it.
+            # Only release the member's partitions. The member itself is removed by the tombstone of
+            # its metadata record.
             gone = group.members[key.member_id]
             group.put(
                 gone._replace(epoch=LEFT, previous_epoch=LEFT, assigned=NOTHING, revoking=NOTHING)

@@ -76,8 +76,9 @@ def subscription_changed(
     """Apply a member's subscription. Returns whether it changed, and the resulting group epoch.
 
     The epoch is bumped if the subscription, the group's assignor or the topics' metadata changed. A
-    new regular expression bumps it only once the expression is resolved, unless the member is
-    `classic`. Raises `KafkaError`.
+    new regular expression bumps it only once the expression has been matched against the topics.
+    That exception does not apply if the argument `classic` is true, which means that the member
+    uses the classic protocol. Raises `KafkaError`.
     """
     if names_changed:
         check_names(group, new, context)
@@ -124,8 +125,8 @@ def check_names(
     """Check the node's memory limit for subscribed topic names.
 
     Short lists of names are exempt, and so is a subscription that another member already has.
-    `uncounted` is the size of names that the shard has not counted yet. Raises `KafkaError`
-    GROUP_MAX_SIZE_REACHED.
+    `uncounted` is the size in bytes of names that are not included in the node's total yet. Raises
+    `KafkaError` GROUP_MAX_SIZE_REACHED.
     """
     if (
         len(member.names) > FEW_NAMES

@@ -55,7 +55,7 @@ def update_regexes(
     if (not refresh and not group.regexes) or group.group_id in state.resolving:
         return change
     last = next(iter(group.resolved.values()), None)
-    # A resolution from the future (the clock was set back) counts as outdated.
+    # If the clock was set back to before the last resolution, that resolution counts as outdated.
     if last is not None and 0 <= now.wall - last.at_ms <= LOOKUP_INTERVAL_MS:
         return change
     regexes = Counter(group.regexes)
@@ -106,7 +106,7 @@ def regexes_resolved(
     bump = False
     for regex, resolved in found.items():
         if not group.regexes[regex]:
-            continue  # its last subscriber has left
+            continue  # no member uses this expression any more
         old = group.resolved.get(regex)
         before = frozenset() if old is None else old.topics
         if before != resolved.topics:

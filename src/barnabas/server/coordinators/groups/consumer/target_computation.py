@@ -37,10 +37,10 @@ def update_target(
     effects: Effects,
     now: Now,
 ) -> Target:
-    """Recompute the group's target if the group epoch is ahead of it. Returns the target of `new`.
+    """Recompute the group's target assignment if its epoch is behind the group epoch.
 
     The target is computed at most once per assignment interval (KIP-1263), as if the member `new`
-    had already replaced `old`.
+    had already replaced `old`. Returns the target of the member `new`.
     """
     if group.assignment_epoch >= group_epoch or not _is_due(state, group, now):
         return current_target(group, new)
@@ -57,7 +57,10 @@ def update_target(
 def _changes(
     state: GroupsState, group: ConsumerGroup, name: str, new: ConsumerMember
 ) -> Assignment:
-    """Run the assignor `name` with `new` in the group. Returns changed targets, in member order."""
+    """Run the assignor called `name`, as if the member `new` were already in the group.
+
+    Returns the targets that changed, in member order.
+    """
     if name == "uniform":
         found = share(state, group, new)
         if found is not None:

@@ -64,9 +64,9 @@ def upgrade(
     classic.write_tombstones(effects)
     _write(group, effects)
     if classic.state is not ClassicGroupState.STABLE:
-        # The group was rebalancing, so some partitions are unassigned. Invalidate the hash, so that
-        # this heartbeat computes a new target. Otherwise it would not do so if it comes from a
-        # static member that replaces a classic one.
+        # The group was rebalancing, so some partitions are unassigned. Invalidate the metadata hash
+        # to make the current heartbeat compute a new target assignment. Without this, the heartbeat
+        # of a static member that replaces a classic member would compute none.
         group.metadata_hash = ~group.metadata_hash
     for each in group.members.values():
         assert each.classic is not None
@@ -129,8 +129,8 @@ def _end_classic_waits(classic: ClassicGroup, effects: Effects) -> None:
     effects.cancel_timer(SyncTimer(group_id))
     for member_id in (*classic.members, *classic.pending_ids):
         effects.cancel_timer(SessionTimer(group_id, member_id))
-    # The members keep their tickets, so that the requests go on waiting if the upgrade's write
-    # fails.
+    # The members' `joining` and `syncing` fields stay set. If the upgrade's write fails, the
+    # responses below are not sent, and the requests go on waiting.
     for member in classic.members.values():
         if member.joining is not None:
             effects.reply(member.joining, refuse_join(ErrorCode.REBALANCE_IN_PROGRESS))

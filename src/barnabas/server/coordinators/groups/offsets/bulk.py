@@ -1,9 +1,9 @@
 """Loads plain committed offsets quickly, from their bytes straight into the offset table.
 
-A shard may have a million offsets. An offset is *plain* if it has no metadata and no expiry time.
-`BulkOffsets` parses such records without building messages, and caches the table entry of each
-group and topic. Any other record takes the general path (`framing.decode_record`,
-`GroupShard.replay`).
+One partition of __consumer_offsets may have a million offsets. An offset is *plain* if it has no
+metadata and no expiry time. `BulkOffsets` parses such records without building messages, and caches
+the table entry of each group and topic. Any other record takes the general path
+(`framing.decode_record`, `GroupShard.replay`).
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ MEMO_MAX: Final = 10_000
 
 
 class BulkOffsets:
-    """Loads plain offsets into one shard."""
+    """Loads the plain offsets of one partition of __consumer_offsets."""
 
     def __init__(self, state: GroupsState) -> None:
         self._state = state

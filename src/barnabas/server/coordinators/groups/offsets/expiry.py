@@ -15,18 +15,18 @@ if TYPE_CHECKING:
     from barnabas.server.coordinators.groups.state import AnyGroup, GroupsState
 
 SCANNED_AT_ONCE: Final = 10_000
-"""How many groups and offsets one decision scans: a few milliseconds."""
+"""How many groups and offsets one call of `expire` scans. They take a few milliseconds."""
 TOMBSTONES_AT_ONCE: Final = 1_000
-"""The most offset tombstones that one decision writes.
+"""The most offset tombstones that one call of `expire` writes.
 
-The tombstones that delete its last group may exceed this limit.
+The call may exceed this limit with the tombstones that delete the last group that it scans.
 """
 
 
 class ScanPosition(NamedTuple):
     """Where an expiry scan resumes.
 
-    `group` is an index into the shard's groups. `kept` is how many offsets of that group were
+    `group` is an index into `GroupsState.groups`. `kept` is how many offsets of that group were
     already scanned and not deleted.
     """
 

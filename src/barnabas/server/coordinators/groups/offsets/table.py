@@ -1,8 +1,8 @@
-"""The committed offsets of one shard, and the offsets of transactions that are still open.
+"""The committed offsets in one partition of __consumer_offsets, and those of open transactions.
 
 An offset that was committed inside a transaction is *pending* until the transaction's marker is
-replayed. The key of an offset is (group, topic, partition), which is called a `OffsetKey` here. The
-table counts its memory against the node's limit for offsets (`core/allowance.py`).
+replayed. The key of an offset is (group, topic, partition), which is called an `OffsetKey` here.
+The table counts its memory against the node's limit for offsets (`core/allowance.py`).
 """
 
 from __future__ import annotations
@@ -25,11 +25,12 @@ OFFSET_BYTES: Final = 200
 PENDING_BYTES: Final = 700
 TOPIC_BYTES: Final = 250
 GROUP_BYTES: Final = 1_500
-#: If an entry's metadata or group id (with its copies) is larger than this, the entry counts as
-#: excess, which has a lower limit (`core/allowance.py`).
+#: If the memory charged for an entry's metadata or group id is more than this, the entry counts as
+#: *excess*. That is the memory of unusually large entries, which has a lower limit
+#: (`core/allowance.py`).
 ORDINARY_BYTES: Final = 512
-#: Each shard may use this much for pending offsets that replace existing offsets, even when the
-#: node is at its memory limit.
+#: Each `OffsetTable` may use this much for pending offsets that replace existing offsets, even when
+#: the node is at its memory limit.
 PENDING_SPARE_BYTES: Final = 512 * 1024
 
 
@@ -117,10 +118,10 @@ class OffsetTable:
         self._ids: dict[bytes, bytes] = {}
         self._numbers: dict[int, int] = {}
         self._last_ms = 0
-        """The last commit time. Like the three caches above, it lets offsets share one object.
+        """The last commit time, kept so that offsets with the same time share one `int` object.
 
-        The caches intern topic names, topic ids and partition indexes. Clearing them only reduces
-        the sharing.
+        The three caches above do the same for topic names, topic ids and partition indexes.
+        Clearing them only reduces the sharing.
         """
         self._pending: dict[int, dict[OffsetKey, Committed]] = {}
         self._open: dict[str, dict[tuple[str, int], dict[int, None]]] = {}
@@ -255,7 +256,7 @@ class OffsetTable:
         former = partitions.get(partition)
         committed.commit_ms = self.shared_time(committed.commit_ms)
         if former is not None and former.topic_id == committed.topic_id:
-            committed.topic_id = former.topic_id  # already interned, like the existing key
+            committed.topic_id = former.topic_id  # reuse the interned id of the old offset
         else:
             self.added(int(former is None))
             committed.topic_id = self.shared_id(committed.topic_id)

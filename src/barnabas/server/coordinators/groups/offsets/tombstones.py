@@ -27,10 +27,11 @@ SCANNED_AT_ONCE: Final = 1_000
 
 
 class OffsetTombstones:
-    """One shard's queue of topics and groups whose offsets are to be deleted.
+    """The queue of topics and groups whose offsets are to be deleted, in one shard.
 
-    The methods' `end_offset` is the shard's log end offset at the time of the deletion. Offsets
-    that are written from there on are kept.
+    A shard is the state machine of one partition of __consumer_offsets. The methods' `end_offset`
+    is the shard's log end offset at the time of the deletion. Offsets that are written from there
+    on are kept.
     """
 
     def __init__(self, state: GroupsState) -> None:
@@ -48,13 +49,13 @@ class OffsetTombstones:
         self._work.append((self._topics(ids, end_offset), None))
 
     def add_group(self, group_id: str, ticket: Ticket, end_offset: int) -> None:
-        """Queue the deletion of a group. The ticket gets the result."""
+        """Queue the deletion of a group. The DeleteGroups result is sent to `ticket`."""
         self._work.append((self._group(group_id, ticket, end_offset), ticket))
 
     def step(self) -> tuple[Effects, bool]:
         """Return the next tombstones, and whether a DeleteGroups request asked for them.
 
-        The effects must be applied before the shard makes any other decision.
+        The effects must be applied before the shard handles any other request or timer.
         """
         work, ticket = self._work[0]
         effects = next(work, None)

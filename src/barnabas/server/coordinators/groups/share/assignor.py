@@ -52,8 +52,9 @@ def _spread(
 ) -> Iterator[tuple[str, TopicIdPartition]]:
     """Return (member, partition) pairs for partitions that have the same subscribers.
 
-    Each partition goes to `sharing` members. Members first keep their previous partitions up to an
-    even share, and the remaining partitions go to the least loaded members.
+    Each partition goes to the same number of members: the member count divided by the partition
+    count, rounded up. Members first keep their previous partitions up to an even share, and the
+    remaining partitions go to the least loaded members.
     """
     sharing = -(-len(members) // len(partitions))
     least, extra = divmod(sharing * len(partitions), len(members))

@@ -15,8 +15,8 @@ Three epochs track a change of the assignment, as in a consumer group. Heartbeat
 | `assignment_epoch` | A heartbeat finds it behind `epoch`, and computes new `targets`        |
 | A member's `epoch` | Its heartbeat finds it behind, and the member gets its entire target   |
 
-`stale` is set whenever the group may be out of date with the cluster's topics. It saves the other
-heartbeats from comparing the two.
+`stale` is set whenever the group may be out of date with the cluster's topics. While it is not set,
+heartbeats can skip comparing the group with the topics.
 
 Invariants:
 
@@ -89,7 +89,8 @@ class ShareMember(NamedTuple):
 class StatePartitions(NamedTuple):
     """The partitions for which the share coordinator has, or may have, state for a group.
 
-    `partitions.py` explains the three stages. `names` has each topic's name, by topic id.
+    The state is being created (`initializing`), exists (`initialized`) or is being deleted
+    (`deleting`), as `partitions.py` explains. `names` has each topic's name, by topic id.
     """
 
     names: Mapping[bytes, str] = MappingProxyType({})

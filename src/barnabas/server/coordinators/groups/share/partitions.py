@@ -46,9 +46,10 @@ def write_initializing(
 
     Topics that were deleted are dropped from the group's list.
 
-    `awaited` has the topics that were created after the group subscribed to them. They are recorded
-    as initialised with no partitions. All their partitions then count as added to an existing
-    topic, and so start at offset 0, even after a change of coordinator.
+    `awaited` has the topics that were created after the group subscribed to them. Such a topic must
+    be delivered from offset 0, which is where partitions that are added to an initialised topic
+    start. So the topic is recorded as initialised with no partitions, and all its partitions count
+    as added, even after a change of coordinator.
 
     Raises `KafkaError` at the memory limit.
     """

@@ -119,7 +119,9 @@ def _apply(group: ShareGroup, member_id: str, value: Message) -> None:
 def _remove(group: ShareGroup, key: Message) -> None:
     """Apply the tombstone of a member, of its target, or of the group's partition list.
 
-    Other tombstones are ignored, because that of their member or group always follows them.
+    Two tombstones are ignored. The tombstone of a member's current assignment is always followed by
+    the member's tombstone. The tombstone of the assignment epoch is always followed by the group's
+    tombstone.
     """
     match key:
         case ShareGroupMemberMetadataKey():

@@ -1,4 +1,4 @@
-"""The sticky task assignor. It balances first, and within that keeps tasks where their state is.
+"""The sticky task assignor. As far as the balance allows, it keeps tasks where their state is.
 
 Members' counts of active tasks differ by at most one, and so do their counts of stateful active
 tasks. The active and standby copies of a task are in different processes. Where possible, those
@@ -99,8 +99,8 @@ class _Plan:
                     self._give(self.active, member, task)
                     return
 
-        # Going by partition first makes a member with too many tasks give up some of each
-        # subtopology.
+        # Sort by partition before subtopology. A member with too many tasks then gives up some
+        # tasks of each subtopology, instead of all tasks of one.
         for task in sorted(tasks, key=lambda task: (task.partition, task.subtopology)):
             if task in self.last_active:
                 offer(task, [self.last_active[task]])
@@ -159,7 +159,8 @@ class _Plan:
     def _take_process(self, heap: list[tuple[float, str]], task: Task) -> str:
         """Pop the best process for a standby of `task` from `heap`, which is ordered by load.
 
-        The best is the least loaded of those that share the fewest tags with the task's holders.
+        The best process shares the fewest rack-aware tags with the members that hold the task. In a
+        tie, the least loaded process wins.
         """
         popped = []
         fitting: list[tuple[int, tuple[float, str]]] = []

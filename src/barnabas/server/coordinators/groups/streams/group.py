@@ -4,9 +4,10 @@ A streams group works like a consumer group (`consumer/group.py`), but it assign
 partitions. The first member to join supplies the topology. The *layout* (`topology.py`) is the set
 of tasks and internal topics that follows from the topology and the cluster's current topics.
 
-The group epoch (`epoch`) increases when members, their profiles, the topics or the assignor's
-configs change. `assignment_epoch` is the group epoch for which `targets` was computed. Each member
-then moves to that epoch through its heartbeats (`reconcile.py`).
+The group epoch (`epoch`) increases when the members, the metadata that they report about
+themselves, the topics or the assignor's configs change. `assignment_epoch` is the group epoch for
+which `targets` was computed. Each member then moves to that epoch through its heartbeats
+(`reconcile.py`).
 
 The group's state is not stored. It is the first one whose condition holds:
 
@@ -171,7 +172,10 @@ class StreamsGroup(ExtensionGroup):
 
     @property
     def replaceable(self) -> bool:
-        """Whether a classic group may replace this one, so that a stopped application can go back."""
+        """Whether a classic group may replace this one, which it may if this one is empty.
+
+        A stopped application can then restart with the classic protocol.
+        """
         return not self._members
 
     def layout(self, state: GroupsState, topology: Topology | None = None) -> Layout:

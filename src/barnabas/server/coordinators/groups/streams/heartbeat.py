@@ -1,7 +1,8 @@
 """Handles StreamsGroupHeartbeat, with which members join, stay alive, leave and get tasks.
 
 `group.py` explains the epochs that a heartbeat advances. A *layout* is the set of tasks and
-internal topics that a topology needs (`topology.py`).
+internal topics that a topology needs (`topology.py`). A member's *profile* is the metadata that it
+reports about itself (`member.py`).
 """
 
 from __future__ import annotations

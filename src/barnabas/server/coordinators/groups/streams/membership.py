@@ -1,4 +1,7 @@
-"""Finds the member that sent a streams heartbeat, updates its profile, and handles its leaving."""
+"""Finds the member that sent a streams heartbeat, updates its profile, and handles its leaving.
+
+A member's *profile* is the metadata that it reports about itself (`member.py`).
+"""
 
 from __future__ import annotations
 

@@ -32,8 +32,8 @@ def reconcile(
     """Return the member after one step towards `target`, the target assignment of `epoch`.
 
     `owned` has the tasks that the member reports running, or is None if the heartbeat omits them.
-    Raises `KafkaError` FENCED_MEMBER_EPOCH if the member's state is UNKNOWN and it may still run
-    tasks.
+    Raises `KafkaError` FENCED_MEMBER_EPOCH if the member may still run tasks and its state is
+    UNKNOWN, which means that a later release wrote the state.
     """
     if member.reconciled_to(epoch):
         return member

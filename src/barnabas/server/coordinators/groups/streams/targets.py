@@ -31,11 +31,11 @@ def write_targets(
     now: Now,
     previous: Mapping[str, Tasks] | None = None,
 ) -> dict[str, Tasks]:
-    """Assign the layout's tasks to `members`, and write the targets that changed.
+    """Assign the tasks in `layout.tasks` to `members`, and write the targets that changed.
 
-    Returns all targets, which are for the group epoch in `metadata`. Pass `previous` if the same
-    heartbeat has already changed the targets. It is then used instead of the group's stored
-    targets.
+    Returns all targets, which are for the group epoch in `metadata`. If the same heartbeat has
+    already changed the targets, pass those as `previous`. They are then used instead of the group's
+    stored targets.
     """
     previous = group.targets if previous is None else previous
     configs = {each.key: each.value for each in metadata.last_assignment_configs or ()}

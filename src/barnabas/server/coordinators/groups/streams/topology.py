@@ -166,8 +166,8 @@ class _MispartitionedError(Exception):
 def lay_out(topology: Topology, existing: Mapping[str, int], metadata_hash: int) -> Layout:
     """Compute the layout. `existing` has the partition counts of the topology's topics that exist.
 
-    Raises `KafkaError` STREAMS_INVALID_TOPOLOGY if the other counts cannot be derived, or if there
-    are too many tasks.
+    Raises `KafkaError` STREAMS_INVALID_TOPOLOGY if the partition counts of the repartition topics
+    cannot be derived, or if there are too many tasks.
     """
     subtopologies = topology.subtopologies.values()
     if absent := {name for s in subtopologies for name in s.source_topics if name not in existing}:
@@ -226,7 +226,8 @@ def _repartition_counts(
 def _copartition(topology: Topology, existing: Mapping[str, int], wanted: dict[str, int]) -> None:
     """Update `wanted` so that the topics of each copartition group have the same partition count.
 
-    Raises `_MispartitionedError` if the counts that are fixed already differ.
+    The counts of source topics, and of repartition topics whose count the topology sets, cannot be
+    changed. Raises `_MispartitionedError` if two of those differ.
     """
     for each in topology.subtopologies.values():
         for group in each.copartition_groups:

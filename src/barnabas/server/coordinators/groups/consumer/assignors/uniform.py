@@ -68,8 +68,9 @@ def share_evenly(
             continue
         had = targets.of.get(member_id, {})
         mine, missing = _keep(had, quota, subscribed, runs)
-        # `extra` members get one partition more than the rest. A member that lacks partitions
-        # leaves that extra one to later members, if there are enough of them.
+        # The number `extra` is how many more members must get one partition above the even share. A
+        # member that is below its quota does without that additional partition, if enough members
+        # follow it to take all the additional ones.
         if extra and not (missing and left > extra):
             extra -= 1
         elif extra:
