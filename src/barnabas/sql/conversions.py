@@ -157,9 +157,10 @@ def _encoded(value: object, declared: Declaration) -> tuple[bytes, Declaration]:
 
 @lru_cache(maxsize=256)
 def declaration_of(types: tuple[tuple[FieldPath, str], ...], outline: bytes = b"{}") -> Declaration:
-    """Return a cached `Declaration`.
+    """Return a cached `Declaration`, which holds the SQL types that a schema gives to fields.
 
-    Equal declarations are then the same object, which lets the spool check their values together.
+    Equal declarations are then the same object, so `spool.py` can check together the values that
+    have the same declaration.
     """
     return Declaration(dict(types), outline)
 
@@ -203,7 +204,8 @@ def _converter_without_null(
         return lambda value: _time(value, kind, unit, path)
     if schema.name in _ISO:
         declared[path], form = _ISO[schema.name]
-        # Pad Protobuf's three decimals to the six that other formats have.
+        # Protobuf's JSON may have three digits for the fraction of a second. Pad those to the six
+        # digits that other formats have.
         if schema.type == "struct":
             return lambda value: _iso(re.sub(r"(?<=\.\d{3})Z", "000Z", value), form, path)
         return lambda value: _iso(value, form, path)
@@ -305,7 +307,8 @@ def _iso(value: Any, form: re.Pattern[str], path: FieldPath) -> object:
 def _time(value: Any, kind: str, unit_ns: int, path: FieldPath) -> object:
     """Convert a date or time, counted in units of `unit_ns`, to ISO 8601 text.
 
-    A number of milliseconds has decimals if the record's microseconds header was applied to it.
+    A number of milliseconds may have a fraction. That comes from the record header in which
+    Barnabas's Connect sources send microseconds (`wire/micros_header.py`).
     """
     if isinstance(value, date | time):
         return value

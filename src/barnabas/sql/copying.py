@@ -82,10 +82,10 @@ class Copy:
         spool.positions = dict(self.stops)
 
     def sample(self) -> Spool:
-        """Return the spool to use for an early result.
+        """Return the spool to use for a query that is answered before the copy is complete.
 
-        If the copy is incomplete, its types are widened to fit a few of the newest records too,
-        since new fields appear there.
+        If records remain to be fetched, the column types are widened to fit a few of the topic's
+        newest records too, because new fields appear in the newest records.
         """
         return self.spool if self.is_complete else self.spool.with_types_of(self._newest)
 

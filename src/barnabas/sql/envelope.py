@@ -31,8 +31,10 @@ def unwrap(value: bytes, times: Times | None = None) -> tuple[bytes | None, Decl
     """Return an envelope's payload as JSON, or None for null, and the types its schema declares.
 
     A value that is not an envelope is returned unchanged. Values with the same schema share one
-    `Declaration`. `times` come from the record's microseconds header. Raises `ValueError` if the
-    payload does not match its schema.
+    `Declaration`. Raises `ValueError` if the payload does not match its schema.
+
+    Connect stores times in milliseconds. `times` has their exact microseconds, if the record has a
+    header with those (`wire/micros_header.py`).
     """
     try:
         envelope = _DECODE_ENVELOPE(value)

@@ -34,10 +34,11 @@ _EXACT_IN_A_DOUBLE: Final = range(-(2**53), 2**53 + 1)
 LARGE: Final = "INT8"
 """The type of integers that a DOUBLE would round. To DuckDB it is just an alias of BIGINT."""
 ORDINARY_WHOLE_DIGITS: Final = 20
-"""The most digits that a value of a DECIMAL column may have before its point.
+"""The most digits before the decimal point that an ordinary DECIMAL column needs.
 
-A column with a larger value is marked as NUMERIC, DuckDB's alias of DECIMAL, and its scale is never
-widened.
+When schema versions have different scales, a column takes the larger scale only if this many digits
+still fit. A column that has a value with more digits is marked with the type name NUMERIC, DuckDB's
+alias of DECIMAL, and its scale is never increased.
 """
 _DECIMAL: Final = re.compile(r"(DECIMAL|NUMERIC)\(38,(\d+)\)")
 _SMALL: Final = Annotated[int, msgspec.Meta(ge=_EXACT_IN_A_DOUBLE[0], le=_EXACT_IN_A_DOUBLE[-1])]

@@ -56,8 +56,9 @@ class Peek:
     sql: str
     limits: list[_Limit] = field(default_factory=list)
     ungrouped: list[str] = field(default_factory=list)
-    """Probe queries that detect aggregates. Each is one of the SELECTs, with an ungrouped column.
+    """Probe queries that detect aggregates.
 
+    Each probe is one of the query's SELECTs, with an extra column that is not in any GROUP BY.
     DuckDB refuses to bind a probe if its SELECT has an aggregate, even one hidden in a macro.
     """
     aliases: set[str] = field(default_factory=set)
@@ -106,7 +107,8 @@ class Peek:
         try:
             wider = self._run(cursor)
         except duckdb.BinderException:
-            # The query is valid only with integers, so it has no other result.
+            # The query is invalid with DOUBLE columns, so the result with integers is the only one
+            # that it can have.
             return True
         if wider is None:
             return False

@@ -67,7 +67,10 @@ _MESSAGES: Final = {
 
 @lru_cache(maxsize=256)
 def plan_for(description: Description) -> JsonConversion:
-    """Return the conversion for values of a registry's schema, as `AnyFormat` decodes them."""
+    """Return the conversion to JSON for the values of a schema in the registry.
+
+    It takes values that have been decoded by `AnyFormat` (`serialization/registry/any_format.py`).
+    """
     try:
         if description.kind == PROTOBUF:
             return plan_of(_Protobuf().message(description.message))

@@ -169,8 +169,8 @@ class Session:
         memory_limit: DuckDB's memory. Beyond it, queries spill to `directory`.
         external_access: Whether queries may reach files and the network.
         directory: Holds the local copies of topics. By default the temporary directory.
-        only_used_columns: Copy keys, timestamps and headers only for a query that uses them. That is
-            faster, but a later query that uses others fetches the topic again.
+        only_used_columns: Copy keys, timestamps and headers only for a query that uses them. That
+            is faster, but a later query that uses others fetches the topic again.
         **options: More settings, with underscores for dots.
 
     Raises:
@@ -396,8 +396,9 @@ class Session:
         stops = ends  # for a time limit, read to the end and filter by timestamp
         if until.time_ms(now_ms) is None:
             stops = offsets_at(consumer, self._settings, until, firsts, ends)
-        # Only a fixed time limits the copy. A relative one such as "-5m" moves forward, so a later
-        # query will want the records that are too new for this one.
+        # Leave newer records out of the copy only if `until` is a fixed time. A relative time such
+        # as "-5m" moves forward, so a later query will want the records that are too new for this
+        # query.
         high = until.number if until.anchor is Anchor.TIME else None
         copied = TimeRange(key.start.time_ms(now_ms), high)
         spool = self._spools.get(key)

@@ -45,7 +45,10 @@ from barnabas.sql.typed_values import planned_json, typed_json
 from barnabas.wire import micros_header
 
 _CERTAIN: Final = ("json", "text", "hex", "registry", "msgpack")
-"""The guessed formats that need no warning. Numbers do, as any 4 or 8 bytes can pass for one."""
+"""The formats that need no warning when they were guessed from the bytes.
+
+A guessed number format does need one, because any 4 or 8 bytes can be read as a number.
+"""
 _FILE_BYTES: Final = 16 << 20
 _UNCOMPRESSED_FILES: Final = 24
 """How many files are written uncompressed.
@@ -223,10 +226,10 @@ class Spool:
             return done
 
     def _is_plain(self) -> bool:
-        """Whether a value that fits the schema can be stored as it is, without conversion.
+        """Whether a value that fits the inferred schema can be stored as it is, without conversion.
 
-        A Connect envelope always needs conversion. It has the field `payload`, so it cannot fit a
-        schema that lacks that field.
+        Connect's `{"schema": …, "payload": …}` envelopes always need conversion. An envelope can
+        fit only if the inferred schema has a field `payload`, so the result is False in that case.
         """
         is_json = self.value_format in ("auto", "json")
         return is_json and not self.schema.declared and "payload" not in self.schema.fields

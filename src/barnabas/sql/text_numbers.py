@@ -217,9 +217,10 @@ class _Tracer:
         return found
 
     def _names(self, sql: str = "select *", **parts: object) -> list[str]:
-        """Return the column names of `sql`, after replacing `parts` of its syntax tree.
+        """Return the column names of the query `sql`, with some of its clauses replaced.
 
-        The list is empty if DuckDB cannot bind that query on its own.
+        `parts` has the replacements as syntax trees, by their keys in DuckDB's tree. The result is
+        empty if DuckDB cannot bind the changed query on its own.
         """
         tree = views.parse(self._cursor, sql)
         tree["statements"][0]["node"].update(parts)

@@ -28,7 +28,10 @@ def typed_json(value: object, times: Times | None = None) -> tuple[bytes, Declar
     """Return a value as a JSON object, and the SQL types of its fields.
 
     A value that is not a dict goes into the field `value`. Values with the same types share one
-    `Declaration`. `times` come from the record's microseconds header.
+    `Declaration`.
+
+    Connect stores times in milliseconds. `times` has their exact microseconds, if the record has a
+    header with those (`wire/micros_header.py`).
     """
     value = _with_micros(value, times) if times else value
     kinds: dict[FieldPath, str | None] = {}
@@ -77,7 +80,8 @@ def _walk(value: object, path: FieldPath, kinds: dict[FieldPath, str | None]) ->
         return {key: _walk(each, (*path, str(key)), kinds) for key, each in value.items()}
     if isinstance(value, list | tuple):
         return [_walk(each, path, kinds) for each in value]
-    # A finite float needs no declared type. In a map, it would add a declaration for each key.
+    # A finite float needs no declared type, because JSON holds it as it is. Declaring one would add
+    # an entry to `kinds` for every key of a map of floats.
     if value is None or (isinstance(value, float) and math.isfinite(value)):
         return value
     if kinds.setdefault(path, kind := _kind(value)) != kind:

@@ -154,8 +154,9 @@ def stored_rows(spool: Spool, tail: str, times: TimeRange) -> str:
     """Return SQL that selects the spool's records from its start offsets on, within `times`.
 
     `tail` names the table of the records that are in memory. If the spool has files, those records
-    are read from a file too. With a union of two sources, DuckDB could not spill a group-by once
-    one side had ended.
+    are written to one more file, and the table is not used. The alternative is a union of the files
+    and the table, but DuckDB could not spill a GROUP BY to disk once one side of that union had
+    ended.
     """
     source = f"select * from {identifier(tail)}"
     if spool.files:
@@ -208,7 +209,8 @@ def key_type(spool: Spool) -> str:
 def renamed_fields(spool: Spool, sql: str) -> dict[str, str]:
     """Return the fields that `sql` seems to refer to, but whose columns were renamed.
 
-    Each maps to its column's name. In the query, the field's own name means another column.
+    The result maps each such field to its column's name. A column is renamed when another column
+    has its name, so the query reads that other column instead of the field.
     """
     words = set(re.findall(r"\w+", sql.lower()))
     return {

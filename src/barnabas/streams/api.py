@@ -144,7 +144,8 @@ class KafkaStreams:
         `warnings`. With a refusal the application would not start.
 
         Args:
-            strict: Also refuse a changed function before a store, as `deployment.check.strict` does.
+            strict: Also refuse the topology if a function upstream of a store has changed, as
+                `deployment.check.strict` does.
 
         Raises:
             StreamsError: The cluster cannot be reached.
@@ -203,7 +204,7 @@ class KafkaStreams:
             else:
                 continue
             if replaces:
-                with suppress(StreamsError):  # It has logged its own failure.
+                with suppress(StreamsError):  # the other instance has already logged this error
                     other.close()
             else:
                 _log.warning(

@@ -244,8 +244,8 @@ class RecordCollector:
     ) -> None:
         """Add the offsets to the transaction, and commit it. Call `flush` first.
 
-        The broker refuses the offsets if `group` is out of date, which fences a process that has
-        lost its tasks.
+        The broker refuses the offsets if the generation in `group` is out of date. That fences a
+        process whose tasks have been assigned to another.
         """
         if not offsets and not self._in_transaction:
             return

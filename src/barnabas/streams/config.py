@@ -130,12 +130,14 @@ class Settings:
     """Whether the user has set `timestamp.after.max.ms`."""
 
     def for_subtraction(self) -> Settings:
-        """Return the settings for a topology that regroups a table, which turn transactions on.
+        """Return the settings for a topology that regroups a table. They turn transactions on.
 
-        Regrouping subtracts a row's old value from an aggregate. A subtraction that is repeated
-        after a crash makes a count too low, which at-least-once does not allow. The transaction
-        timeout is raised to cover the session timeout, so that steps may be as slow as they could
-        be without transactions.
+        Regrouping subtracts a row's old value from an aggregate. If a crash repeated that
+        subtraction, a count would be too low, and at-least-once promises that counts are never too
+        low.
+
+        The transaction timeout is raised to cover the session timeout, so that a slow processing
+        step gets as much time as it would without transactions.
         """
         interval = self.streams.commit_interval(behind=True)
         needed = interval + self.main.consumer.session_timeout_ms

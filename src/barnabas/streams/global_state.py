@@ -50,9 +50,10 @@ class GlobalState:
             self.executor.update(rows, self._context.clock.wall_ms())
 
     def _not_superseded(self, batch: Batch) -> InputBatch:
-        """Return the batch without rows that are older than their key's row from another partition.
+        """Return the batch without its superseded rows.
 
-        At equal timestamps, the stored row stays if it is in the partition where murmur2 puts its
+        A row is superseded if the table has a newer row for its key from another partition. At
+        equal timestamps, the stored row stays if it came from the partition where murmur2 puts its
         key.
         """
         origins, count = self._origins[batch.topic], self._partitions[batch.topic]
@@ -121,7 +122,7 @@ class GlobalState:
         )
 
     def fits(self, topics: Topics) -> bool:
-        """Whether the partitions being read are still all that the global topics have."""
+        """Whether the global topics still have the same partitions as when reading began."""
         return all(topics.layout.partitions[t] == n for t, n in self._partitions.items())
 
     async def update(self) -> bool:

@@ -175,7 +175,8 @@ def _key(store: ReadOnlyStore, text: str, form: str | None) -> Any:
             key = readings[name](text)
             store.locate(key)
         except StoreNotAvailable:
-            # The serde raised no error. The key's owner is unknown, but the key may be local.
+            # The serde has accepted the key. It is unknown which instance has the key, but it may
+            # be this one.
             return key
         except Exception as error:
             problem = error

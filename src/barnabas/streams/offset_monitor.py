@@ -2,7 +2,8 @@
 
 Each poll gives a *reading* (`CommitSnapshot`). The readings serve three purposes:
 
-- `watermarks.py` computes from them the watermarks that running tasks get from other tasks.
+- `watermarks.py` computes from them the watermarks that running tasks get from other tasks. A
+  *watermark* is the event time up to which an input counts as complete.
 - Standby tasks learn from the committed times which of their windows may expire.
 - With `stop.when.drained`, they show when all input has been processed.
 """
@@ -153,7 +154,10 @@ class OffsetMonitor:
         return CommitSnapshot({name: at.offset for name, at in found.items()}, times)
 
     async def _report(self, flow: Dataflow, commits: CommitSnapshot, waiting: list[Task]) -> None:
-        """Add the end offsets to a reading, give `waiting` their watermarks, and warn of delays."""
+        """Complete a reading with the end offsets, and compute the watermarks from it.
+
+        The tasks in `waiting` get their watermarks, and inputs that delay results get a warning.
+        """
         now, wall_ms, history = self._clock.monotonic_ms(), self._clock.wall_ms(), self._history
         reading = replace(commits, ends=await self._ends(flow), wall_ms=wall_ms)
         history.append(_TimedReading(now, reading))

@@ -132,7 +132,9 @@ class _Group:
     """For each hash, the number of keys that it maps to their actual partition."""
     swept: dict[TopicPartition, int] = field(default_factory=dict)
     swept_for: int = 0
-    """The number of outliers when the current sweep began. `swept` has the offsets it has reached.
+    """The number of outliers when the current sweep began.
+
+    The field `swept` has the changelog offsets that the sweep has reached.
     """
     sweep_ms: int = 0
 
@@ -305,8 +307,9 @@ class Placement:
     async def _search(self, group: _Group, manifest: Manifest) -> bool:
         """Search samples of the inputs and changelogs for the strays. Raise if a key is split.
 
-        Returns False if a key is split only between inputs that are filtered before the state. The
-        changelog will show later whether such a key reaches the state.
+        Returns False if a key is split, but only between inputs whose records a filter may drop
+        before they reach a store. The changelog will show later whether such a key reaches the
+        store.
         """
         suffixes = group.inputs | group.changelogs
         for name, keys in group.strays.items():

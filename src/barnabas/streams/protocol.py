@@ -37,7 +37,10 @@ class Subscription:
     endpoint: str | None
     state: MemberState
     can_wait: bool = True
-    """Whether the member understands `Assignment.waits`. Releases up to 0.2.0 do not."""
+    """Whether the member can wait without tasks while the leader runs another topology.
+
+    Members of releases up to 0.2.0 cannot, because they do not understand `Assignment.waits`.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,9 +51,11 @@ class Topics:
     ids: Mapping[str, str]
     """The topic id of each changelog, in hex."""
     may_sort: bool = field(default=True, compare=False)
-    """Whether tasks may sort repartition topics by time.
+    """Whether tasks may buffer the records of repartition topics, to process them in order of time.
 
-    False while the group has a member of release 0.2.0, which could not resume a sorted topic.
+    A task that does so commits extra metadata, which says which records after its committed offset
+    it has already processed. Releases up to 0.2.0 cannot resume from such a commit, so this is
+    False while the group has a member of such a release.
     """
 
     def inputs(self, task: TaskId) -> list[tuple[str, int]]:
@@ -68,8 +73,8 @@ class Topics:
 class Assignment:
     """A member's result of SyncGroup.
 
-    With an `error` the member stops. With `waits` it gives up all its tasks. Otherwise, if `topics`
-    is None, it keeps the tasks that it has.
+    If `error` is set, the member stops. If `waits` is True, it gives up all its tasks. Otherwise,
+    if `topics` is None, it keeps the tasks that it has.
     """
 
     join_id: str

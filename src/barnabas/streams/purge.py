@@ -20,7 +20,10 @@ from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.wire.partitions import TopicPartition
 
 _MARKER_MS: Final = 2 * 86_400_000
-"""If a search by time finds a timestamp this much later, the match may be a transaction marker."""
+"""The gap beyond which the result of a search by time is suspected to be a transaction marker.
+
+The gap is between the time searched for and the timestamp found. See `Purger._past_markers`.
+"""
 _MAX_READ: Final = 100_000
 
 

@@ -57,9 +57,10 @@ class QueryResult:
     current: frozenset[int]
     """The partitions whose results are from a running task."""
     locations: Mapping[str, KeyLocation] = field(default_factory=dict)
-    """For each known hash, the location that it gives the key."""
+    """The key's location under each hash that producers may partition by (murmur2 and CRC32)."""
     hashes: frozenset[str] = frozenset({MURMUR2})
-    """The hashes that fit every key that the process has seen."""
+    """The partitioning hashes that agree with the partitions of all keys that the process has seen.
+    """
     partitions: int = 1
 
 

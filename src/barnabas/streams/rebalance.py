@@ -31,8 +31,9 @@ Invariants:
 - Only one topology has tasks at a time: the leader's. During a rolling deployment, members with
   another topology first commit and give up their tasks, and then wait (`Assignment.waits`).
 
-Members of releases up to 0.2.0 cannot wait, and cannot resume a sorted repartition topic. Where
-either would be needed, the leader sends an error that stops the members that do not fit.
+Members of releases up to 0.2.0 cannot wait in that way. Nor can they take over a task that has been
+sorting the records of a repartition topic by time. Where either would be needed, the leader sends
+an error that stops the members that do not fit.
 """
 
 from __future__ import annotations
@@ -180,8 +181,9 @@ class Rebalancer:
             m: each for m, each in members.items() if each.topology != self._identity.topology
         }
         if others and not all(each.can_wait for each in members.values()):
-            # Some member is too old to wait, so keep the topology that ran most recently, and stop
-            # the members with another. Their leaving triggers a rebalance that assigns the tasks.
+            # Some member runs a release that cannot wait. So keep the topology that ran most
+            # recently, and stop the members that have another topology. When they leave, a new
+            # rebalance assigns the tasks.
             senior = max(members, key=lambda m: (members[m].state.generation, m == leader))
             kept = members[senior].topology
             return {

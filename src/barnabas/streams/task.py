@@ -30,9 +30,11 @@ Invariants:
 - Writes to a store stay in memory until `commit_stores`. The disk therefore holds only committed
   state, and `suspend` can discard the rest.
 - `positions` never passes a record that is not processed, even if it has been fetched or waits in a
-  sorter. A restart from the committed offsets therefore skips nothing.
-- A watermark from other tasks takes effect only when the task has reached the offset from which it
-  is valid (`Observation`). Applying it sooner would make the records before that offset late.
+  *sorter*, which puts the records of a repartition topic in order of time. A restart from the
+  committed offsets therefore skips nothing.
+- A *watermark* is the event time up to which an input counts as complete. A watermark from other
+  tasks takes effect only when the task has reached the offset from which it is valid
+  (`Observation`). Applying it sooner would make the records before that offset late.
 """
 
 from __future__ import annotations
@@ -126,7 +128,11 @@ class TaskContext:
     """The input topics that override the brokers' `message.timestamp.after.max.ms`."""
 
     def trusts_brokers(self, topic: str) -> bool:
-        """Whether a timestamp in this topic proves that brokers accept results with that time."""
+        """Whether brokers can be trusted to accept a result that has a timestamp from this topic.
+
+        They can if the topic has the brokers' usual limit on timestamps in the future, and the user
+        has not set `timestamp.after.max.ms`.
+        """
         return not self.settings.limits_timestamps and topic not in self.own_time_limit
 
 
@@ -147,7 +153,9 @@ class Task:
         self.positions: dict[TopicPartition, int] = {}
         """The offset of the first record of each input that is not processed."""
         self.times = TaskTimes()
-        """The times of the task's last known commit. A restore keeps the windows open then.
+        """The event times in the task's last known commit.
+
+        A restore does not expire the windows that were still open at that commit.
         """
         self.executor: TaskExecutor | None = None
         self.stores: dict[str, LocalStore] = {}
@@ -230,11 +238,12 @@ class Task:
         self.state = TaskState.RUNNING
 
     def _config(self, partitions: Mapping[str, int]) -> TaskConfig:
-        """Return the executor's config, choosing whether keys keep the bytes of release 0.1.0.
+        """Return the executor's config, choosing whether keys are serialized as release 0.1.0 did.
 
-        The committed metadata normally records the choice. If it does not, the old bytes are kept
-        (`KeysAsRead`) where new ones could send a key to another partition of a repartition topic.
-        Otherwise the stores rewrite their old keys.
+        That release gave some JSON keys different bytes (`KeysAsRead` in `topology/config.py`). The
+        committed metadata normally records the choice. If it does not, the old bytes are kept if
+        new bytes could send a key to another partition of a repartition topic. Otherwise the stores
+        rewrite their old keys.
         """
         config, as_read = self._context.settings.task, self.times.keys_as_read
         if as_read is None:
@@ -244,8 +253,9 @@ class Task:
     def _open_sorters(self) -> None:
         """Create a `Sorter` for each input that has to be processed in order of time.
 
-        An input that only the previous deployment sorted may need one too. Some records after its
-        committed offset are already processed, and the sorter skips those.
+        An input that the previous deployment sorted may need a sorter even if this deployment does
+        not sort it. Some records after its committed offset are already processed, and the sorter
+        skips those records.
         """
         flow, context = self._dataflow, self._context
         count = sum(len(names) for s, names in flow.partitions.items() if flow.timing.sorts(s))
@@ -266,9 +276,10 @@ class Task:
                 self._context.directory.disk.remove_tree(self._scratch)
 
     def runs_as_in(self, dataflow: Dataflow) -> bool:
-        """Whether the task can keep running under `dataflow`.
+        """Whether the task can keep running under `dataflow`, which comes from a new assignment.
 
-        It has to restart if the new dataflow orders its records in another way.
+        A `Dataflow` says, among other things, which repartition topics are in order of time and
+        whether tasks sort the others. The task has to restart if that changes.
         """
         return self.executor is None or (
             dataflow.in_order == self._dataflow.in_order and dataflow.sorts == self._dataflow.sorts
@@ -447,9 +458,9 @@ class Task:
     async def send_changelogs(self) -> bool:
         """Send the changelog records that were held back, and return whether there were any.
 
-        Without transactions, changelog records are held back until all results are written.
-        Otherwise a crash could keep the removal of a buffered record from its store, and lose the
-        result that was made from it.
+        Without transactions, changelog records are held back until all results are written. For
+        example, `suppress` emits a result and deletes it from its store. If the delete were written
+        first, a crash between the two writes would lose the result.
         """
         assert self.executor is not None
         outputs, self._unlogged = self._unlogged, []
@@ -528,8 +539,8 @@ class Task:
 def _deletes_last(logs: list[OutputBatch]) -> OutputBatch:
     """Merge the changelog batches of a session store: each key's last update, tombstones last.
 
-    With this order, a crash cannot keep the deletes of merged sessions and lose the session that
-    replaces them.
+    When sessions merge, the old ones are deleted and a new one is put. If the deletes were written
+    first, a crash could lose the new session after the old ones are gone.
     """
     last = {
         key: (value, timestamp)

@@ -46,9 +46,10 @@ class _StartOffsets(NamedTuple):
     positions: dict[TopicPartition, int]
     bounds: dict[TopicPartition, range]
     recovered: set[TopicPartition]
-    """The inputs whose `committed` offset was corrected from the manifest's copy.
+    """The inputs whose offset in `committed` was corrected from the application's own copy.
 
-    The group does not have these offsets yet, so the task's next commit must include them.
+    That copy is kept in the manifest topic (`deployment/manifest.py`). The group does not have
+    these offsets yet, so the task's next commit must include them.
     """
 
 
@@ -76,11 +77,17 @@ class TaskManager:
         self._wake = wake
         self.tasks: dict[TaskId, Task] = {}
         self.dataflow: Dataflow | None = None
-        """The dataflow of the latest assignment, or None before the first."""
+        """How watermarks flow between the tasks of the latest assignment (`watermarks.py`).
+
+        None before the first assignment.
+        """
         self.on_restore: Callable[[RestoreProgress], object] | None = None
         self.restored_records = 0
         self._closed: dict[TaskId, tuple[int, int]] = {}
-        """For each closed task that is still on disk: its offset sum, and when it was closed."""
+        """The closed tasks that are still on disk.
+
+        Each has the sum of its changelog offsets, and the time at which it was closed.
+        """
         self._locating: tuple[list[Task], asyncio.Task[_StartOffsets]] | None = None
         self._moved_ms: dict[TaskId, int] = {}
         self._recovered: dict[TaskId, set[TopicPartition]] = {}
@@ -285,7 +292,8 @@ class TaskManager:
     def _check_expiry(self, task: Task, log: Changelog) -> None:
         """Refuse to restore a store if the broker's retention may have deleted state that it needs.
 
-        That can have happened before a deployment corrected the changelog's configs.
+        A deployment turns retention off for changelogs, but records may have been deleted before
+        that.
         """
         plan, record = self._context.plan, self._deployer.manifest.topics.get(log.topic)
         store = plan.stored_name(log.name)

@@ -49,8 +49,8 @@ class TopologyTestDriver:
     """Runs a topology in the test's own thread, without a broker.
 
     Every topic has one partition, and each input record is processed and committed immediately.
-    Tests may use any date of the next hundred years. To have wrong clocks judged as in production,
-    give `start_ms` and `timestamp_skew_max_ms`.
+    Tests may use any date of the next hundred years. To test how production treats timestamps that
+    are far ahead of the wall clock, give `start_ms` and `timestamp_skew_max_ms`.
 
     Args:
         topology: The result of `StreamsBuilder.build`.

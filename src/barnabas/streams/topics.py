@@ -46,7 +46,10 @@ def topology_hash(plan: TopologyPlan) -> str:
 
 
 def topic_id(topic: TopicState) -> str:
-    """Return a topic's id as text, in the form that the manifest and `wire/lineage.py` use."""
+    """Return a topic's id as text, in the form that `deployment/manifest.py` stores.
+
+    `wire/lineage.py` uses the same form.
+    """
     return uuids.to_text(topic.id)
 
 

@@ -1,14 +1,15 @@
 """Carries the watermark from task to task, in the metadata of committed offsets.
 
-A repartition topic mixes the records of several tasks. A high timestamp from one of them says
-nothing about the others, so the reader cannot take its watermark from the records. Instead:
+The *watermark* is the event time up to which the input counts as complete. A repartition topic
+mixes the records of several tasks. A high timestamp from one of them says nothing about the others,
+so the reader cannot take its watermark from the records. Instead:
 
 1. With each commit, a task stores its times in the offsets' metadata (`TaskTimes`). They include a
    bound for each repartition topic that it writes: it will send nothing earlier.
 2. `OffsetMonitor` fetches the commits of all tasks, and afterwards the end offsets of all inputs.
    Together these are one *reading* (`CommitSnapshot`).
-3. `WatermarkSurvey` computes the topic's watermark from the readings. It is the least of the writers'
-   bounds.
+3. `WatermarkSurvey` computes the topic's watermark from the readings. It is the least of the
+   writers' bounds.
 4. The reading task applies that watermark once it has read up to the end offset (`Task.observe`).
 
 A task writes its output before it commits, and the end offsets are fetched after the commits. So
@@ -27,8 +28,9 @@ A writer with no input would hold the watermark back for ever. So each partition
   BUSY      neither applies                                           yes
 
 A repartition topic is as busy as the busiest input that feeds it. A partition has a *wrong clock*
-if its task keeps up with it, but either all its records are ahead (see `ClockCheck`), or its time
-stays far behind most other partitions of its source without catching up.
+if its task keeps up with it, but either all its timestamps are too far ahead
+(`topology/engine/clock_check.py`), or its time stays far behind most other partitions of its source
+without catching up.
 
 Further rules:
 
@@ -38,9 +40,9 @@ Further rules:
   other partitions, so that the results are emitted.
 - While an input is idle, the watermark is taken from a reading that is `source.idle.ms` old,
   because records for that input may be in flight.
-- Only a processor's results show whether it keeps timestamps. A task in which it has had no result
-  adopts what the other tasks found. So the times of records that it filters out count in every
-  partition.
+- Only a processor's results show whether it keeps timestamps. A task in which the processor has had
+  no result adopts what the other tasks found. So if the processor keeps timestamps, the records
+  that it filters out advance the watermark even in a task where it filters out all of them.
 
 `topology/engine/watermark.py` describes how the watermark then moves inside a task.
 """
@@ -91,12 +93,14 @@ class Dataflow:
         self.awaited = {s for sink in filter(None, waiting) for s in self.feeders[sink]}
         """The sources that feed a repartition topic whose readers need its watermark."""
         self.in_order = frozenset(filter(self._is_in_order, timing.sources))
-        """The sources of repartition topics that are written in order of time. See `Ordering`."""
+        """The sources of repartition topics that are written in order of time."""
         self.restamping = {
             node: [task for task in topics.tasks() if task.subtopology == timing.sub_of[node].id]
             for node in filter(timing.feeds_watermark, timing.restamping)
         }
-        """The tasks of each user's step that may change timestamps that a watermark uses.
+        """For each user's step that may change timestamps, the tasks that run it.
+
+        A step is included only if a step downstream of it depends on the watermark.
         """
         shared = {timing.sub_of[n].id for n, tasks in self.restamping.items() if len(tasks) > 1}
         self.watched = timing.timed | shared
@@ -132,7 +136,10 @@ class CommitSnapshot:
     ends: Offsets = field(default_factory=dict)
     wall_ms: int = 0
     idle: dict[TopicPartition, int] = field(default_factory=dict)
-    """The watermarks of the partitions that were idle at this reading. `WatermarkSurvey` fills this in."""
+    """The watermarks of the partitions that were idle at this reading.
+
+    `WatermarkSurvey` fills this in.
+    """
 
     def of(self, task: TaskId) -> TaskTimes:
         """Return the times that a task had committed, which are empty if it had no commit."""
@@ -197,7 +204,9 @@ class WatermarkSurvey:
         inputs = [n for s, names in flow.partitions.items() if not s.writer for n in names]
         self._clocks = {name: self._committed(name, self._now).latest for name in inputs}
         self.wrong_clocks = {n: self._clocks[n] for n in inputs if self._has_wrong_clock(n)}
-        """The time of each input partition that has a wrong clock, or -1 if that is ahead.
+        """The event time of each input partition that has a wrong clock.
+
+        The time is -1 if the clock runs ahead.
         """
         # If a partition's clock runs ahead, its task accepts the timestamps of its backlog up to a
         # little past the wall clock. While such a time is in the future, cap the watermarks that
@@ -244,9 +253,10 @@ class WatermarkSurvey:
             return UpstreamProgress(watermark, idle=self._flow.peers[source] <= self._idle_sources)
         if activity is _Activity.BUSY:
             return UpstreamProgress(watermark, held)
-        # `free` marks the records of the task's inputs that need not wait for this topic. An idle
-        # table already has all rows for the records that exist now. Otherwise only the records that
-        # existed `source.idle.ms` ago are free.
+        # `free` has, for each of the task's inputs, the offset up to which records need not wait
+        # for this topic. If this topic feeds a table and is idle, the table already has all rows
+        # that the existing records can look up, so none of them waits. Otherwise only the records
+        # that existed `source.idle.ms` ago need not wait.
         current = activity is _Activity.IDLE and source in self._timing.tables
         ends = (self._now if current else self._aged).ends
         free = {t: ends.get((t, n), 0) for t, n in self._flow.topics.inputs(task)}
@@ -303,7 +313,10 @@ class WatermarkSurvey:
         return not timed or self._closes_idle or done.cap >= self._cap(name, self._now)
 
     def _cap(self, name: TopicPartition, reading: CommitSnapshot) -> int:
-        """Return how far a task's other inputs may advance its watermark past this idle topic."""
+        """Return the highest time to which a task's other inputs may advance its watermark.
+
+        `name` is the task's partition of a repartition topic that is not busy.
+        """
         topic, _ = name
         timing, source = self._timing, self._flow.source_of[topic]
         _, watermark, held = self._into(name)
@@ -344,15 +357,16 @@ class WatermarkSurvey:
         others = [self._clocks[n] for n in self._flow.partitions[self._flow.source_of[topic]]]
         ahead = [other for other in others if other > own + far]
         alike = max(sum(abs(other - own) <= far for other in others), 1)
-        # The clock is wrong if more partitions are far ahead of it than agree with it. The wall
-        # clock breaks a tie.
+        # The partition's clock is wrong if more partitions are far ahead of it than agree with it.
+        # In a tie, it is wrong if a partition that is far ahead has about reached the wall clock.
         return len(ahead) + (max(ahead, default=-1) >= now.wall_ms - far) > alike
 
     def _shared_time(self, source: SourceNode) -> int:
         """Return the watermark to which an idle partition of this source is lifted.
 
-        It is the least time of the busy partitions of the source and of its `peers`. It never
-        exceeds the largest time that any of their partitions had reached `source.idle.ms` ago.
+        It is the least time of the busy partitions of the source, and of the streams that the
+        source is joined or merged with (its `peers`). It never exceeds the largest time that any
+        partition of those sources had reached `source.idle.ms` ago.
         """
         if source not in self._shared:
             sources = [*self._flow.peers[source], *[source] * (source.writer is None)]
@@ -383,10 +397,11 @@ class WatermarkSurvey:
         return flow
 
     def _follows_others(self, name: TopicPartition, source: SourceNode) -> bool:
-        """Whether a partition with a wrong clock follows the other partitions, as an idle one does.
+        """Whether a partition with a wrong clock is lifted to the watermark of the others.
 
-        A clock that is ahead always follows. One that is behind keeps its own time, unless other
-        tasks wait for it or it has jumped back.
+        A partition of a table is never lifted for this reason. Any other partition is lifted if its
+        clock is ahead. If its clock is behind, it keeps its own time, unless other tasks wait for
+        it or the clock has jumped back.
         """
         if name not in self.wrong_clocks or source in self._timing.tables:
             return False
@@ -394,16 +409,16 @@ class WatermarkSurvey:
         return gone_back or self.wrong_clocks[name] < 0 or source in self._flow.awaited
 
     def _out_of(self, name: TopicPartition) -> _Flow:
-        """Return a partition's flow as it appears downstream of the task that reads it.
+        """Return a partition's activity and watermark as seen downstream of the task that reads it.
 
-        That is the result of `_into` once the task has committed all its records and its watermark.
-        Until then the partition counts as busy.
+        The partition counts as busy until the task has committed all its records and its watermark.
+        From then on, the result is the same as that of `_into`.
         """
         flow, done = self._into(name), self._committed(name, self._now)
         ends = (self._aged if flow.activity is _Activity.STALLED else self._now).ends
         wanted = flow.watermark
-        # With `window.idle.close.ms` the wall clock keeps moving the watermark, so compare with an
-        # earlier one.
+        # With `window.idle.close.ms` the wall clock keeps moving the watermark, so the task's
+        # commit would never catch up. Compare with the watermark of an earlier reading instead.
         if self._closes_idle:
             wanted = min(wanted, self._aged.idle.get(name, FOREVER))
         read = max(done.read, self._now.offsets.get(name, 0))

@@ -33,8 +33,9 @@ The manifest is a topic that keeps a copy of the offsets, in case the group lose
 
 - Offsets are committed only after all output for their records is written, so nothing is lost.
   Without transactions, a crash before step 3 repeats the records since the previous commit.
-- Results are written no later than the changelog records. Otherwise a crash could keep the removal
-  of a buffered record from its store, and lose the result that was made from it.
+- Results are written no later than the changelog records. For example, `suppress` emits a result
+  and deletes it from its store. If the delete were written first, a crash between the two writes
+  would lose the result.
 - The disk gets only committed state, together with its changelog offset. So a crash needs no wipe
   of the stores, only a replay of the changelogs from that offset.
 - Every commit carries the generation in which the tasks were assigned, so the broker fences a
@@ -174,8 +175,8 @@ class Worker:
     def _assemble(self, plan: TopologyPlan) -> None:
         """Create the components that depend on the plan.
 
-        This runs a second time if the deployment check changes the plan, as when it restores
-        deployed names.
+        This runs a second time if the check against the previous deployment changes the plan, for
+        example by giving stores the generated names that they had in that deployment.
         """
         settings, directory = self.settings, self._directory
         self.plan, directory.stored_names = plan, plan.stored_names
@@ -250,9 +251,10 @@ class Worker:
         return topics
 
     def _check_local_shapes(self, survey: Survey) -> None:
-        """Check the shapes of those stores that only the state directory has a record of.
+        """Check that stores' storage formats (*shapes*) match those in the state directory.
 
-        These are the stores without a changelog, or all stores if there is no manifest yet.
+        This covers only the stores that the manifest cannot check: those without a changelog, or
+        all stores if there is no manifest yet.
         """
         shapes = _store_shapes(survey.plan, {name: t.id.hex() for name, t in survey.found.items()})
         self._directory.check_shapes({n: s for n, s in shapes.items() if survey.first or not s[1]})
@@ -504,11 +506,12 @@ class Worker:
             await self.collector.commit_transaction(offsets, group)
         elif offsets:
             done = await self._commit_offsets(rebalancer, offsets)
-            # Send the copy only now, so that it is never ahead of the committed state.
+            # Send the offsets' copy to the manifest only now, so that the copy is never ahead of
+            # the committed state.
             if done:
                 await self.collector.send(positions, _refuse_position)
-        # Write the stores only if the offsets are committed. A replay from the older offsets may
-        # need windows that have expired since.
+        # Write the stores only if the offsets are committed. Otherwise a restart would replay from
+        # the previous commit, and might need windows that have expired after that commit.
         if done:
             for task in running:
                 task.commit_stores()
@@ -679,7 +682,10 @@ class Worker:
 
 
 def _store_shapes(plan: TopologyPlan, topic_ids: Mapping[str, str]) -> dict[str, tuple[str, str]]:
-    """Return each store's fingerprint and its changelog's topic id, which is empty if unlogged."""
+    """Return each store's storage format (`fingerprint`), and the topic id of its changelog.
+
+    The id is empty for a store without a changelog.
+    """
     return {
         plan.stored_name(name): (spec.fingerprint, topic_ids.get(log.name, "") if log else "")
         for sub in plan.subtopologies.values()

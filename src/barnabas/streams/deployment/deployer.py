@@ -1,8 +1,9 @@
 """Deploys a topology: compares it with the manifest, prepares its topics, and records it.
 
-Every instance runs the comparison when it starts. Only the group's leader replaces the topology in
-an existing manifest, and only while no other topology has tasks. So an instance that never gets to
-run leaves no trace of its topology there.
+The *manifest* is a record in the cluster that describes the deployed topology. Every instance runs
+the comparison when it starts. Only the group's leader replaces the topology in an existing
+manifest, and only while no other topology has tasks. So an instance that never gets to run leaves
+no trace of its topology there.
 """
 
 from __future__ import annotations
@@ -54,9 +55,16 @@ class Deployer:
     ) -> None:
         self.access = access
         self.plan = plan
-        """The topology's plan. After `start` or `check`, its parts have their deployed names."""
+        """The topology's plan.
+
+        After `start` or `check`, its stores and repartition topics have the names that they were
+        deployed under, even if the program now generates other names.
+        """
         self.manifest = Manifest()
-        """The current manifest. Its `home` is empty if the application may not write one.
+        """The current manifest.
+
+        Its `home`, the id of the manifest topic, is empty if the application may not use that
+        topic.
         """
         self._had_changelog = had_changelog
         self._topic = ManifestTopic(access)
@@ -164,8 +172,9 @@ class Deployer:
             return
         self.manifest = manifest = replace(manifest, home=home.id)
         if not leads and not survey.first and (stored := survey.stored) is not None:
-            # Record what retention has deleted, without waiting for the leader. This instance has
-            # corrected the configs, so the leader could no longer see it.
+            # Record how far retention may have deleted changelog records, without waiting for the
+            # leader. This instance has just corrected the topics' configs, so the leader could not
+            # tell that retention had been on.
             seen = {
                 name: replace(old, configs=new.configs, expired_before_ms=new.expired_before_ms)
                 for name, old in stored.topics.items()

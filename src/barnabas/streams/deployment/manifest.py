@@ -39,13 +39,18 @@ class Part(Struct, frozen=True, omit_defaults=True, kw_only=True):
     outputs: tuple[str, ...] = ()
     """The output topics that this part's results reach."""
     task_inputs: tuple[str, ...] = ()
-    """The topics that a store's tasks read. Its closed bounds are committed with their offsets."""
+    """The topics that a store's tasks read.
+
+    The store's closed bounds are committed with the offsets of these topics.
+    """
     feeds: tuple[str, ...] = ()
     """For a repartition topic, the stores that it fills."""
     repartitioned: bool = False
     """Whether all the store's records come through repartition topics that partition by murmur2."""
     holds_rows: bool = False
-    """Whether the store is a table or is derived from one, so that a repeated row changes nothing.
+    """Whether the store is a table or is derived from one.
+
+    Processing an input record a second time does not change such a store.
     """
     functions: tuple[str, ...] | None = None
     """`role:hash` for each step upstream of the part, and finally for the part's own step.
@@ -91,14 +96,20 @@ class Manifest(Struct, frozen=True):
     If the topic's id is different now, the topic has been restored or mirrored.
     """
     restored: bool = False
-    """Whether the group's offsets may still be ahead of state that came from a backup."""
+    """Whether the topics came from a backup, and the group's offsets may still be ahead of them.
+
+    While this is True, each offset is checked against its `InputPosition`.
+    """
     sources: tuple[str, ...] = ()
     parts: tuple[Part, ...] = ()
     topics: dict[str, TopicRecord] = field(default_factory=dict)
     earlier: tuple[str, ...] = ()
     """A digest of the stores of each recent deployment, to recognise a return to an earlier one."""
     filters: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """For each output topic and store, the table filters upstream of it in every deployment so far.
+    """For each output topic and store, the table filters that have always been upstream of it.
+
+    Any other filter was added by a later deployment, and may have to send tombstones for the rows
+    that earlier deployments let through.
     """
 
     def start(self, topic: str, partition: int) -> int:

@@ -1,4 +1,9 @@
-"""Reads and writes the manifest's topic."""
+"""Reads and writes the manifest's topic.
+
+Partition 0 has the *manifest*, which describes the deployed topology. Partition 1 has the
+*positions*, which are copies of the inputs' committed offsets. A position belongs to an *epoch*,
+which increases when another tool resets the application. `manifest.py` defines these records.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Finds out which internal topics belong to an application.
 
-The application's manifest lists them. Without a manifest only the topics' names can tell, and names
-are ambiguous: `shop-eu-n-changelog` could be the store `eu-n` of `shop`, or the store `n` of
-`shop-eu`.
+The application's *manifest*, its record of what is deployed (`manifest.py`), lists them. Without a
+manifest only the topics' names can tell, and names are ambiguous: `shop-eu-n-changelog` could be
+the store `eu-n` of `shop`, or the store `n` of `shop-eu`.
 """
 
 from __future__ import annotations
@@ -55,11 +55,13 @@ async def ownership(
 ) -> Ownership:
     """Decide which of the `existing` topics are internal topics of this application.
 
-    `read` are the topics in which its group has committed offsets.
+    The argument `read` has the topics in which the application's group has committed offsets.
     """
     application, topics = access.settings.streams.application_id, sorted(existing)
-    # A part without a shape was adopted for its name alone when the manifest was first written, so
-    # its owner is still in doubt.
+    # The manifest has a *part* for each store and repartition topic, with its storage format in
+    # `shape`. An empty `shape` marks a topic that the topology did not use when the first manifest
+    # was written, and that was listed only because its name fitted. Such a topic may belong to
+    # another application.
     listed = {part.topic: bool(part.shape) for part in manifest.parts} if manifest else None
     found = Ownership([topic for topic in topics if listed and listed.get(topic)], [])
     names = {
@@ -85,7 +87,10 @@ async def ownership(
 
 
 async def _claims(access: MetadataAccess, other: str, topics: list[str]) -> dict[str, bool]:
-    """Return those of `topics` that the application `other` may own, with True where it does."""
+    """Return those of `topics` that the application `other` may own.
+
+    Each topic maps to True if it counts as belonging to `other`, and to False if that is uncertain.
+    """
     if len(other) > len(access.settings.streams.application_id):
         return dict.fromkeys(topics, True)
     if manifest := await readable_manifest(access, other):

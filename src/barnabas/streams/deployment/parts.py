@@ -74,8 +74,8 @@ def _functions(nodes: list[Node], config: TaskConfig) -> tuple[str, ...]:
             other = getattr(node, "writer", None) or getattr(node, "looks_up", None)
             before = [*node.parents, *filter(None, [other])]
             pending += [(node, True), *((each, False) for each in reversed(before))]
-    # Leave out a join's own joiner. The join's stores hold its inputs, which the joiner does not
-    # affect.
+    # Leave out the joiner function of a join that these nodes belong to. The join's stores hold its
+    # input records, which the joiner does not affect.
     joins = [node for node in _processors(nodes) if node.meaning.role == "join"]
     return tuple(filter(None, (_code(node, config) for node in found if node not in joins)))
 
@@ -204,10 +204,11 @@ def table_filters(
 
     Returns the next `Manifest.filters`, and the names of the added filters for
     `TopologyPlan.new_filters`. An added filter sends tombstones for the rows that it excludes,
-    since earlier deployments let them through.
+    because earlier deployments let those rows through.
 
-    A filter on an aggregate is usually an alert, whose readers expect no tombstones. It counts as
-    added only if there was no such filter before, and no function downstream could fail on a None.
+    A filter on an aggregate, such as `count > 100`, is usually an alert, whose readers expect no
+    tombstones. So it counts as added only if its output had no filter on an aggregate before, and
+    no function downstream could fail on a None.
     """
     filters: dict[str, set[str]] = {}
     comparable = any(part.functions is not None for part in deployed.parts)

@@ -1,8 +1,9 @@
 """Decides at which offset an input resumes, so that the state gets each record once. Pure.
 
-An offset that the application committed always has metadata, and is trusted. The manifest's copy of
-the offset is consulted if the group has lost its offset, if a tool has set it, or if a topic was
-restored from a backup.
+An offset that the application committed always has metadata, and is trusted. The application also
+keeps a copy of each offset in its manifest topic (`manifest.py`). That copy is consulted if the
+group's offset is missing, if a tool has set the group's offset, or if a topic was restored from a
+backup.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ def resume(
 
     Args:
         committed, saved: The group's offset, and the manifest's copy.
-        lineage: Whether the topic still has the history in which `saved` was taken. See
-            `wire/lineage.py`.
+        lineage: Whether the topic still has the records that it had when the copy was written, so
+            that the copied offset means the same. See `wire/lineage.py`.
         restored: Whether `saved` comes from a backup.
         accumulates: Whether the input feeds state that a repeated record would change.
     """

@@ -28,7 +28,8 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 def without_manifest(plan: TopologyPlan, error: BaseException) -> list[str]:
     """Return the warning for a manifest topic that cannot be used, if there are internal topics.
 
-    This is not a refusal, because earlier releases needed no permission for that topic.
+    The manifest topic records what is deployed. The application may start without it, because
+    earlier releases needed no permission for that topic.
     """
     warning = (
         f"Cannot use topic {plan.manifest_topic!r}: {str(error).rstrip('.')}. Without it a changed "
@@ -39,10 +40,11 @@ def without_manifest(plan: TopologyPlan, error: BaseException) -> list[str]:
 
 
 class Reconciler:
-    """Brings the internal topics in line with the plan of a `Survey`.
+    """Makes the internal topics match the plan in a `Survey`, the result of a deployment check.
 
-    If it cannot correct a config or create the manifest topic, it adds a warning or a refusal to
-    the survey's verdict. With `dry_run`, the broker only validates the changes.
+    If it cannot correct a config or create the manifest topic, it adds a message to the survey's
+    `verdict`: a warning, or a refusal that prevents the start. With `dry_run`, the broker only
+    validates the changes.
     """
 
     def __init__(self, access: MetadataAccess, survey: Survey, *, dry_run: bool) -> None:
@@ -114,7 +116,7 @@ class Reconciler:
             self._configs[name] = self._wanted[name] if altered else actual
 
     def _as_created(self, name: str) -> dict[str, str]:
-        """Return the configs with which Java, or a release without manifests, creates the topic."""
+        """Return the configs that Java, or an earlier release with no manifest, gives the topic."""
         topic = self._plan.internal_topics.get(name)
         given = {**topic.configs, **self._access.settings.topic_configs} if topic else {}
         return self._wanted[name] | given

@@ -61,7 +61,8 @@ def _likeness(old: Part, new: Part) -> tuple[float, ...] | None:
         return None
     if old.outputs and new.outputs and not outputs:
         if not (old.feeds or (same_work and before == after)):
-            return None  # it computes other records for other output topics
+            # `new` computes different records, for different output topics.
+            return None
     elif not (outputs or (same_form and inputs)):
         return None
     if old.retired_at is not None and not same_work:

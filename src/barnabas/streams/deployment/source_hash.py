@@ -110,7 +110,10 @@ def _compiled(code: CodeType, names: set[str]) -> list[object]:
 
 
 class _Hasher:
-    """Hashes one value and everything that it refers to. A value that is not compared gives ""."""
+    """Hashes one value and everything that it refers to.
+
+    A value that deployments do not compare gets the empty string as its hash.
+    """
 
     def __init__(self) -> None:
         self._known: dict[int, tuple[object, str]] = {}
@@ -188,7 +191,10 @@ class _Hasher:
 
 
 def _is_written(name: str, value: object) -> bool:
-    """Whether the user wrote this class member. Those that Python adds differ between versions."""
+    """Whether the user wrote this class member.
+
+    The members that Python adds are not hashed, because they differ between Python versions.
+    """
     if isinstance(value, FunctionType) and name in ("__init__", "__post_init__", "__call__"):
         return _definition(value) is not None
     return not (name.startswith("_") and name.endswith("_"))

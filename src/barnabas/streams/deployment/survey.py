@@ -1,7 +1,8 @@
 """Reads an application's manifest, topics and offsets, and compares a topology with them.
 
-The result is a `Verdict` with refusals and warnings, and the manifest that a deployment would
-write. Nothing in the cluster is changed. A *part* is a store or a repartition topic.
+The *manifest* is the record of what is deployed (`manifest.py`). The result of the comparison is a
+`Verdict` with refusals and warnings, and the manifest that a deployment would write. Nothing in the
+cluster is changed. A *part* is a store or a repartition topic.
 """
 
 from __future__ import annotations
@@ -195,7 +196,8 @@ class Survey:
         if manifest is None:
             return None
         home = topic_id(self._access.cluster.metadata.topics[self.plan.manifest_topic])
-        # A restore from a backup has given all topics new ids, so adopt them.
+        # The manifest was written to a topic with another id, so the topics were restored from a
+        # backup. That gave all of them new ids, so record the new ids.
         if manifest.home != home:
             topics = {
                 name: replace(record, id=topic_id(self.found[name]))
@@ -297,7 +299,11 @@ class Survey:
         return unread
 
     async def _misplaced(self) -> set[str]:
-        """Return the changelogs whose keys a newly added repartition would send to other tasks."""
+        """Return the changelogs of stores that a newly added repartition would split.
+
+        Such a store has keys whose records the repartition would send to a task other than the one
+        that has their state.
+        """
         direct = {part.topic for part in self._deployed.parts if not part.repartitioned}
         moved = {
             p.topic

@@ -54,9 +54,12 @@ class Facts:
     lost: Set[str]
     """Internal topics that were deleted or replaced."""
     misplaced: Set[str]
-    """Changelogs with keys that a new repartition would send to other tasks."""
+    """Changelogs that have keys whose records a new repartition would send to another task."""
     resumed: Set[str]
-    """The inputs and repartition topics whose offsets a task has committed, with its times."""
+    """The inputs and repartition topics whose offsets a task, and not a tool, has committed.
+
+    The metadata of those offsets has the task's event times.
+    """
     consumed: Mapping[str, int]
     """The sum of the committed offsets of each input from which records have been processed."""
 
@@ -204,7 +207,8 @@ class Comparison:
             "To begin an empty store, give it a new name with store= and set "
             f"allow.orphaned.state=true. {self._reset}"
         )
-        # Do not suggest a new, empty store: its table would lack rows.
+        # If the store holds a table's rows, do not suggest a new, empty store. The table would then
+        # lack the rows that have already been read.
         if new.holds_rows:
             advice = self._reset
         if (old.shape, old.windows) != (new.shape, new.windows):

@@ -51,7 +51,10 @@ class StateDirectory:
         self._shapes: dict[str, list[str]] = {}
         self._deployment = ""
         self.stored_names: Mapping[str, str] = {}
-        """Maps a store's generated name to its deployed name, which its directory has."""
+        """Maps a store's generated name to the name that it had when first deployed.
+
+        The store's directory keeps that first name.
+        """
         try:
             for self.slot in count():
                 self.path = f"{root}/{self.slot}"
@@ -110,7 +113,8 @@ class StateDirectory:
     def check_shapes(self, stores: Mapping[str, tuple[str, str]]) -> None:
         """Raise `TopologyError` if a store's shape has changed while its changelog is the same.
 
-        `stores` maps each store to its fingerprint and the topic id of its changelog.
+        A *shape* is a summary of the store's storage format (`StoreSpec.fingerprint`). The argument
+        `stores` maps each store's name to its shape and the topic id of its changelog.
         """
         for name, (fingerprint, topic_id) in stores.items():
             old, old_id = self._shapes.get(name, (fingerprint, topic_id))
@@ -122,10 +126,10 @@ class StateDirectory:
                 )
 
     def check_deployment(self, deployment: str, unlogged: Iterable[str]) -> None:
-        """Raise `TopologyError` if a store without a changelog has state from before a reset.
+        """Raise `TopologyError` if a store without a changelog has outdated state.
 
-        The same applies after a restore from a backup. `deployment` is an id that either of them
-        changes.
+        The state is outdated if the application has been reset, or restored from a backup, since
+        the state was written. `deployment` is an id that changes in both cases.
         """
         stale = sorted(self._shapes.keys() & unlogged)
         if stale and deployment and self._deployment not in ("", deployment):

@@ -84,7 +84,7 @@ class OutputBatch:
     def take(self) -> OutputBatch:
         """Move the records to a new batch, and return that batch.
 
-        This batch keeps its list objects, because the steps of sinks hold references to them.
+        This batch keeps its list objects, because the sink nodes hold references to those lists.
         """
         columns = self.keys[:], self.values[:], self.timestamps[:], self.headers[:]
         taken = OutputBatch(self.topic, self.partition, self.store, *columns, dict(self.routes))
@@ -122,12 +122,12 @@ class OutputBatch:
 
 
 class AsyncCalls:
-    """The calls of an `async def` step that a task waits for.
+    """The calls of a user's `async def` function that a task waits for.
 
-    Run all of `workers()` concurrently, then call `TaskExecutor.resume`. A worker raises only
-    when it is cancelled itself: any other failure of a call is kept as that call's result.
+    Run all of `workers()` concurrently, then call `TaskExecutor.resume`. A worker raises only when
+    it is cancelled itself: any other failure of a call is kept as that call's result.
 
-    Calls with equal entries in `keys` run one after another, in their order.
+    `keys` can give each call a key. Calls with equal keys run one after another, in their order.
     """
 
     def __init__(

@@ -37,16 +37,19 @@ class TaskConfig:
     timestamp_skew_max_ms: int = 60_000
     """How far producers' clocks may differ.
 
-    A record that is further ahead than this does not move the watermark. A partition that stays
-    further behind than this does not hold the watermark back.
+    This protects the watermark, the event time by which windows close. A record whose timestamp is
+    further than this ahead of the wall clock, or of the records that follow it, does not move the
+    watermark. A partition that stays further than this behind the other partitions does not hold
+    the watermark back.
     """
     timestamp_after_max_ms: int | None = None
     """How far a record's time may be ahead of the wall clock.
 
-    A record that is further ahead goes to the deserialization handler. With None the limit is an
-    hour, as on brokers, and such a record does not stop the application. With None, a timestamp
-    that the brokers have accepted also counts as within the limit, whatever this machine's clock
-    shows.
+    A record that is further ahead goes to the deserialization handler.
+
+    With None, the limit is an hour as on brokers, or `timestamp_skew_max_ms` if that is longer. A
+    record beyond this default limit does not stop the application. A timestamp that the brokers
+    have accepted counts as within the default limit, whatever this machine's clock shows.
     """
 
     @property
@@ -58,8 +61,8 @@ class TaskConfig:
     def with_chosen_handler(self) -> TaskConfig:
         """Return the config to use when the user has set a deserialization handler.
 
-        It sets `timestamp_after_max_ms` explicitly. The handler then also decides about records
-        that are too far ahead, which are otherwise skipped.
+        The returned config sets `timestamp_after_max_ms` explicitly. The handler then also decides
+        about records that are too far ahead of the wall clock, which are otherwise skipped.
         """
         return replace(self, timestamp_after_max_ms=self.ahead_limit_ms)
 

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 Step: TypeAlias = Callable[[Any, Any, int], object]
 """The function that a node runs for each record. It takes the key, value and timestamp.
 
-Downstream of a table's node, the value is a `Change`.
+Downstream of a table's node, the value is a tuple with the row's new and old values (`Change` in
+`rows.py`).
 """
 
 Operator: TypeAlias = Callable[["Wiring"], Step]
@@ -84,7 +85,7 @@ class ProcessorNode(Node):
     """For a stream-table join, the node of the table that it looks up."""
     maps_batches: bool = False
     holds: bool = False
-    """Whether it holds results back until the watermark has passed them."""
+    """Whether the node delays its results until event time has advanced, as `suppress` does."""
     order: Literal["nothing", "updates", "results"] = "nothing"
     """What depends on the order in which the node gets its records.
 

@@ -15,16 +15,17 @@ _decode: Final = msgspec.json.Decoder(float_hook=Shortcut(float, float_or_decima
 
 
 def encoder(checked: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
-    """Return a faster equivalent of the encoder `checked`, which verifies by parsing its output.
+    """Return a faster equivalent of the JSON encoder `checked`.
 
-    The faster encoder inspects the value's types instead, and leaves only unusual values to
-    `checked`. That saves time only in a compiled build, so other builds use `checked` itself.
+    `checked` verifies each value by parsing its own output. The faster encoder inspects the value's
+    types instead, and leaves only unusual values to `checked`. That saves time only in a compiled
+    build, so other builds use `checked` itself.
     """
     return cast("Callable[[Any], bytes]", Shortcut(encode, checked).write) if COMPILED else checked
 
 
 def decode_all(texts: Sequence[bytes]) -> list[Any]:
-    """Parse each JSON text. If the fast decoder fails on any, use the serde's own for all."""
+    """Parse each JSON text. If the fast decoder fails on one, use the serde's decoder for all."""
     try:
         return list(map(_decode, texts))
     except (msgspec.DecodeError, RecursionError):

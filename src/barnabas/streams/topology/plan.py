@@ -92,7 +92,10 @@ class TopologyPlan:
     named_stores: frozenset[str] = frozenset()
     """The names given with `store=`. They count as user-chosen even if they look generated."""
     stored_names: Mapping[str, str] = field(default_factory=dict)
-    """Maps a store's generated name to the name it had when first deployed, where those differ."""
+    """Maps a store's generated name to the name that it had when first deployed, if they differ.
+
+    A generated name has a number in it, which changes when a step is added earlier in the program.
+    """
     new_filters: frozenset[str] = frozenset()
     """The table filters that are new or changed since an earlier deployment.
 
@@ -100,7 +103,7 @@ class TopologyPlan:
     """
 
     def stored_name(self, store: str) -> str:
-        """Return the name of a store in its changelog, its directory and committed metadata."""
+        """Return the name that a store has in its changelog, directory and commit metadata."""
         return self.stored_names.get(store, store)
 
     @property

@@ -124,9 +124,11 @@ class ProcessorContext(Generic[KOut, VOut]):
 
     @property
     def watermark_ms(self) -> int:
-        """The time that all inputs, upstream tasks and earlier steps have passed.
+        """The event time up to which this processor's input counts as complete, in milliseconds.
 
-        Stream-time punctuators follow it. Use it to decide that a period is complete.
+        Unlike `stream_time_ms`, it waits for records that may still come from a slower upstream
+        task, or from an earlier step that delays its results. Stream-time punctuators run by this
+        time. Use it to decide that a period, such as an hour, has had all its records.
         """
         return self._watermark.time
 

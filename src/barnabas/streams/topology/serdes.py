@@ -172,12 +172,15 @@ class Codec:
     encode: Callable[[Any], bytes]
     decode: Callable[[bytes], Any]
     serde: Any = None
-    """The serde itself, if it may need a record's headers. `encode` and `decode` pass it none."""
+    """The serde itself, if it may need a record's headers.
+
+    `encode` and `decode` call the serde without any headers.
+    """
     is_json: bool = False
     keeps_field_order: bool = False
     """Whether equal dicts get different bytes if their fields are in a different order."""
     is_plain_json: bool = False
-    """Whether the serde is a `Json()` with no class or options, so that `plain_json` applies."""
+    """Whether the serde is a `Json()` with no class or options. `plain_json.py` speeds that up."""
 
     def load_all(self, column: Sequence[Any]) -> list[Any]:
         """Decode a column of values, keeping each None as None."""
@@ -219,8 +222,9 @@ def _key_as_read(serde: Json[Any], topic: str) -> Callable[[Any], bytes]:
 def bind(serde: Any, config: TaskConfig, topic: str, part: Part, *, output: bool = False) -> Codec:
     """Bind a serde to a topic's keys or values. If `serde` is None, bind the default serde.
 
-    `output` is True for a topic that other programs read. Its values are never written in the old
-    format of `KeysAsRead`.
+    With `config.keys_as_read`, dataclasses are written as JSON in the way of release 0.1.0, so that
+    keys keep their bytes. `output` is True for a topic that other programs read. The values of such
+    a topic are always written in the current way.
     """
     if serde is None:
         serde = config.default_key_serde if part == "key" else config.default_value_serde

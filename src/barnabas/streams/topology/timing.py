@@ -13,6 +13,8 @@ because that would deadlock. Such an input runs ahead of the topic. Where waits 
 
 Idleness. An idle input follows the time of the streams that it is joined or merged with (`peers`),
 so that it does not hold their results back.
+
+The *watermark* is the event time up to which the input counts as complete (`engine/watermark.py`).
 """
 
 from __future__ import annotations
@@ -100,7 +102,7 @@ class Timing:
             for source in self.sources
             if not source.writer and any(source not in self.waits[s] for s in self.siblings(source))
         }
-        """The sources of input topics that another source of the same task does not wait for."""
+        """The sources of input topics that another source of the same task may run ahead of."""
 
     def check(self) -> None:
         """Raise `TopologyError` for a join whose stream cannot wait for its table."""
@@ -202,9 +204,9 @@ class Timing:
     def _needs_order(self, node: ProcessorNode) -> bool:
         """Whether the node needs its records sorted by time.
 
-        Downstream of a step that holds results back, sorting would delay all records for as long as
-        that step does. So in that position, a node does without sorting if its final results are
-        the same in any order.
+        Downstream of a step that holds results back, such as `suppress`, sorting would delay all
+        records for as long as that step delays its results. So a node in that position gets
+        unsorted records if its final results are the same in any order.
         """
         sub: SubTopology = self.sub_of[node]
         if node.order == "results" or node.is_user_processor or node.looks_up:
@@ -216,10 +218,10 @@ class Timing:
         return node.order == "updates" and not is_held_back(node)
 
     def _with_writers(self, wanted: Callable[[ProcessorNode], bool]) -> frozenset[int]:
-        """Return the ids of the sub-topologies that have a `wanted` step after a repartition.
+        """Return the ids of the sub-topologies that have a matching step after a repartition.
 
-        The result also includes each sub-topology further upstream that itself reads a repartition
-        topic.
+        A step matches if the function `wanted` returns True for it. The result also includes each
+        sub-topology further upstream that itself reads a repartition topic.
         """
         steps = [n for n in processors(self.sub_of) if _is_repartitioned(n) and wanted(n)]
         found: set[int] = set()
@@ -231,7 +233,10 @@ class Timing:
         return frozenset(found)
 
     def _subscriptions(self) -> Iterator[tuple[SourceNode, SourceNode]]:
-        """For each foreign-key join, yield (right table's source, subscription topic's source)."""
+        """For each foreign-key join, yield the sources of its right table and its subscriptions.
+
+        A subscription is a left row's request for the right row that it refers to.
+        """
         for source in self.sources:
             senders = processors(source.writer.parents if source.writer else ())
             if any(node.meaning.role == "foreign key" for node in senders):

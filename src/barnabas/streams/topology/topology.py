@@ -86,8 +86,8 @@ class Topology:
             name: The node's name.
             topics: A name, several names, or a compiled pattern.
             key, value: The serdes. By default the application's.
-            timestamp_extractor: Maps `(key, value, timestamp)` to the record's time, in milliseconds or
-                as a `datetime`. A negative time drops the record. Its errors go to
+            timestamp_extractor: Maps `(key, value, timestamp)` to the record's time, in
+                milliseconds or as a `datetime`. A negative time drops the record. Its errors go to
                 `deserialization.exception.handler`.
             offset_reset: "earliest", "latest", "none" or, for example, "by_duration:PT1H".
         """
@@ -192,7 +192,8 @@ class Topology:
 
         Args:
             application_id: The prefix of the internal topics.
-            changelog_additional_retention_ms: How much longer changelogs keep windows than stores.
+            changelog_additional_retention_ms: How much longer a changelog keeps windows than its
+                store does.
 
         Raises:
             TopologyError: The topology is empty, or uses a store that is not defined.

@@ -250,14 +250,17 @@ class JoinWindows:
 
 
 def closing_delay(windows: Windows) -> int:
-    """Return how far past a window's end the watermark must be for the window to close."""
+    """Return how far past a window's end event time must be for the window to close."""
     if isinstance(windows, SessionWindows):
         return windows.gap_ms + windows.grace_ms + 1
     return windows.grace_ms + isinstance(windows, SlidingWindows)
 
 
 def earliest_open(windows: Windows, watermark: int) -> int:
-    """Return the earliest timestamp that a result can have if its window is open at `watermark`."""
+    """Return the earliest timestamp that a result of a still open window can have.
+
+    `watermark` is the event time by which windows have been closed so far.
+    """
     if isinstance(windows, SessionWindows):
         return watermark - closing_delay(windows) + 1
     if isinstance(windows, LocalDayWindows):

@@ -1,6 +1,7 @@
 """What the DSL's objects share: generated names, repartition topics and store definitions.
 
-Names are numbered as in Java, from one counter, so the same program has the same internal topics.
+A *step* is one operation of a program, such as a `filter` or a `count`. Generated names are
+numbered as in Java, from one counter, so the same program has the same internal topics as in Java.
 """
 
 from __future__ import annotations
@@ -121,7 +122,10 @@ class Graph:
         self._repartitions: dict[str, tuple[Node, SourceNode]] = {}
 
     def name(self, prefix: str, given: str | None = None, suffix: str = "") -> str:
-        """Return `given` plus `suffix`, or else a generated name. Both cases use up a number."""
+        """Return the name `given` plus `suffix`, or a generated name if `given` is None.
+
+        The counter of generated names advances in both cases.
+        """
         self._count += 1
         if given is None:
             return f"{prefix}-{self._count - 1:010d}"
@@ -232,12 +236,19 @@ class Flow:
         return self
 
     def meaning(self, role: str, function: object = None, windows: object = None) -> Flow:
-        """Record what this processor computes (see `Meaning`). Returns `self`."""
+        """Record what this processor computes, so that a later deployment can recognise its state.
+
+        Returns `self`.
+        """
         self.processor.meaning = Meaning(role, function, windows)
         return self
 
     def with_new_keys(self) -> Flow:
-        """Return the flow after a step that may change keys, assuming they are not windowed."""
+        """Return the flow after a step that may change keys.
+
+        The new keys are assumed not to be windowed, so a windowed key serde is replaced by its
+        inner serde.
+        """
         key = self.key.inner if isinstance(self.key, WindowedSerde) else self.key
         return replace(self, key=key, rekeyed=True)
 

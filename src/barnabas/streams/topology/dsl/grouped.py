@@ -61,10 +61,10 @@ def _counted(options: Materialized) -> Materialized:
 
 
 def _as_json(options: Materialized, selector: object = True) -> Materialized:
-    """Make JSON the default serde of the result.
+    """Make JSON the default serde of an aggregation's result.
 
-    `min` and `max` pass their selector. If it is None, the result is one of the stream's values, so
-    the stream's serde stays the default.
+    `min` and `max` pass their argument `of` as `selector`. If it is None, the result is one of the
+    stream's values, so the stream's serde stays the default.
     """
     return options if selector is None else {"value": Json(), **options}
 
@@ -152,7 +152,7 @@ class _Windowing:
         if aggregation.name in ("aggregate", "collect"):
             flow.processor.order = "results"
         elif self.windows is not None:
-            # The order of the records decides which of them are late.
+            # The order of the records decides which of them are late for their window.
             flow.processor.order = "updates"
         return flow.meaning(aggregation.name, aggregation.functions, self.windows)
 
@@ -288,8 +288,8 @@ class KGroupedStream(Generic[K, V]):
 
         Args:
             size: A number of records, or a span of event time: (time - size, time].
-            grace: How far a record may lag the watermark and still see all earlier records of its
-                span. By default `size`.
+            grace: How far a record may be behind the event time that the stream has reached, and
+                still be aggregated with all earlier records of its span. By default `size`.
 
         Raises:
             ValueError: `size` is too small.

@@ -58,8 +58,9 @@ def without_duplicates(
 ) -> Flow:
     """Add the nodes and the store of `drop_duplicates`, and return the resulting flow.
 
-    With `by`, a repartition topic sends records with equal ids to the same task. The records keep
-    their keys.
+    Records are duplicates if they have the same id, which is the key or the result of the function
+    `by`. With `by`, a repartition topic sends records with equal ids to the same task. The records
+    keep their keys.
     """
     checked(options, DeduplicationOptions)
     graph, within_ms = flow.graph, millis("within", within, 1)

@@ -330,7 +330,8 @@ class KStream(Generic[K, V]):
         Args:
             by: Maps `(key, value)` to a JSON-serializable id, by which records are repartitioned.
                 By default the id is the key. A record whose id is None is passed on.
-            within: How far apart in event time duplicates may be. Dropped ones do not extend this.
+            within: How far apart in event time duplicates may be. It is measured from the record
+                that was passed on, not from a dropped one.
             **options: `name`, `store`, `persistent`, `logging` and `topic_config`.
 
         Example:
@@ -428,9 +429,10 @@ class KStream(Generic[K, V]):
     ) -> KStream[Any, dict[str, Any]]:
         """Transform many records at once, as Arrow columns. The values must be dicts.
 
-        The batch has a column for each field, and also `_key`, `_timestamp` and `_row`. A result
-        keeps the key, time and headers of its `_row`. If `mapper` raises, it is called again with
-        halves of the batch until the bad records are found.
+        The batch has a column for each field, and also `_key`, `_timestamp` and `_row`. The column
+        `_row` identifies the input record, and each result keeps the key, time and headers of the
+        record that its `_row` names. If `mapper` raises, it is called again with halves of the
+        batch until the bad records are found.
 
         Args:
             mapper: Maps a `pyarrow.RecordBatch` to a batch or a table.
@@ -544,8 +546,8 @@ class KStream(Generic[K, V]):
         Args:
             topic: A name, or a function from `(key, value)` to a name.
             key, value: The serdes. By default those of the stream.
-            partitioner: Maps `(topic, key, value, partition_count)` to a partition, several, or None for
-                the default.
+            partitioner: Maps `(topic, key, value, partition_count)` to a partition, several, or
+                None for the default.
             name: The node's name.
 
         Example:

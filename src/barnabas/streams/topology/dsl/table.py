@@ -157,7 +157,8 @@ class KTable(Generic[K, V]):
         """Replace each value.
 
         Args:
-            mapper: Maps the value to the new value. Without a store, lookups call it again.
+            mapper: Maps the value to the new value. If the result has no store, it is called again
+                each time that a later step, such as a join, looks a row up.
             **options: See `KTable`.
 
         Example:
@@ -220,7 +221,8 @@ class KTable(Generic[K, V]):
             name: The node's name, and the prefix of its store's name.
 
         Raises:
-            TopologyError: The table is versioned, or the rule needs windows that close.
+            TopologyError: The table is versioned, or the rule is `until_window_closes` and the
+                table has no windows that close.
 
         Example:
             customers.suppress(Suppressed.until_time_limit(timedelta(seconds=30)))

@@ -1,6 +1,7 @@
 """Decides which timestamps of an input partition may advance its watermark.
 
-Without this check, one record from a clock that runs ahead would close the windows of all keys.
+The *watermark* is the event time up to which the input counts as complete. Without this check, one
+record from a clock that runs ahead would close the windows of all keys.
 
 The check gives each record a *sort time*, called `place` in the code. The task merges its inputs
 and advances the watermark by sort times. Normally a record's sort time is its timestamp. A record

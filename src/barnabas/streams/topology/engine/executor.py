@@ -5,6 +5,8 @@ source's step. The inner loop (`_run`) calls that step once per record, and the 
 depth-first to the sinks before the next one starts. There are no queues between nodes, so an
 ordinary node costs only a function call.
 
+The *watermark* is the event time up to which the input counts as complete (`watermark.py`).
+
 `process` works in chunks of up to `CHUNK` records. For each chunk it does this:
 
 1. Run the records in order of time, as `merge.py` chooses them. The watermark advances *before* a
@@ -177,7 +179,10 @@ class TaskExecutor:
         self._merge.queue(batch.topic).add(batch)
 
     def buffered(self, topic: str) -> int:
-        """Return how many of the topic's records are queued, not counting those in its sorter."""
+        """Return how many of the topic's records are queued.
+
+        Records of a repartition topic that wait to be sorted by time (`sorter.py`) are not counted.
+        """
         queue = self._merge.queue(topic)
         if queue.sorter is not None:
             queue.fill()
@@ -186,7 +191,8 @@ class TaskExecutor:
     def needs_input(self, topic: str) -> bool:
         """Whether the topic needs more records before its processing can continue.
 
-        Either its queue is empty, or the clock check must see more records to judge the last ones.
+        Either its queue is empty, or the last queued records jump ahead in time, and
+        `clock_check.py` must see more records to decide whether their clock is wrong.
         """
         return not self.buffered(topic) or self._merge.queue(topic).needs_input()
 
@@ -197,8 +203,9 @@ class TaskExecutor:
     def observe(self, topic: str, progress: UpstreamProgress) -> None:
         """Receive a watermark for a topic. The next `process` applies it.
 
-        The watermark is valid from some offset on. The records before that offset must already have
-        been processed. If the task sorts the topic, it is enough that they have been added.
+        The watermark was computed for some offset of the topic, and earlier records may be older
+        than it. So call this only once those records have been processed. If the task sorts the
+        topic by time, it is enough that they have been passed to `add`.
         """
         self._merge.queue(topic).observe(progress)
         for node in progress.keep_timestamps:
@@ -273,10 +280,10 @@ class TaskExecutor:
         return {t: q.position for t, q in self._merge.queues.items() if q.position is not None}
 
     def resume_offset(self, topic: str, read: int) -> int:
-        """Return the offset to commit for a topic that has a sorter.
+        """Return the offset to commit for a topic whose records the task sorts by time.
 
-        `read` is the offset up to which the topic has been added. The result is the lowest offset
-        that is still unprocessed, or `read` if there is none.
+        `read` is the offset up to which records have been passed to `add`. The result is the lowest
+        offset that is still unprocessed, or `read` if there is none.
         """
         queue = self._merge.queue(topic)
         if not queue.fill():
@@ -462,7 +469,10 @@ class TaskExecutor:
         self._active_ms[queue.node] = task.now_ms
 
     def _settle(self) -> Generator[AsyncCalls, None, bool]:
-        """Finish the records that deferred steps have collected. Return whether any waited."""
+        """Finish the records that deferred steps have collected.
+
+        Returns whether any step had async calls to await.
+        """
         waited = False
         for step in self._deferred:
             if step.pending and (calls := step.start()) is not None:
@@ -485,7 +495,10 @@ class TaskExecutor:
         schedules[:] = [schedule for schedule in schedules if schedule.due != FOREVER]
 
     def _call(self, node: str | None, function: Callable[..., object], *arguments: object) -> Work:
-        """Call a function outside any input record, then finish the deferred steps that it fed."""
+        """Call a function, such as a punctuator, while there is no current input record.
+
+        Afterwards, finish the records that the function has forwarded to deferred steps.
+        """
         self._task.enter()
         with self._handling(node):
             finished("A punctuator", function(*arguments))

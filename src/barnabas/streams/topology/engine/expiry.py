@@ -1,8 +1,9 @@
 """Connects the stores of a task to its watermarks, so that entries expire by event time.
 
-Each store that expires entries gets a `Horizon`, which is the time that it uses as "now". The
-horizon follows the watermark of the steps that write the store. It also waits for the steps that
-read the store, so that no entry expires while a record may still need it.
+A *watermark* is the event time up to which the input of a step counts as complete. Each store that
+expires entries gets a `Horizon`, which is the time that it uses as "now". The horizon follows the
+watermark of the steps that write the store. It also waits for the steps that read the store, so
+that no entry expires while a record may still need it.
 """
 
 from __future__ import annotations
@@ -50,8 +51,8 @@ def _connect(task: Task, spec: StoreSpec, horizon: Horizon) -> None:
     def time() -> int:
         """Return the horizon, or `FOREVER` if a user's store is used before the first record.
 
-        The entries that a test or a processor's `init` puts then expire relative to the newest of
-        them.
+        A test or a processor's `init` may put entries that early. With `FOREVER`, those entries
+        expire relative to the newest entry in the store.
         """
         return horizon.time if of_operator or task.stream_time >= 0 else FOREVER
 

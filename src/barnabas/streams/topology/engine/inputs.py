@@ -10,6 +10,8 @@ timestamp, with two exceptions:
 
 The queue also keeps what the runtime has learned from other tasks' commits (`UpstreamProgress`).
 `merge.py` uses that to decide whether the other inputs must wait for this one.
+
+The *watermark* is the event time up to which the input counts as complete (`watermark.py`).
 """
 
 from __future__ import annotations
@@ -40,7 +42,10 @@ class UpstreamProgress(NamedTuple):
 
     watermark: int
     cap: int = FOREVER
-    """How far other inputs may advance the task's watermark past this one. See `SourceTime.cap`."""
+    """The highest time to which the task's other inputs may advance the watermarks downstream.
+
+    Records from this time on may still arrive on this input.
+    """
     idle: bool = False
     """Whether the tasks or streams that this input depends on are idle.
 
@@ -48,11 +53,15 @@ class UpstreamProgress(NamedTuple):
     streams that it is joined or merged with.
     """
     free: Mapping[str, int] | None = None
-    """An offset for each topic of the task. Earlier records need not wait for this input."""
-    keep_timestamps: Sequence[Node] = ()
-    """User steps that have had no result in this task, but keep timestamps unchanged in others.
+    """An offset for each input topic of the task, by name.
 
-    The watermark may pass these steps without waiting for a first result. See `Watermark.stamped`.
+    The records before these offsets may be processed without waiting for this input.
+    """
+    keep_timestamps: Sequence[Node] = ()
+    """Users' steps that may change timestamps, but that other tasks have shown to keep them.
+
+    These steps have had no result in this task yet. The watermark normally waits at such a step
+    until a first result shows what the step does with timestamps. At these steps it need not wait.
     """
 
 
@@ -96,7 +105,7 @@ class InputQueue:
         self.idle = False
         self.free: Mapping[str, int] = {}
         self.read = 0
-        """The offset up to which the topic has been read. See `SourceTimes.read`."""
+        """For a sorted topic: all records before this offset are processed or in the sorter."""
         self._capped = self.sorts or not self.moves_time
         self._cap = self.source.cap = self.source.time if self._capped else FOREVER
         self._waits_for_watermark = self.sorts and not in_order

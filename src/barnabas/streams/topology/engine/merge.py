@@ -11,6 +11,9 @@ limits the queue as follows:
   has no rows, but records yet to be fetched   not at all
   has nothing to fetch                         without limit
 
+The other input's `bound` and `free` come from the commits of the tasks that write it. Records up to
+the time `bound`, or before the offset `free`, need not wait for that input.
+
 At equal times a table's records go first, so that a stream's record finds the row with its own
 timestamp. Other ties are broken by topic name.
 """
@@ -34,9 +37,12 @@ class Ordering:
 
     timing: Timing
     in_order: frozenset[SourceNode] = frozenset()
-    """The sources whose topics are written in order of time, so each record is also a watermark."""
+    """The sources of repartition topics that are written in order of time.
+
+    In such a topic no earlier record can follow, so each record advances the watermark.
+    """
     sorters: Mapping[str, Sorter] = field(default_factory=dict)
-    """The sorter of each topic that has one."""
+    """The sorter of each repartition topic whose records the task sorts by time."""
     absent: Collection[str] = ()
     """The topics that have no partition with this task's number."""
 
@@ -82,8 +88,9 @@ class Merge:
     def _fill(self, wait_for: Collection[str]) -> list[InputQueue]:
         """Fill all queues, and return those that have rows ready.
 
-        Also cap the task's watermark at the next row of each input that other inputs may run ahead
-        of (`Timing.overtaken`).
+        Some input topics are *overtaken*: another input of the task does not wait for them
+        (`Timing.overtaken`). The watermarks downstream of such a topic are capped here at the time
+        of its next row, so that the row does not become late.
         """
         ready = [queue for queue in self.queues.values() if queue.fill()]
         for node in self._timing.overtaken:
@@ -121,10 +128,10 @@ class Merge:
         return None
 
     def lift(self, wait_for: Collection[str]) -> None:
-        """Advance each source's time towards the watermark that its queue has received.
+        """Advance each source's time towards the watermark that other tasks' commits have given it.
 
-        The time stops at the next unprocessed record of the queue, or of any input that the queue
-        waits for. Going further would make that record late.
+        The time stops at the next unprocessed record of the source's queue, or of any input that
+        the queue waits for. Going further would make that record late.
         """
         self._fill(wait_for)
         for queue in self.queues.values():

@@ -1,7 +1,8 @@
 """Encodes a task's times in the metadata of its committed offsets.
 
-A task reads this metadata after a restart, to resume its watermarks. Other tasks read it to learn
-how far the task has written its repartition topics (see `barnabas.streams.watermarks`).
+A task reads this metadata after a restart, to resume its *watermarks*: the event times up to which
+the input of each step counts as complete. Other tasks read it to learn how far the task has written
+its repartition topics (see `barnabas.streams.watermarks`).
 
 The metadata is the stream time and a set of named 64-bit entries. It uses Java's format as long as
 that fits: brokers accept 4,096 characters by default. A task with too many entries writes a compact
@@ -66,14 +67,21 @@ class SinkTimes(NamedTuple):
 
 
 class SourceTimes(NamedTuple):
-    """How far a task has processed a source. `time` and `cap` are those of its `SourceTime`."""
+    """How far a task has processed a source.
+
+    `time` is the source's watermark. `cap` is the upper limit that the source puts on the
+    watermarks downstream, because records from that time on may still arrive.
+    """
 
     time: int = -1
     cap: int = FOREVER
     read: int = 0
-    """For a sorted topic: all records before this offset are processed or wait in the sorter."""
+    """For a repartition topic that the task sorts by time: the offset up to which it has been read.
+
+    All earlier records are processed, or are waiting to be sorted.
+    """
     waiting: int = 0
-    """1 if held results or expiring entries are waiting for the source's time to advance."""
+    """1 if delayed results or expiring entries are waiting for the source's time to advance."""
     sweeping: int = 0
     """1 if the task has yet to delete rows that have expired."""
     behind: int = 0
@@ -83,7 +91,10 @@ class SourceTimes(NamedTuple):
 
     @property
     def latest(self) -> int:
-        """The current time of the partition's producers. See `ClockCheck.latest`."""
+        """The event time that the partition's producers are writing now, or -1 if it is unknown.
+
+        It is also -1 if their clocks run ahead. See `ClockCheck.latest` in `clock_check.py`.
+        """
         return self.time - self.behind
 
     def entries(self, topic: str) -> dict[str, int]:
@@ -93,7 +104,7 @@ class SourceTimes(NamedTuple):
 
 
 def cursor_entries(topic: str, cursor: Cursor) -> dict[str, int]:
-    """Return the metadata entries that `TaskTimes.cursor` reads back."""
+    """Return the metadata entries for the cursor of a sorted topic. See `TaskTimes.cursor`."""
     return {f"{EXACT}{topic}:{name}": value for name, value in cursor._asdict().items()}
 
 
@@ -119,7 +130,10 @@ class TaskTimes:
     default: int | None = None
     """In the compact format, the value of every watermark that is not in `hashed`."""
     keys_as_read: bool | None = False
-    """Whether the task uses `KeysAsRead`. None if Java or release 0.1.0 wrote the metadata."""
+    """Whether the task serializes keys as release 0.1.0 did (`KeysAsRead` in `topology/config.py`).
+
+    None if Java or release 0.1.0 wrote the metadata.
+    """
 
     def get(self, name: str, missing: int = -1) -> int:
         """Return the value of an entry, or `missing`."""
@@ -128,9 +142,9 @@ class TaskTimes:
         return self.hashed.get(_hashed(name), self.default if _has_default(name) else missing)
 
     def horizon(self, store: str) -> int:
-        """Return the time by which a store's entries may expire.
+        """Return the event time that a store may use as "now" when it expires entries.
 
-        That is safe after a restart, because processing does not resume at an earlier time.
+        A restart does not resume at an earlier time, so it will not need the expired entries.
         """
         own = min(self.get(f"{store}:time", self.stream_time), self.watermark)
         return self.get(f"{EXACT}{store}:horizon", own)
@@ -162,7 +176,11 @@ class TaskTimes:
         return SourceTimes(time, self.get(f"{prefix}cap", FOREVER), read, waiting, sweeping, behind)
 
     def cursor(self, topic: str) -> Cursor:
-        """Return the cursor that identifies the processed records after the committed offset."""
+        """Return the cursor of a topic that the task sorts by time (see `sorter.py`).
+
+        Sorted records are not processed in offset order. The cursor says which records after the
+        committed offset have already been processed.
+        """
         usual = Cursor()._asdict().items()
         return Cursor(*(self.get(f"{EXACT}{topic}:{name}", value) for name, value in usual))
 
@@ -199,7 +217,8 @@ class TaskTimes:
             # them.
             default = min(times.values())
         others = sorted(((t, name) for name, t in times.items() if t != default), reverse=True)
-        # Closed bounds are the first to be cut off, because a store's watermark implies its bound.
+        # If not all entries fit, drop closed bounds first. A store's closed bound can be derived
+        # from its watermark.
         kept = [*exact, *others, *closed][:_MAX_ENTRIES]
         entries = (_ENTRY.pack(_hashed(name), time) for time, name in kept)
         head = _HEAD.pack(self.stream_time, self.watermark, self.held, default)

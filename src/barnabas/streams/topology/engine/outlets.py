@@ -1,6 +1,7 @@
 """The writing side of a repartition topic, where the watermark leaves a task.
 
-Time reaches the reading tasks in two ways:
+The *watermark* is the event time up to which the input counts as complete. Time reaches the reading
+tasks in two ways:
 
 - Each record has a *sort time* (`place` in the code), by which the reader orders it. Where that
   differs from the record's timestamp, it is sent in a header. `sorter.py` has the rules.
@@ -70,9 +71,9 @@ class Outlet:
         if self._written:
             self._bound = -1
         elif input_time > self._input_time:
-            # The input has advanced but nothing was sent, so let the bound follow the input.
-            # Otherwise a processor that sets timestamps and forwards nothing would block the
-            # reading tasks.
+            # The bound is the time before which this task promises to send nothing. The input has
+            # advanced but nothing was sent, so let the bound follow the input. Otherwise a
+            # processor that sets timestamps and forwards nothing would block the reading tasks.
             self._bound = mark.ceiling(input_time)
         self._input_time, self._written = input_time, False
         sent, bound = max(self._sent, mark.time), max(self._bound, mark.time)

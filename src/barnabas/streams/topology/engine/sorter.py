@@ -1,11 +1,12 @@
 """Puts the records of a repartition topic in order of time.
 
 Several upstream tasks write each partition, and one may be far ahead of another. The sorter keeps
-the records until the topic's watermark has reached them. It then releases them in order of *sort
-time* (`place` in the code), and by offset where those are equal.
+the records until they are no later than the topic's *watermark*, the event time up to which the
+topic counts as complete. It then releases the records in order of *sort time* (`place` in the
+code), and by offset where those are equal.
 
-The writing task chooses the sort time (`outlets.py`), and sends it in the header `SORT_TIME_HEADER` if
-it differs from the timestamp:
+The writing task chooses the sort time (`outlets.py`), and sends it in the header `SORT_TIME_HEADER`
+if it differs from the timestamp:
 
 - Normally the sort time is the record's timestamp.
 - If the writer's watermark was later than that, the sort time is the watermark.
@@ -72,10 +73,10 @@ class Cursor(NamedTuple):
     place: int = -1
     offset: int = -1
     end: int = 0
-    """The offset up to which the topic had been read when this sort time was first released.
+    """The offset up to which the topic had been read when the sort time `place` was first released.
 
-    A record from this offset on that has an earlier sort time arrived too late for its position. It
-    was treated as having this sort time.
+    A record from this offset on that has an earlier sort time came too late to be released in
+    order. It was treated as if its sort time were `place`.
     """
 
     def covers(self, place: int, offset: int) -> bool:
@@ -154,8 +155,9 @@ class Sorter:
     def take(self, watermark: int, limit: int) -> list[Waiting]:
         """Remove and return, in order, up to `limit` records with sort times up to `watermark`."""
         if self._end < max(self._resumed.end, self._resumed.offset + 1):
-            # After a restart, release nothing until all records that the old cursor covers have
-            # been read again. A new cursor would not remember that they were processed.
+            # After a restart, release nothing until all records that the committed cursor covers
+            # have been read again. Releasing would replace that cursor with a new one, which would
+            # not show that those records were processed.
             return []
         while True:
             self._sort()

@@ -1,8 +1,10 @@
 """The state that the steps of one task share: the current record, time, stores and outputs.
 
-A step is called with only a key, a value and a timestamp. It finds everything else in the `Task`,
-such as the record's headers and offset. Steps also report dropped, late and failed records through
-the task.
+A *step* is the function that a node runs for each record. It is called with only a key, a value and
+a timestamp. It finds everything else in the `Task`, such as the record's headers and offset. Steps
+also report dropped, late and failed records through the task.
+
+A *watermark* is the event time up to which the input of a step counts as complete (`watermark.py`).
 """
 
 from __future__ import annotations
@@ -106,8 +108,9 @@ class Deferred(Protocol):
 class Task:
     """The mutable state of a running task, shared by its executor and all its steps.
 
-    `topic`, `row` and `headers` describe the current record. `stored` is set as well while a step
-    forwards a record that comes from a store or a cache instead of an input.
+    `topic`, `row` and `headers` describe the current record. While a step forwards a record that
+    comes from a store or a cache instead of an input, the field `stored` also has that record's
+    serialized key and value.
     """
 
     def __init__(
@@ -133,9 +136,11 @@ class Task:
         self.now_ms = 0
         self._accepted_ms = 0
         self.trusts_brokers: Callable[[str], bool] = lambda _topic: False
-        """Says whether a timestamp in a topic proves that the brokers accept records of that time.
+        """Returns whether the brokers checked a topic's timestamps against their usual limit.
 
-        If so, the topic's timestamps are passed to `note_accepted`.
+        The limit is on how far a timestamp may be in the future. Brokers that have accepted a
+        timestamp will also accept results with it, so the timestamps of such a topic are passed to
+        `note_accepted`.
         """
         self.topic: str | None = None
         self.row = NO_ROW
@@ -207,7 +212,10 @@ class Task:
             raise error
 
     def ahead(self, origin: str, timestamp: int, reference: str) -> None:
-        """Report a record whose timestamp does not move the watermark. See `ClockCheck`."""
+        """Warn of a record whose timestamp is so far ahead that it does not move the watermark.
+
+        `clock_check.py` has the rules.
+        """
         if self.timing.uses_time and (count := self._count_warning(f"{origin} is ahead")):
             log.warning(
                 "A record of %s in task %s has the time %s, far ahead of %s (%d so far). It is "
@@ -217,14 +225,19 @@ class Task:
             )
 
     def reached(self, mark: Watermark) -> int:
-        """Return the latest time that the task has reached at the step with this watermark.
+        """Return the latest event time that the task has reached at a step.
 
-        A record that arrives there with a later timestamp comes from a clock that runs ahead.
+        `mark` is the step's watermark. A record that arrives at the step with a later timestamp
+        comes from a clock that runs ahead.
         """
         return max(self.stream_time, mark.reached)
 
     def stamp(self, mark: Watermark, timestamp: int, original: int) -> None:
-        """Call `Watermarks.stamp`, unless the result or its input has a time too far ahead."""
+        """Update the watermark downstream of a user's step that forwards a result with `timestamp`.
+
+        `original` is the timestamp of the step's input record. If either timestamp is too far ahead
+        to be trusted, the watermark is left as it is.
+        """
         if timestamp <= self.now_ms + self.config.timestamp_skew_max_ms:
             if original <= self.stream_time or original <= mark.reached:
                 self.watermarks.stamp(mark, timestamp, original)
@@ -262,8 +275,8 @@ class Task:
     def emit(self, stored: Stored, step: Step, key: Any, value: Any, time: int) -> None:
         """Pass a record from a store to `step`.
 
-        `stored` has the record's bytes, which go to the late-records topic if it turns out to be
-        late.
+        The argument `stored` has the record's serialized key and value. They go to the late-records
+        topic if the record turns out to be late.
         """
         before, self.stored = self.stored, stored
         try:

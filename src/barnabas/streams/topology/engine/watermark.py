@@ -114,7 +114,10 @@ class Watermark:
         return least
 
     def passes(self, time: int) -> int:
-        """Return the limit for downstream watermarks, when other inputs have reached `time`."""
+        """Return the highest time that the watermarks downstream of this step may take.
+
+        The argument `time` is the time that they would reach without this step.
+        """
         if self.hold is None:
             return self.ceiling(time)
         if self.released < self.time or self.hold.is_active():
@@ -157,7 +160,10 @@ class Watermarks:
         return self.all[-1]
 
     def link(self, overtaken: Collection[SourceNode]) -> None:
-        """Sort the watermarks, upstream first, and connect each to its sources and holders."""
+        """Sort the watermarks, upstream first, and connect each to its sources and holders.
+
+        `overtaken` has the sources of input topics that the task's other inputs do not wait for.
+        """
         self.all.sort(key=lambda mark: max(map(self._positions.__getitem__, mark.nodes)))
         holders = {node: mark for mark in self.all if mark.hold for node in mark.nodes}
         for index, mark in enumerate(self.all):

@@ -1,4 +1,8 @@
-"""Steps that handle a chunk of records together: async calls, and Arrow batches."""
+"""Steps that handle a chunk of records together: async calls, and Arrow batches.
+
+A *chunk* is the run of input records that the executor processes before it lets these steps finish.
+The *watermark* is the event time up to which the input counts as complete (`engine/watermark.py`).
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,10 @@ That is enough to even out slow calls, and few enough that a commit never waits 
 _RESERVED: Final = ("_key", "_timestamp", "_row")
 
 _Pending: TypeAlias = tuple[Any, Any, int, Origin, int]
-"""A collected record: key, value, timestamp, origin, and the step's watermark when it arrived."""
+"""A collected record: its key, value and timestamp, and two more fields.
+
+These are the input record that it came from (`Origin`), and the step's watermark when it arrived.
+"""
 
 
 class _Collector:

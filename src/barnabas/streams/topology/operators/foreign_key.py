@@ -39,13 +39,13 @@ _UNSUBSCRIBE: Final = 0
 _UNSUBSCRIBE_AND_RESPOND: Final = 1
 _SUBSCRIBE_AND_RESPOND: Final = 2
 _SUBSCRIBE: Final = 3
-"""Subscribe, but respond only if the right row exists."""
+"""A subscription's instruction to subscribe, but to respond only if the right row exists."""
 
 _NO_HASH: Final = 0x80
 _HASH_SEED: Final = 104729
 _LEFT_HEADER: Final = "__barnabas.left"
 _LEFT_PREFIX: Final = b"\xff"
-"""Prefixed to a subscription's store key, it gives the key under which the left value is kept."""
+"""Where a subscription's left value is stored: under the subscription's key with this prefix."""
 _MAX_SUBSCRIBED: Final = 50_000
 _SELF_JOIN_REMEDY: Final = "join with table.to_stream().repartition().to_table()"
 
@@ -102,7 +102,7 @@ class _Subscriber:
 
     send: Callable[[Any, Any, list[tuple[Any, int]], int], None] | None = None
     recent: dict[int, int] = field(default_factory=dict)
-    """The time of each left row that has subscribed recently, by the hash of its key."""
+    """The timestamp of each left row's recent subscription, by the hash of the row's key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,8 +250,8 @@ class ForeignKeyJoin:
             if digest != digest_of(left):
                 changed = max(changed, subscriber.recent.get(hash(keys.encode(key)), -1))
                 # The response is for an older left value. Join it only if the response for the
-                # current value is sure to follow. Otherwise the old result would replace the
-                # current one.
+                # current value is sure to follow. Otherwise the join's result for the old value
+                # would replace its result for the current value.
                 if carried is None or not is_sorted or changed <= mark.time:
                     if carried is not None and changed < 0:
                         message = "A foreign-key join skips an old version of a deleted row"

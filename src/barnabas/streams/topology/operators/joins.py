@@ -74,8 +74,8 @@ class StreamJoin:
         # Add 1 because a join window includes both of its bounds.
         other.layout.retention = back + ahead + grace + 1
         bound = task.stored_name(other.name) + EMITTED
-        # Records up to this time had expired at the last commit. They are still missing if a new
-        # deployment widens the window.
+        # The other side's records up to this time had expired at the last commit. If a new
+        # deployment widens the window, they are inside it again, but they are no longer stored.
         gone = task.saved.get(bound)
         task.counters[bound] = lambda: max(gone, other.layout.oldest - 1)
         unmatched: _Unmatched | None = None
@@ -253,7 +253,10 @@ def _table_sources(wiring: Wiring) -> set[SourceNode]:
 
 
 def _table_runs_ahead(wiring: Wiring) -> bool:
-    """Whether the table may already have rows that are newer than an in-order stream record."""
+    """Whether the table may have rows that are newer than the stream record that looks them up.
+
+    This is about a stream record that is in order, and not a late one.
+    """
     waits, streams = wiring.task.timing.waits, sources_of(wiring.node)
     unaligned = any(streams - waits[rows] - {rows} for rows in _table_sources(wiring))
     return unaligned or is_held_back(wiring.node)

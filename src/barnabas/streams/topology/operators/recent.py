@@ -1,7 +1,8 @@
 """Steps that compare each record with recent ones: dropping duplicates, and rolling aggregates.
 
 Both emit their result immediately. They keep their state in a key-value store, whose entries expire
-by the watermark unless the window is a number of records.
+as event time advances. The exception is a rolling window whose size is a number of records: its
+entries do not expire.
 """
 
 from __future__ import annotations

@@ -111,8 +111,8 @@ class _Buffer:
         def emit_after_record() -> None:
             """Emit the updates whose time limit has passed.
 
-            This runs after the record, so that the update that ends a time limit first replaces the
-            held one.
+            This runs after the current record, because that record may both end a key's time limit
+            and update the key. Its value then replaces the held value before the key is emitted.
             """
             if self._first_time() + delay <= mark.time:
                 emit_due()

@@ -89,7 +89,7 @@ class Table:
 
     @property
     def versioned(self) -> bool:
-        """Whether updates may arrive that are not the latest version of their row."""
+        """Whether the table is versioned, so that an update may be older than its row's latest."""
         return self.spec is not None and self.spec.kind == "versioned"
 
     def enable_old_values(self, force: bool) -> bool:

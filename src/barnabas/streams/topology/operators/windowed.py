@@ -1,7 +1,8 @@
 """Aggregations in tumbling, hopping, daily, unlimited, sliding and session windows.
 
 The store has one entry for each key and window. The entry's *time* is the window's start, or the
-session's end. The operator's watermark (`engine/watermark.py`) moves a window through three states:
+session's end. The operator's *watermark* is the event time up to which its input counts as complete
+(`engine/watermark.py`). It moves a window through three states:
 
   open     Records update the entry.
   closed   The entry is final, but can still be queried and joined.
@@ -133,10 +134,10 @@ class _WindowState:
     def _implied_bound(self, size: int) -> int:
         """Estimate the closed bound, for a commit that did not save one.
 
-        Normally it follows from the watermark, but this deployment may have a longer grace period
-        than the last. The store's segment width reveals that, because it is half the retention that
-        the store was created with. In that case, the windows that have already been deleted count
-        as closed.
+        Normally the bound follows from the watermark. But if this deployment has a longer grace
+        period than the last, that would reopen windows that have already been deleted, so those
+        count as closed too. The width of the store's segments reveals a longer grace period,
+        because the width is half the retention that the store was created with.
         """
         layout, time = self.store.layout, self.watermark.time
         bound = max(time - self.lag, -1)
@@ -286,8 +287,9 @@ def _day_step(state: _WindowState, windows: LocalDayWindows) -> Step:
 class _LongestSession:
     """Tracks the length of the longest session, to limit the search for a record's sessions.
 
-    Sessions are stored by their end. When a faster upstream task is far ahead of the record, an
-    unlimited search would cover all the segments in between.
+    Sessions are stored by their end, in segments of time. A faster upstream task may have added
+    sessions that are far ahead of the record. Without a limit, the search would then cover every
+    segment from the record's time to those sessions.
     """
 
     def __init__(self, store: SegmentedStore[Any, Any]) -> None:
@@ -445,7 +447,7 @@ class _Sliding:
         return values.decode(values.encode(value)), updated
 
     def _follow(self, right: Entry | None, starts: set[int]) -> None:
-        """Create the window after this record, if later records fall into it."""
+        """Create the window that starts just after the current record, if it has any records."""
         key, raw_key, _, time = self._record
         total, updated = right or NO_ENTRY
         if updated > time and time + 1 not in starts:

@@ -30,7 +30,7 @@ class Backend(Protocol):
         ...
 
     def delete_range(self, start: bytes, stop: bytes, /) -> None:
-        """Delete the entries with start <= key < stop. Used to drop expired segments."""
+        """Delete the entries with start <= key < stop. Used to drop expired windows."""
         ...
 
 

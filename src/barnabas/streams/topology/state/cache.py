@@ -22,8 +22,9 @@ Invariants:
   topic, offset and headers of the record that last set it.
 - A step never shares a mutable object with the cache. Results are therefore the same whether an
   entry was cached, evicted or restored. `put` serializes a mutable value, and every `get`
-  deserializes it. Small, flat JSON values are copied instead, which has the same effect. `folder`
-  makes the only exception, for the function of an aggregation.
+  deserializes it. Small, flat JSON values are copied instead, which has the same effect. The only
+  exception is the fast path `Cache.folder`, which may pass the cached object to an aggregation's
+  function.
 """
 
 from __future__ import annotations

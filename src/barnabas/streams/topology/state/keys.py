@@ -90,8 +90,8 @@ def migrate_keys(store: StateStore) -> None:
     """Move entries whose stored JSON keys differ from what the serde writes for them.
 
     Such a key lacks a field that has a default, or lists a set in a different order. The whole
-    store is scanned only if one of its first `_SAMPLE` keys differs. Call this before the store has
-    a listener.
+    store is scanned only if one of its first `_SAMPLE` keys differs. Call this before the store's
+    cache has a listener, the function that forwards updates downstream.
     """
     if not isinstance(store, CachedStore) or not store.keys.is_json:
         return

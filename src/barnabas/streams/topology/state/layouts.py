@@ -29,7 +29,8 @@ _MIN_SEGMENT_MS: Final = 60_000
 LINGER_MS: Final = 10_000
 """How long expired entries are kept before they are deleted.
 
-They show whether a slightly late record has really missed an entry.
+When a record is slightly late, a join looks among these entries to see whether the record has
+really missed a match.
 """
 
 Changes = dict[bytes, bytes | None]

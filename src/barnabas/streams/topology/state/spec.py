@@ -187,7 +187,8 @@ class StoreSpec:
         if self.kind == "window":
             return SegmentedLayout(backend, 12, self.retention_ms, self.indexed, horizon)
         if self.kind == "session":
-            # A session is open through the last millisecond of gap + grace.
+            # Add 1, because a session stays open up to and including the last millisecond of its
+            # gap and grace period.
             return SegmentedLayout(backend, 16, self.retention_ms + 1, self.indexed, horizon)
         return KeyLayout(backend)
 

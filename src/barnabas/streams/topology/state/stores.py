@@ -37,7 +37,10 @@ class ValueAndTimestamp(NamedTuple, Generic[V]):
 
 
 class StateStore:
-    """The base class of all stores. A store whose `current` is None is read-only."""
+    """The base class of all stores.
+
+    `current` gives access to the task's current record. If it is None, the store is read-only.
+    """
 
     def __init__(self, name: str, keys: Codec, current: CurrentRecord | None) -> None:
         self.name = name
@@ -165,7 +168,11 @@ class LruStore(KeyValueStore[K, V]):
 
 
 class SegmentedStore(CachedStore, Generic[K, V]):
-    """The base class of window and session stores. Old entries expire as later ones are put."""
+    """The base class of window and session stores. Old entries expire as later ones are put.
+
+    An entry's *time* is its window's start or its session's end. Entries are grouped into
+    *segments*, which are numbered spans of that time (see `layouts.py`).
+    """
 
     def __init__(self, cache: Cache, keys: Codec, current: CurrentRecord | None) -> None:
         super().__init__(cache, keys, current)
@@ -217,8 +224,8 @@ class SegmentedStore(CachedStore, Generic[K, V]):
     def _filled_segments(self, first: int, last: int) -> Iterator[int]:
         """Yield the numbers of the segments from `first` to `last` that contain entries.
 
-        Nothing expires while the watermark lags, so the range can be too large to try every
-        segment.
+        Nothing expires while a slow input holds event time back. The range can therefore have too
+        many segments to look into each one.
         """
         stop = TAGGED.pack(DATA, last + 1)
         while (key := self.cache.first_key(TAGGED.pack(DATA, first), stop)) is not None:
@@ -307,7 +314,8 @@ class WindowStore(SegmentedStore[K, V]):
         With `flushed`, updates that are still in the cache are ignored.
         """
         # An update that was delayed in a cache must still see the windows that were unexpired when
-        # it was made. So a `flushed` read expires windows as of the last checkpoint.
+        # it was made. So a `flushed` read judges expiry as of the store's last `checkpoint`, which
+        # follows a flush.
         if start_ms < (self.layout.oldest_at_checkpoint if flushed else self.layout.oldest):
             return None
         stored = self.layout.head(key, start_ms) + WINDOW_SUFFIX.pack(start_ms, 0)
