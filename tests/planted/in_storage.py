@@ -95,8 +95,8 @@ BUGS = (
         "return meant[0] if meant else first",
         "return first if first not in meant else second",
         (
-            DIRECTORIES + "test_a_topic_made_anew_while_a_directory_is_away_is_not_mixed_with_its"
-            "_former_self",
+            DIRECTORIES
+            + "test_a_topic_recreated_while_a_directory_is_offline_does_not_get_its_old_records",
         ),
     ),
 )

@@ -93,8 +93,8 @@ BUGS: Final = (
         "complete without all markers",
         "A transaction is over although a partition refused its marker.",
         "server/coordinators/transaction_coordinator.py",
-        "left = tuple(place for place, error in results.items() if error not in _NO_RETRY_RESULTS)",
-        "left = ()",
+        "place for place, error in results.items() if error not in _NO_RETRY_RESULTS",
+        "place for place in ()",
         (NODE + "test_after_a_crash_between_prepare_and_complete_the_markers_follow",),
     ),
     Bug(

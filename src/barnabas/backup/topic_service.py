@@ -1,8 +1,8 @@
 """Restores a topic's group offsets, ACLs and configs into a running cluster.
 
 No existing ACL, config or quota is overwritten. A cluster keeps these settings when a topic is
-deleted. So if the cluster that the backup came from lacks one, it was removed on purpose. By
-default such a setting is only listed for the operator, and not restored.
+deleted. So when a topic is restored into the cluster that it came from, a missing setting must have
+been removed on purpose. By default it is then only listed for the operator, and not restored.
 """
 
 from __future__ import annotations

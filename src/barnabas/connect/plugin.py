@@ -32,10 +32,10 @@ class Plugin:
     attribute: str = ""
     aliases: Sequence[str] = ()
     own_names: Sequence[str] = ()
-    """Short names that select Barnabas's native output, even though Java would accept them too.
+    """Short names under which the plugin writes Barnabas's own output.
 
-    A name that Java accepts normally makes a new connector imitate the Java plugin's output.
-    Barnabas's manual uses these names in its own configs, so `is_java_name` is false for them.
+    Normally, a new connector imitates Java's output if its class name would also work in Kafka
+    Connect. These names are exempt, because Barnabas's manual uses them in its examples.
     """
 
     @property

@@ -76,7 +76,7 @@ def test_colliding_topic_names_are_logged_only_a_few_times(
         await look(s, collide[:1])
 
     calm(scenario)
-    lines = [line for line in caplog.messages if "create" in line]
+    lines = [line for line in caplog.messages if "create" in line or "creations" in line]
     many = "can't create topic a_0 and 49 more: Topic 'a_0' collides with existing topic: a.0"
     assert lines == [
         *[many] * LINES,

@@ -83,7 +83,7 @@ class Shop:
     async def reset(self, refusal):
         assert "`barnabas streams reset app --execute`" in refusal
         sim, where = self.sim, parse_reset("beginning", None, None)
-        plan = await sim.client(command._plan(sim.cluster, sim.admin, "app", where, ()))
+        plan = await sim.client(command._plan(sim.cluster, sim.admin, "app", where, (), ""))
         await sim.client(command._execute(sim.admin, "app", plan))
 
     async def totals(self, topic="out"):

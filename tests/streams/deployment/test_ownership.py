@@ -25,7 +25,7 @@ async def run(shop, name):
 
 async def doomed(shop, name):
     sim, where = shop.sim, parse_reset("beginning", None, None)
-    plan = await sim.client(command._plan(sim.cluster, sim.admin, name, where, ()))
+    plan = await sim.client(command._plan(sim.cluster, sim.admin, name, where, (), ""))
     return set(plan.topics), set(plan.doubtful)
 
 

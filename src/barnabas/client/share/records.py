@@ -29,7 +29,8 @@ Position: TypeAlias = tuple[str, int, int]
 class ShareEvent(NamedTuple, Generic[K, V]):
     """One delivery of a record. It has the fields of `Event`, and two more.
 
-    `delivery_count` starts at 1, and includes deliveries that used up no attempt. `timestamp_type` is
+    `delivery_count` starts at 1. It counts every delivery, including those that Barnabas doesn't
+    count towards the limit on attempts, such as one that ended with `RetryAfter`. `timestamp_type` is
     "CreateTime" or "LogAppendTime".
     """
 

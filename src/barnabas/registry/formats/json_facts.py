@@ -69,8 +69,8 @@ class Facts(NamedTuple):
     To *split* a union or a condition is to assume each of its branches in turn. `decided` has the
     unions and conditions for which a branch has been assumed and added to `parts`.
 
-    `held` is a count. Unions and conditions in `parts[:held]` are not split, because an outer step
-    of the proof splits them.
+    A compatibility proof is recursive, and each level splits only what it has added itself. `held`
+    is the number of `parts` that belong to outer levels, whose unions and conditions stay unsplit.
     """
 
     parts: tuple[Node, ...] = ()
@@ -146,10 +146,10 @@ class Facts(NamedTuple):
             yield from known.meeting(otherwise).failing(condition).cases()
 
     def with_all_branches(self) -> Facts:
-        """Return the parts of these facts together with those of every undecided branch.
+        """Collect every subschema that may apply to the value, in the `parts` of a new `Facts`.
 
-        The result is not a statement about the value. It only lists every part that may still
-        apply.
+        That includes all branches of undecided unions and conditions. So the result is only a list
+        of candidates: the value need not match them all.
         """
         return Facts(self.parts).meeting(
             *(n for p, _ in self._replace(held=0).choices() for n in _possibly_applied(p))

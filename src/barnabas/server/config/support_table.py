@@ -143,7 +143,7 @@ _REMOVED: Final = (
 
 # Names that are not in Kafka's broker config definitions, but are not reported as unknown. Other
 # parts of Kafka read them, or plug-ins do. This covers only a plug-in's settings: the config that
-# names its class, such as `config.providers` itself, is refused.
+# names its class, such as `config.providers` itself, is judged on its own.
 _PLUGIN: Final = (
     "super.users",
     "allow.everyone.if.no.acl.found",

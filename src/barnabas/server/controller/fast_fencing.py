@@ -4,13 +4,15 @@ When a broker's heartbeat connection closes, the controller *probes* the broker 
 port. A refused connection means that the process is gone, and the broker is fenced.
 
 No replication guarantee depends on the session timeout. So a mistaken fencing is safe for acks=all,
-and the broker's next heartbeat undoes it. Three rules keep mistakes rare and harmless:
+and the broker's next heartbeat undoes it. It can lose acks=1 writes, though. Three rules keep
+mistakes rare, and limit their harm:
 
 * A refusal counts only at a *verified* address, one that has accepted a connection in this broker
   epoch. A firewall refuses connections to live brokers too.
 * After one fast fencing there is no other until that broker has registered again, or its session
   timeout has passed.
-* An unclean election still waits for the full session timeout.
+* A fast fencing makes no unclean election. That waits for the session timeout, or for the
+  controller's next periodic check.
 
 A power cut, a broken link or a frozen process causes no refusal. The session timeout handles those.
 """

@@ -16,7 +16,8 @@ rules allow for that:
 - After a jump ahead, the other nodes' wall clocks must be read again before they can outvote the
   new time.
 - Time spent asleep counts towards the `hold_ms` of an earlier jump.
-- Time that this node has itself seen pass always counts towards retention (`seen_since_ms`).
+- The time since the node's start or the last jump always counts towards retention
+  (`seen_since_ms`).
 
 The other nodes' times are stored as offsets from this node's monotonic clock, so they stay valid
 when the wall clock jumps or those nodes become unreachable.

@@ -83,8 +83,9 @@ class TieredStorage:
     """Tiered storage on one broker.
 
     `in_touch` says whether the broker can reach the controller. `retain` deletes a log's removable
-    local segments. `suspect` reports possible damage at an offset of a local log. `ownership` and
-    `seen` are passed to `Marks`.
+    local segments. `suspect` reports possible damage at an offset of a local log. `seen` returns
+    the broker's position in the metadata log. With it and `ownership`, `marks.py` checks that the
+    object store belongs to this cluster.
     """
 
     def __init__(

@@ -11,7 +11,7 @@ _FLUSH_EVENTS = 1024
 
 
 class Trace:
-    """Hashes the time, lane and label of every event in a world, and keeps the `recent` events."""
+    """Hashes the time, source and label of every simulated event, and keeps the `recent` ones."""
 
     __slots__ = ("_hash", "_waiting", "count", "full", "recent")
 

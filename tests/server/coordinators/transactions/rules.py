@@ -148,7 +148,7 @@ LEADERS: Final = {
         f"{PRODUCERS}.test_unknown_transaction_v2_producers_must_start_at_sequence_zero",
     ),
     "11 epochs of markers": (
-        f"{PRODUCERS}.test_markers",
+        f"{PRODUCERS}.test_markers_with_stale_producer_or_coordinator_epochs_are_refused",
         f"{PRODUCERS}.test_a_marker_with_nothing_open_sets_the_epoch",
         f"{PRODUCERS}.test_a_marker_of_the_same_epoch_keeps_the_sequence",
     ),

@@ -26,8 +26,8 @@ _LONGEST_READ_S: Final = 120.0
 _MAX_REASON: Final = 800
 """The most characters that are kept of an error's reason.
 
-A conflict's message gives the versions after the document's id. They must fit even after the
-longest id.
+In the text of a version conflict, the version numbers follow the document's id. The limit must not
+cut them off, even if the id has the maximum length.
 """
 
 

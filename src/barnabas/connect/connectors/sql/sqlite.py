@@ -190,7 +190,11 @@ class Sqlite(Dialect):
         return Violation("check") if text.startswith("CHECK") else None
 
     def traits(self, table: TableName, key: Sequence[str]) -> Traits:
-        """Treat rows as independent unless the table's SQL has something that could link them."""
+        """Report whether writing one row can affect, or conflict with, a row with another key.
+
+        That is assumed if the table's definition mentions a unique constraint, a trigger, a foreign
+        key, a collation or a view.
+        """
         del key
         query = (
             "SELECT sql FROM sqlite_master WHERE tbl_name = ? COLLATE NOCASE AND sql IS NOT NULL"

@@ -1,8 +1,8 @@
 """Handles configs that mix the settings of Confluent's and Debezium's JDBC sinks.
 
 Each Java sink ignores the other's settings, and configs often contain both. This sink understands
-both sets. With `output.form=java` it must therefore ignore the other vendor's too, or they would
-change keys, tables and times.
+both sets. With `output.form=java` it imitates the Java sink that `connector.class` names. It must
+then ignore the second sink's settings too, or they would change keys, tables and times.
 """
 
 from __future__ import annotations
@@ -43,11 +43,12 @@ def _foreign(raw: Mapping[str, str]) -> dict[str, str]:
 def ignored_by_java(raw: Mapping[str, str]) -> dict[str, str]:
     """Return the keys to ignore, each with the reason.
 
-    Two kinds of the other vendor's keys are not ignored, unless the config also has the equivalent
-    key of its own vendor. A list of fields is left for `check_field_lists` to refuse. Primary key
-    settings apply if the config needs a key for upserts, updates or deletes, and only the other
-    vendor's settings give one. Java's sink could not run that config, so there is no Java output to
-    match.
+    These are the settings of the Java sink that `connector.class` does not name. There are two
+    exceptions, which apply only if the config lacks the named sink's equivalent setting:
+
+    - A list of fields is kept, so that `check_field_lists` can refuse it.
+    - Primary key settings are kept if upserts, updates or deletes need a primary key, and no other
+      setting gives one. Java's sink could not run that config, so there is no Java output to match.
     """
     keyed = raw.get("insert.mode", "").strip().lower() in ("upsert", "update")
     keyed |= raw.get("delete.enabled", "").strip().lower() == "true"

@@ -20,8 +20,8 @@ a crash, the next start (`startup_cleanup.py`) decides by the suffixes that it f
 - If only `.swap` files are left, the new segment is complete. The start deletes the segments that
   it covers, and gives it its final names.
 
-Groups must be swapped oldest first, because a start discards every `.swap` file that is not below
-all `.cleaned` files.
+Groups must be swapped oldest first, because a start keeps a `.swap` file only if its base offset is
+lower than that of every `.cleaned` file.
 
 The producer snapshots are deleted because one may list an open transaction whose marker the
 compaction has removed. A replay from that snapshot would merge the transaction with the producer's
