@@ -210,6 +210,10 @@ class SegmentCheck:
         if self._epochs is None or epoch == -1:
             return True
         expected = self._epochs.epoch_for_offset(batch.base)
+        if expected == -1 and following is not None and following[0] == batch.last + 1:
+            # Recovery leaves a flipped epoch out of the epochs. If it was in the log's first
+            # batch, they begin at the next batch, whose epoch can't be lower.
+            return not 0 <= following[1] == self._epochs.epoch_for_offset(following[0]) < epoch
         if expected in (-1, epoch):
             return True
         # A replica of a compacted log may not know every epoch. So only check that the epochs of
