@@ -1,1 +1,1 @@
-"""Kafka's requests and responses. Each has a generated module, imported when it is needed."""
+"""Kafka's requests, responses and their structs, one generated module each, imported when needed."""
