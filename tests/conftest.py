@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 
 pytest_plugins = [
+    "tests.support.process_state",
     "tests.support.sets",
     "tests.support.timings",
     "tests.interop.recording",

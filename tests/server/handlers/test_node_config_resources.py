@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
 
 import pytest
 
@@ -34,16 +33,6 @@ TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND = 0, 1, 2
 PORT = 9092
 REQUESTS = "barnabas.request"
-
-
-@pytest.fixture(autouse=True)
-def levels() -> Iterator[None]:
-    """The process' loggers get their levels back."""
-    loggers = [logging.getLogger(name) for name in (None, "barnabas", "barnabas.server", REQUESTS)]
-    before = [logger.level for logger in loggers]
-    yield
-    for logger, level in zip(loggers, before, strict=True):
-        logger.setLevel(level)
 
 
 async def alter(
