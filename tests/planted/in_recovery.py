@@ -9,14 +9,14 @@ FILES = "tests/server/log/test_log_files.py::"
 
 BUGS = (
     Bug(
-        "directories of the killed",
-        "A partition's directory whose maker was killed before it synced is gone with the next power cut.",
+        "the clean-shutdown marker comes back",
+        "The marker's removal is not synced, so a power cut can look like a clean stop.",
         "server/log/directory.py",
         "        self.disk.sync_dir(self.path)\n",
         "",
         (
             "tests/server/log/test_log_files.py"
-            "::test_a_directory_whose_maker_was_killed_survives_a_power_cut",
+            "::test_the_clean_shutdown_marker_is_read_and_durably_removed",
         ),
     ),
     Bug(

@@ -41,8 +41,11 @@ BUGS = (
         "server/metadata/controller/restored.py",
         "max(before.leader_epoch, floors.leader_epoch) + EPOCH_MARGIN",
         "before.leader_epoch",
-        (f"{RESTORED}test_a_cluster_starts_from_a_backup_only_after_recover_metadata[single]",),
-        "epoch was given out twice",
+        (
+            "tests/server/metadata/test_restore_decisions.py"
+            "::test_leader_epochs_pass_the_highest_one_that_a_broker_has_seen",
+        ),
+        "an epoch may be repeated",
     ),
     Bug(
         "a lease outlasts a sleep",

@@ -49,7 +49,7 @@ BUGS = (
         "acknowledged before the write",
         "acks=1 is answered when the records are in memory only.",
         "server/datapath/handlers/delayed_produce.py",
-        "end > hosted.local_offset",
+        "end > hosted.log.written_offset or end > hosted.local_offset",
         "end > hosted.log.end_offset",
         (PRODUCE + "test_the_response_waits_for_the_write_or_sync_that_acks_requires",),
     ),

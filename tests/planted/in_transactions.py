@@ -76,10 +76,13 @@ BUGS: Final = (
     Bug(
         "a coordinator elected anew waits to be asked",
         "Transactions of a shard that is led again hang until a client asks for it.",
-        "server/coordinators/runtime.py",
-        "if topic is not None and topic.id in delta.topics.changed:",
-        "if topic is None:",
-        (HANGING + "test_a_newly_elected_coordinator_loads_without_a_request",),
+        "server/coordinators/registry.py",
+        "if topic in KINDS and not self._stopped:",
+        "if False:",
+        (
+            "tests/server/replicas/test_replication.py"
+            "::test_a_broker_ends_an_inherited_abandoned_transaction_without_a_request",
+        ),
     ),
     Bug(
         "a late transaction needs a client's producer id",

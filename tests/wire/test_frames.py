@@ -124,11 +124,13 @@ def test_a_large_frame_reuses_the_buffer_of_a_released_frame(sizes: tuple[int, i
     assert frame == second
 
 
-def test_a_buffer_is_not_reused_while_a_view_of_it_exists() -> None:
+@pytest.mark.parametrize("spread", [0, 3 * LARGE_BYTES])
+def test_a_buffer_is_not_reused_while_a_view_of_it_exists(spread: int) -> None:
+    """Frames of one size need no resizing, so Python itself would not object to their reuse."""
     reader, chance = with_spares(), Random(2)
     held: list[tuple[memoryview, bytes]] = []
     for _ in range(100):
-        content = chance.randbytes(chance.randrange(LARGE_BYTES, 4 * LARGE_BYTES))
+        content = chance.randbytes(2 * LARGE_BYTES + chance.randint(0, spread))
         held.append((arrive(reader, content)[10:20], content[10:20]))
         assert all(part == was for part, was in held)
         held = [each for each in held if chance.random() < 0.9]

@@ -174,11 +174,15 @@ def test_index_entries_are_sparse_and_carry_last_offsets() -> None:
     assert read_bytes(w.disk, f"{PATH}/{0:020d}.timeindex") == want
 
 
-def test_read_starts_at_the_batch_that_holds_the_offset() -> None:
+@pytest.mark.parametrize("source", ["memory", "file"])
+def test_read_starts_at_the_batch_that_holds_the_offset(source: str) -> None:
     w, log = world()
     append(log, values(3))
     append(log, values(3))
     w.settle()
+    if source == "file":
+        w.stop()
+        log = World(w.disk, w.config).open(create=False)
     size = len(batch(0, values(3)))
     for offset, start in ((0, 0), (2, 0), (3, size), (5, size)):
         assert fetch(log, offset).position == start

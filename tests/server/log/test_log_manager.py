@@ -8,6 +8,7 @@ import pytest
 
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.log import Log
+from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.log.directory import LogDirectory
 from barnabas.server.log.errors import StorageError
 from barnabas.testing.sim import SimDisk, enumerate_crashes
@@ -40,10 +41,14 @@ def test_truncation_cuts_segments_epochs_and_the_high_watermark(offset: int) -> 
 
 def test_no_cached_position_survives_a_truncation() -> None:
     w, log = world(segment_bytes=4000)
+    w.advance(3 * AGE_MS)  # the batches are written, and the position of offset 6 is cached
+    assert 6 in log.marks
     w.manager.truncate(log, 4, ignore)
     w.settle()
+    assert 6 not in log.marks
     append(log, [b"longer" * 20] * 3)
     w.settle()
+    w.advance(3 * AGE_MS)  # reads from the newest batches in memory don't use cached positions
     assert fetch(log, 6).position == fetch(log, 4).position, "it is in the batch of 4 to 6"
 
 
