@@ -3,6 +3,9 @@
 It sends `NAME-PARTITION:NUMBER` to each partition in turn, and prints the events that
 `barnabas.testing.checkers` reads. A send that fails ends it with an error: no fault of the tests
 lasts as long as its delivery time-out.
+
+One failure is expected with a last argument `with-kafka`. A Kafka broker that was killed no longer recognises
+most repeated batches, and our producer then reports that their outcome is unknown.
 """
 
 from __future__ import annotations
@@ -16,11 +19,13 @@ import time
 from functools import partial
 
 PAUSE_SECONDS = 0.02
+WITH_KAFKA = "with-kafka"
 SETTINGS = {"enable.idempotence": True, "request.timeout.ms": 5_000, "delivery.timeout.ms": 600_000}
 
 
 class Load:
-    def __init__(self, address, name, topic, partitions):
+    def __init__(self, address, name, topic, partitions, *flags):
+        self.with_kafka = WITH_KAFKA in flags
         self.settings = {**SETTINGS, "bootstrap.servers": address}
         self.name, self.topic, self.partitions = name, topic, int(partitions)
 
@@ -46,10 +51,14 @@ class Load:
             self.note("acked", value, partition=partition, offset=offset)
 
     def barnabas(self):
+        from barnabas.client.errors import DeliveryFailed
         from barnabas.sync import Producer
 
         def done(value, partition, delivery):
             error = delivery.exception()
+            if isinstance(error, DeliveryFailed) and error.maybe_written and self.with_kafka:
+                print(f"{value}: {error!r}", file=sys.stderr, flush=True)
+                return
             self.delivered(value, error, partition, None if error else delivery.result().offset)
 
         with Producer(self.settings) as producer:

@@ -29,6 +29,7 @@ from tests.interop.clients.member import now
 from tests.interop.kafka import java_command
 from tests.interop.members import HEARTBEAT_MS, Member, keep_history
 from tests.interop.programs import NAMED, SMALL_HEAP
+from tests.interop.replication.load import WITH_KAFKA
 from tests.support.paths import REPOSITORY
 from tests.support.topics import create_topics
 from tests.support.waiting import PATIENCE_S, attempts
@@ -90,6 +91,7 @@ class Pipeline:
     def _load(self, client):
         arguments = [self.node.address, f"load-{client}", SOURCE, str(PARTITIONS)]
         if client != "java":
+            arguments += [WITH_KAFKA] * any(node.name == "kafka" for node in self.node.nodes)
             return [sys.executable, "-m", "tests.interop.replication.load", client, *arguments]
         command = java_command("Load", *arguments, options=SMALL_HEAP)
         command[command.index("-cp") + 1] += f":{REPOSITORY / '.cache' / 'replication'}"
