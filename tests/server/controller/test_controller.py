@@ -9,6 +9,7 @@ import pytest
 
 from barnabas.server.config.cluster import cluster_properties
 from barnabas.server.controller.internal_topics import ensure_topic
+from barnabas.server.metadata.controller import broker_changes, log_comparison
 from barnabas.server.metadata.image import Partition
 from barnabas.server.metadata.releases import formatted_levels
 from barnabas.server.storage.formatting import FormatPlan, format_node, standalone
@@ -154,6 +155,25 @@ def test_a_stale_replica_leads_only_where_the_topic_allows_it() -> None:
         assert c.nodes[CONTROLLER].node.broker.controller_role.unclean_elections == 1
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("compared", [True, False])
+def test_no_stale_replica_is_elected_until_a_fast_fencing_is_confirmed(
+    compared: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not compared:  # as with Apache Kafka's brokers, which don't report their logs' ends
+        for module in (log_comparison, broker_changes):
+            monkeypatch.setattr(module, "reports_log_ends", lambda *_: False)
+
+    async def scenario(c: Simulated) -> None:
+        await leave_only_a_stale_replica(c, unclean_leader_election_enable="true")
+        await c.nodes[2].start()
+        await c.sleep(1_000)
+        assert (c.fenced(), c.partition().leader) == ([1], -1)
+        await c.sleep(20_000)
+        assert c.partition().leader == 2
+
+    simulate(scenario, unclean_leader_election_interval_ms=100, broker_session_timeout_ms=18_000)
 
 
 @pytest.mark.effect_of(

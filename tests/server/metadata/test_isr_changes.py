@@ -127,7 +127,7 @@ def test_a_replica_that_a_reassignment_removes_is_no_eligible_leader():
 def test_fast_fencing_holds_no_unclean_election():
     image, unclean = alter(proposal([1]))[0], settings(unclean="true")
     assert partition(replayed(image, fence_broker(image, unclean, 1))).leader == 2
-    image = replayed(image, fence_broker(image, unclean, 1, allow_unclean=False))
+    image = replayed(image, fence_broker(image, unclean._replace(holds_unclean=lambda _: True), 1))
     assert partition(image).leader == -1
     assert partition(after(image, finish(elect_unclean(image, unclean)))).leader == 2
 

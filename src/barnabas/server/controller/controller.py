@@ -114,15 +114,13 @@ class Controller:
         self._is_unreachable = is_unreachable
         self._has_role = bool(node.config.zookeeper) or "controller" in node.config.process_roles
         self._store = store = node.metadata
-        self._settings = settings
         self._clock = node.clock
         self.sessions = BrokerSessions(node.config.get_int(SESSION), short_session_ms(node.config))
         self.fast_fencing = FastFencing(
             node, settings, connector, self.sessions, self.elect_unclean
         )
-        self.recovery = LeaderRecovery(
-            node, settings, self.sessions, self.fast_fencing.one_is_pending
-        )
+        self._settings = self.fast_fencing.settings
+        self.recovery = LeaderRecovery(node, self._settings, self.sessions)
         self._handover = Handover(node, self.sessions)
         node.around_submit = self._handover.submit
         self._token_expiry = TokenExpiry(node)

@@ -11,8 +11,7 @@ mistakes rare, and limit their harm:
   epoch. A firewall refuses connections to live brokers too.
 * After one fast fencing there is no other until that broker has registered again, or its session
   timeout has passed.
-* A fast fencing makes no unclean election. That waits for the session timeout, or for the
-  controller's next periodic check.
+* Until then the controller holds no automatic unclean election, for any partition.
 
 A power cut, a broken link or a frozen process causes no refusal. The session timeout handles those.
 """
@@ -56,7 +55,8 @@ class FastFencing:
         elect_unclean: Callable[[], Awaitable[None]],
     ) -> None:
         self._node = node
-        self._settings = settings
+        #: The controller's settings, with which unclean elections wait for `_one_is_pending`.
+        self.settings = settings._replace(holds_unclean=self._one_is_pending)
         self._connector = connector
         self._sessions = sessions
         self._elect_unclean = elect_unclean
@@ -169,12 +169,12 @@ class FastFencing:
         def decide(image: MetadataImage) -> Decision[bool]:
             if sessions.heartbeats(broker_id) != heartbeats or not _is_up(image, broker_id, epoch):
                 return Decision((), False)
-            if self.one_is_pending(image):
+            if self._one_is_pending(image):
                 return Decision((), False)
             self._last = (broker_id, epoch, node.clock.monotonic_ms())
             sessions.end(broker_id)
             log.warning("broker %d is fenced: %s:%d refuses connections", broker_id, host, port)
-            records = fence_broker(image, self._settings, broker_id, allow_unclean=False)
+            records = fence_broker(image, self.settings, broker_id)
             return Decision(records, True, atomic=False)
 
         with suppress(KafkaError):  # if deposed, the next controller probes again
@@ -182,7 +182,7 @@ class FastFencing:
                 await node.clock.sleep(sessions.timeout_of(broker_id))
                 await self._elect_unclean()
 
-    def one_is_pending(self, image: MetadataImage) -> bool:
+    def _one_is_pending(self, image: MetadataImage) -> bool:
         """Whether the last fast fencing is still unconfirmed.
 
         It is confirmed when a new process of that broker registers, or the session timeout passes.

@@ -25,7 +25,7 @@ None of this state is in the metadata log. Brokers report again to each new cont
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -33,7 +33,7 @@ from barnabas.server.metadata.controller.decision import Decision
 from barnabas.server.metadata.controller.leadership import (
     begin_change,
     effective_min_isr,
-    unclean_election_enabled,
+    may_elect_unclean,
 )
 from barnabas.server.metadata.controller.log_comparison import (
     Choice,
@@ -73,22 +73,14 @@ class _Report(NamedTuple):
 
 
 class LeaderRecovery:
-    """Collects the replicas' reports, and elects the one with the longest log.
-
-    `holds_unclean` returns True while automatic unclean elections must wait.
-    """
+    """Collects the replicas' reports, and elects the one with the longest log."""
 
     def __init__(
-        self,
-        node: NodeContext,
-        settings: ControllerSettings,
-        sessions: BrokerSessions,
-        holds_unclean: Callable[[MetadataImage], bool],
+        self, node: NodeContext, settings: ControllerSettings, sessions: BrokerSessions
     ) -> None:
         self._node = node
         self._settings = settings
         self._sessions = sessions
-        self._holds_unclean = holds_unclean
         self._reports: dict[TopicIdPartition, dict[int, _Report]] = {}
         #: For each partition that is waiting for a leader, the brokers whose reports are missing.
         self.awaited: dict[TopicIdPartition, tuple[int, ...]] = {}
@@ -248,10 +240,8 @@ class LeaderRecovery:
         node, topic = self._node, image.topics.by_id[key[0]]
         now_ms = node.clock.monotonic_ms()
         waited_ms = now_ms - max(report.at_ms for report in self._reports[key].values())
-        unclean = unclean_election_enabled(image, self._settings, topic)
-        choice = self._compare(image, key, partition).choose(
-            waited_ms, allow_unclean=unclean and not self._holds_unclean(image)
-        )
+        unclean = may_elect_unclean(image, self._settings, topic)
+        choice = self._compare(image, key, partition).choose(waited_ms, allow_unclean=unclean)
         if choice.leader != NO_LEADER:
             return choice
         self.awaited[key] = choice.awaited

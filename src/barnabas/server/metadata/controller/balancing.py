@@ -8,7 +8,7 @@ from barnabas.server.metadata.controller.decision import ControllerSettings, Dec
 from barnabas.server.metadata.controller.leadership import (
     begin_change,
     effective_min_isr,
-    unclean_election_enabled,
+    may_elect_unclean,
 )
 from barnabas.server.metadata.controller.partition_change import Election
 from barnabas.server.metadata.image import MetadataImage, Partition, Topic
@@ -43,7 +43,7 @@ def elect_unclean(image: MetadataImage, settings: ControllerSettings) -> Steps[D
     """
 
     def wanted(topic: Topic, partition: Partition) -> bool:
-        return partition.leader == NO_LEADER and unclean_election_enabled(image, settings, topic)
+        return partition.leader == NO_LEADER and may_elect_unclean(image, settings, topic)
 
     return _elect(image, settings, Election.UNCLEAN, wanted)
 

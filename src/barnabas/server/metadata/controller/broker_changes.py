@@ -13,7 +13,7 @@ from barnabas.server.metadata.controller.decision import ControllerSettings
 from barnabas.server.metadata.controller.leadership import (
     begin_change,
     effective_min_isr,
-    unclean_election_enabled,
+    may_elect_unclean,
 )
 from barnabas.server.metadata.controller.log_comparison import is_compared, reports_log_ends
 from barnabas.server.metadata.controller.partition_change import Election
@@ -31,25 +31,12 @@ Selection = Callable[[Partition], bool]
 
 
 def fence_broker(
-    image: MetadataImage,
-    settings: ControllerSettings,
-    broker_id: int,
-    *,
-    allow_unclean: bool = True,
+    image: MetadataImage, settings: ControllerSettings, broker_id: int
 ) -> list[Message]:
-    """Fence a broker, which removes it from its ISRs and moves its leaderships.
-
-    If `allow_unclean` is false, there is no unclean election even for a topic that allows one.
-    """
+    """Fence a broker, which removes it from its ISRs and moves its leaderships."""
     broker = image.cluster.brokers[broker_id]
     records: list[Message] = [
-        *partition_updates(
-            image,
-            settings,
-            lambda p: broker_id in p.isr,
-            removed=broker_id,
-            allow_unclean=allow_unclean,
-        )
+        *partition_updates(image, settings, lambda p: broker_id in p.isr, removed=broker_id)
     ]
     records.append(
         BrokerRegistrationChangeRecord(broker_id=broker_id, broker_epoch=broker.epoch, fenced=FENCE)
@@ -213,7 +200,6 @@ def partition_updates(
     removed: int = NO_LEADER,
     added: int = NO_LEADER,
     unclean_shutdown: int = NO_LEADER,
-    allow_unclean: bool = True,
 ) -> Iterator[PartitionChangeRecord]:
     """Yield the records that give the `selected` partitions their new leaders and ISRs.
 
@@ -226,7 +212,7 @@ def partition_updates(
         if not chosen:
             continue
         min_isr = effective_min_isr(image, settings, topic)
-        unclean = allow_unclean and unclean_election_enabled(image, settings, topic)
+        unclean = may_elect_unclean(image, settings, topic)
         for number, partition in chosen:
             change = begin_change(
                 image,

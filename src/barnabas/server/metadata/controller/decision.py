@@ -87,6 +87,8 @@ class ControllerSettings(NamedTuple):
     """The active controller's own configuration and its sources of randomness.
 
     `random_below(n)` returns a uniform integer in [0, n). `new_uuid()` returns 16 random bytes.
+    `holds_unclean(image)` is True while automatic unclean elections must wait, because a broker that
+    was fenced early may still be alive.
     """
 
     node_id: int
@@ -98,6 +100,7 @@ class ControllerSettings(NamedTuple):
     default_replication_factor: int = 1
     delete_topic_enable: bool = True
     file_names: FileNames = FileNames()
+    holds_unclean: Callable[[MetadataImage], bool] = lambda _: False
 
 
 def topic_value(

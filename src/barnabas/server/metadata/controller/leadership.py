@@ -32,6 +32,11 @@ def unclean_election_enabled(
     return topic_value(image, settings, topic.name, UNCLEAN_LEADER_ELECTION) == "true"
 
 
+def may_elect_unclean(image: MetadataImage, settings: ControllerSettings, topic: Topic) -> bool:
+    """Whether the controller may hold an unclean election for a topic now, without an operator."""
+    return unclean_election_enabled(image, settings, topic) and not settings.holds_unclean(image)
+
+
 def begin_change(
     image: MetadataImage,
     partition: Partition,
