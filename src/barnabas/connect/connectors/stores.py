@@ -93,7 +93,12 @@ _ONLY_S3: Final = (
         "Your own encryption key for AES256, as 32 bytes in Base64.",
         check=_check_customer_key,
     ),
-    Setting("s3.acl.canned", default=None, doc="The objects' ACL.", choices=_ACLS),
+    Setting(
+        "s3.acl.canned",
+        default=None,
+        doc="The objects' ACL. With it, each object is held in memory for its upload.",
+        choices=_ACLS,
+    ),
     Setting(f"{ROLE}arn", default=None, doc="The ARN of an IAM role to assume."),
     Setting("s3.proxy.url", default=None, doc="An HTTP proxy."),
     Setting(

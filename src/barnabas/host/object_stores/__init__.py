@@ -26,7 +26,8 @@ def open_object_store(
 
     `options` are those of the obstore library, such as `endpoint`, `region`, `access_key_id` and
     `secret_access_key`. In addition, `assume_role_arn` names an AWS role, and `header.NAME` adds a
-    header to each write. The module `aws` explains how S3's credentials are found.
+    header to each write, and each object is then held in memory for its upload. The module `aws`
+    explains how S3's credentials are found.
 
     If `private` is set, new files in a folder are readable only by their owner. Otherwise the umask
     decides.
