@@ -229,9 +229,9 @@ def _check_same_data(last: Manifest, new: Manifest) -> None:
     ids = {topic.id for topic in new.topics} | {each.parent for each in new.departures}
     if last.topics and ids.isdisjoint(topic.id for topic in last.topics):
         raise BackupError(
-            f"Every topic of backup {last.number} is gone or was created anew, and --keep would "
+            f"Every topic of backup {last.number} is gone or was created anew, and pruning would "
             "delete the backups that have them. If the cluster lost its data, restore it and take "
-            "backups to a new location. Otherwise run once without --keep."
+            "backups to a new location. Otherwise run once without --keep and --keep-for."
         )
 
 
