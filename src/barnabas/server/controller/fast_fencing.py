@@ -139,13 +139,13 @@ class FastFencing:
         if self._connections.get(broker_id) is not connection:
             self._connections[broker_id] = connection
             connection.on_lost = lost
-            if connection.gone:
+            if connection.closed:
                 lost()
 
     def is_connected(self, broker_id: int) -> bool:
         """Whether the connection of a broker's last heartbeat is still open."""
         connection = self._connections.get(broker_id)
-        return connection is not None and not connection.gone
+        return connection is not None and not connection.closed
 
     def _suspect(self, broker_id: int) -> None:
         node = self._node

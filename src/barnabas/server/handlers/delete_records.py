@@ -93,7 +93,7 @@ async def _wait(
         if not hosted.error() and replication.low_watermark(hosted) < result.low_watermark
     ]:
         left_ms = deadline_ms - clock.monotonic_ms()
-        if left_ms <= 0 or request.connection.gone:
+        if left_ms <= 0 or request.connection.closed:
             break
         await replication.low_watermark_change(min(left_ms, RECHECK_MS))
     for hosted, result in moved:

@@ -79,7 +79,7 @@ async def _large(
 ) -> None:
     """Decode a large request in slices, then handle it in one step."""
     message = await read_large(broker, request, reading)
-    if message is None or request.connection.gone:
+    if message is None or request.connection.closed:
         return
     longest = Longest(broker.loop_cpu_ns)
     longest.begin()

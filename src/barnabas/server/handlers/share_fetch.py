@@ -235,7 +235,7 @@ class _Fetch:
         Acquiring records for such a client would waste one of their delivery attempts.
         """
         connection = self._request.connection
-        return self._session.closed or connection.gone or connection.ended
+        return self._session.closed or connection.closed or connection.ended
 
     async def _leaders(self) -> list[ShareLeader]:
         """Return the `ShareLeader` of each partition in the session, or record its error.

@@ -285,7 +285,7 @@ class ResponseLimiter:
         for each in waiting:
             connection = each.request.connection
             # A client that has sent EOF is probably gone, but only a write would prove it.
-            if connection.gone or (connection.ended and each.since_ms < patient_ms):
+            if connection.closed or (connection.ended and each.since_ms < patient_ms):
                 each.granted.set_result(False)
                 connection.close()
                 # The requests queued behind this one hold memory until it is finished.

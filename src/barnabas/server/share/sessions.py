@@ -132,7 +132,7 @@ class ShareSessions:
         if len(self.sessions) >= limit:
             text = f"The broker has reached group.share.max.share.sessions={limit}."
             raise KafkaError(ErrorCode.SHARE_SESSION_LIMIT_REACHED, text)
-        if connection.gone:
+        if connection.closed:
             raise KafkaError(ErrorCode.SHARE_SESSION_NOT_FOUND)
         session = self.sessions[group_id, member_id] = ShareSession(group_id, member_id, connection)
         if connection not in self._by_connection:

@@ -235,7 +235,7 @@ class DelayedFetch:
         elif self.session_id == NO_SESSION:
             for partition, result in self._idle.items():
                 partition.idle = result
-            if connection.gone or connection.last_fetch is not None:
+            if connection.closed or connection.last_fetch is not None:
                 session.close()
             else:
                 connection.last_fetch = self.broker.sessions.keep(session)

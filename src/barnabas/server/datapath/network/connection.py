@@ -36,8 +36,7 @@ The end. Three flags describe how far a connection has ended:
 
 `_left` exists because a producer with acks=0 may send its records and disconnect immediately.
 Requests that matter only to their sender (`DROPPED_ON_CLOSE`) are skipped, and a protocol error
-clears the flag. The property `ended` returns `_ended`. The properties `closed` and `gone` are
-synonyms, and both return `_closed`.
+clears the flag. The properties `ended` and `closed` return `_ended` and `_closed`.
 
 Invariant: every byte in `_frame`, `_uncut` and `backlog`, and the frame of every pending Produce,
 is counted in `memory`. Each traffic class (client, replica or controller) has its own such budget,
@@ -775,11 +774,6 @@ class Connection:
             self.parked.hurry()
 
     # -- end -------------------------------------------------------------------------------------
-
-    @property
-    def gone(self) -> bool:
-        """Whether the connection is closed. This is the same as `closed`."""
-        return self._closed
 
     @property
     def ended(self) -> bool:

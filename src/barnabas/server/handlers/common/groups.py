@@ -23,7 +23,7 @@ def context_of(broker: Broker, request: Request) -> RequestContext:
         f"/{connection.peer[0]}",
         request.api_version,
         lambda name: broker.allowed.visible(request, name),
-        lambda: not connection.gone,
+        lambda: not connection.closed,
         broker.coordinators.groups.is_full,
     )
 
