@@ -1,4 +1,4 @@
-# The manual's page is docs/kubernetes.md. This chart has not run on Kubernetes.
+# The manual's page is docs/kubernetes.md. Its pods have run only under one kubelet.
 
 # Required. No image is published: build the repository's Dockerfile, and push it to your registry.
 image: ""

@@ -85,7 +85,7 @@ _FILE_FORMATS: Final = ("json", "jsonl", "csv", "parquet")
 @click.option(
     "--file", type=click.Path(dir_okay=False, path_type=Path), help="Write the result to this file."
 )
-@click.option("--keep-unparsed", is_flag=True, help="Keep values that are not JSON, in _value.")
+@click.option("--keep-unparsed", is_flag=True, help="Keep values that do not decode, in _value.")
 @click.option(
     "--memory-limit",
     default="384MB",

@@ -56,7 +56,7 @@ def finish(
     """Switch retention and tiering on again after a restore.
 
     Records that are older than their topic's retention are then deleted, so let the consumers catch
-    up first. `barnabas doctor` fails until you have run this command.
+    up first. `barnabas doctor -b HOST:PORT` fails until you have run this command.
     """
     with plain_errors():
         changes, keys = with_cluster(bootstrap, lambda to: _plan(to, topics, without, cluster_id))

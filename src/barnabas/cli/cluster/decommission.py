@@ -217,8 +217,8 @@ class _Decommission:
         if leaderless := [f"{t}-{n}" for (t, n), each in held.items() if each.leader < 0]:
             raise Failure(
                 f"Partitions without a leader cannot be copied: {first_few(leaderless)}.",
-                hint="Start their brokers; `barnabas doctor` says which. If those are lost, run "
-                "`barnabas cluster elect-leaders --unclean` or delete the topics.",
+                hint="Start their brokers; `barnabas doctor -b HOST:PORT` says which. If those "
+                "are lost, run `barnabas cluster elect-leaders --unclean` or delete the topics.",
             )
         brokers = (await with_fenced(admin)).brokers
         running = {each.id for each in brokers if not each.fenced}

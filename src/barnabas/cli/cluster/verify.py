@@ -114,13 +114,14 @@ def verify(topics: tuple[str, ...], bootstrap: str, output: str) -> None:
         raise Failure(
             f"Replicas differ or are damaged in {differing} of {total}.",
             Exit.DAMAGED,
-            "A broker repairs the damage that it finds; `barnabas doctor` shows that. To copy a "
-            "replica anew, stop its broker, remove that partition's directory and start it again.",
+            "A broker repairs the damage that it finds; `barnabas doctor -b HOST:PORT` shows that. "
+            "To copy a replica anew, stop its broker, remove that partition's directory and start "
+            "it again.",
         )
     if skipped:
         raise Failure(
             f"{skipped} of {total} could not be compared in full; no difference was found.",
-            hint="`barnabas doctor` says why replicas are down or behind.",
+            hint="`barnabas doctor -b HOST:PORT` says why replicas are down or behind.",
         )
     note(f"{total} verified: the replicas are equal.")
 

@@ -55,7 +55,7 @@ def explain(error: Exception) -> Failure | None:
     """The `Failure` to show for an error, or None if the error is unexpected and so a bug."""
     failure = error if isinstance(error, Failure) else _explained(error)
     if failure is not None and failure is not error and ADVERTISED in failure.message:
-        failure.hint = "`barnabas doctor` checks the addresses of all brokers."
+        failure.hint = "`barnabas doctor -b HOST:PORT` checks the addresses of all brokers."
     # Escape the text, because it may quote untrusted names. Only the command line's own messages
     # may keep their line breaks.
     if failure is not None:

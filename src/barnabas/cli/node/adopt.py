@@ -150,7 +150,10 @@ def records(
     if stray.uncommitted:
         note(f"Left out {counted(stray.uncommitted, 'aborted or open transaction')}.")
     if (folder / names.TIER_STATE).exists():
-        note("Its older records may be in tiered storage. `barnabas doctor` names their folder.")
+        note(
+            "Its older records may be in tiered storage. "
+            "`barnabas doctor -b HOST:PORT` names their folder."
+        )
 
 
 async def _send(cluster: Cluster, stray: StrayRecords, topic: str, index: int, append: bool) -> int:

@@ -253,8 +253,9 @@ class LeaderRecovery:
             self._warned = True
             awaited = ", ".join(map(str, choice.awaited))
             log.warning(
-                "%s-%d has no leader: %s. `barnabas doctor` lists all such partitions; `barnabas "
-                "cluster elect-leaders --unclean` goes on with the longest log that is online.",
+                "%s-%d has no leader: %s. `barnabas doctor -b HOST:PORT` lists all such "
+                "partitions; `barnabas cluster elect-leaders --unclean` goes on with the longest "
+                "log that is online.",
                 topic.name,
                 key[1],
                 f"it waits for broker {awaited}, which may hold more"

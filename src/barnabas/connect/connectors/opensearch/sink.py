@@ -385,7 +385,7 @@ class ElasticsearchSink(_SearchSink):
     """Writes documents to Elasticsearch 7 or later, or to OpenSearch, with Confluent's settings.
 
     The index has the topic's name in lower case. A document's id is the record's key, and its
-    version is the record's offset. A tombstone fails the task unless `behavior.on.null.values` says
+    version is the record's offset. A tombstone is a bad record unless `behavior.on.null.values` says
     otherwise.
     """
 
