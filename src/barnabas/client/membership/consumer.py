@@ -298,9 +298,10 @@ class ConsumerMember:
 
     def _fenced(self, now: int) -> None:
         """Drop all partitions, which may already have a new owner, and prepare to rejoin."""
+        # If the join itself was refused, repeating it at once would flood the coordinator.
+        self._due_ms = now + (self._config.retry_backoff_ms if self.epoch == JOIN else 0)
         self.epoch = JOIN
         self._target = None
-        self._due_ms = now
         if self.owned:
             self._out.append(Lose(self.owned))
             self.owned = NO_PARTITIONS

@@ -36,6 +36,8 @@ Invariants:
   Such responses can arrive late, because JoinGroup uses another connection.
 - Losing the coordinator does not lose the assignment. The member keeps its generation until a
   coordinator rejects it.
+- A member that keeps being turned away does not flood the coordinator. After `PROMPT_JOINS`
+  attempts without an assignment, its JoinGroup requests are at least `retry.backoff.ms` apart.
 """
 
 from __future__ import annotations
@@ -75,6 +77,8 @@ from barnabas.wire.messages.sync_group_response import SyncGroupResponse
 
 JOIN_LAPSE_MS = 5_000
 """How much longer than the rebalance timeout a member waits for the JoinGroup response."""
+PROMPT_JOINS = 3
+"""The most attempts that a normal join needs: with an expired id, without an id, with the new id."""
 _RETRIABLE = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.REQUEST_TIMED_OUT})
 
 
@@ -111,6 +115,7 @@ class JoinSyncMember(ABC):
         self._coordinator = False
         self._finding = False
         self._losses = 0
+        self._joins = 0
         self._retry_ms = 0
         self._heartbeat_ms = 0
         self._token = 0
@@ -249,7 +254,8 @@ class JoinSyncMember(ABC):
         )
         timeout = max(config.request_timeout_ms, config.max_poll_interval_ms + JOIN_LAPSE_MS)
         self._call = self._send(request, JoinGroupResponse, timeout, waits=True)
-        self._retry_ms = now
+        self._joins += 1
+        self._retry_ms = now + (config.retry_backoff_ms if self._joins >= PROMPT_JOINS else 0)
 
     def _send(
         self, request: Message, response: type[Message], timeout_ms: int, *, waits: bool = False
@@ -305,7 +311,7 @@ class JoinSyncMember(ABC):
         """Abandon the current rebalance, and start another after `pause_ms`."""
         self.phase = Phase.IDLE
         self._request_rejoin(reason)
-        self._retry_ms = now + pause_ms
+        self._retry_ms = max(self._retry_ms, now + pause_ms)
 
     def _reset(self, reason: str, *, forget_id: bool) -> None:
         """Lose the assignment and rejoin, because the coordinator has rejected the generation."""
@@ -388,7 +394,7 @@ class JoinSyncMember(ABC):
                 self._refuse(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, "SyncGroup")
                 return
             self.phase = Phase.STABLE
-            self._losses = 0
+            self._losses = self._joins = 0
             self._assigned(bytes(response.assignment))
         elif code == ErrorCode.REBALANCE_IN_PROGRESS:
             self._retry_join("the group began another rebalance", now)
