@@ -25,12 +25,13 @@ def test_a_commands_logging_does_not_outlive_the_stream_that_it_wrote_to(capsys)
 def test_a_commands_signal_handlers_and_tuning_are_undone():
     def state():
         stop = signal.getsignal(signal.SIGTERM)
-        return stop, gc.isenabled(), gc.get_threshold(), sys.getswitchinterval()
+        return stop, gc.isenabled(), gc.get_threshold(), sys.getswitchinterval(), sys.path[:]
 
     before = state()
     with interpreter_restored():
         signal.signal(signal.SIGTERM, lambda *_: None)
         gc.disable()
+        sys.path.insert(0, "a program's folder")
         gc.set_threshold(123_456)
         sys.setswitchinterval(0.0005)
     assert state() == before

@@ -49,12 +49,14 @@ def logging_restored() -> Iterator[None]:
 
 @contextmanager
 def interpreter_restored() -> Iterator[None]:
-    """Restore the stop signals' handlers, the collector's settings and the threads' time slice."""
+    """Restore the stop signals' handlers, the import path, the exception hook and the tuning."""
     handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
     collects, thresholds, interval = gc.isenabled(), gc.get_threshold(), sys.getswitchinterval()
+    path, hook = sys.path[:], sys.excepthook
     try:
         yield
     finally:
+        sys.path[:], sys.excepthook = path, hook
         for number, handler in handlers.items():
             if handler is not None and signal.getsignal(number) is not handler:
                 signal.signal(number, handler)
