@@ -369,7 +369,9 @@ BUGS = (
         "server/metadata/controller/producer_ids.py",
         "next_producer_id=first + BLOCK_SIZE,",
         "next_producer_id=first,",
-        ("tests/server/handlers/test_node_admin.py::test_producer_ids_are_never_given_twice",),
+        (
+            "tests/server/metadata/test_broker_decisions.py::test_producer_ids_come_in_blocks_of_a_thousand",
+        ),
     ),
     Bug(
         "failed sync tried again",

@@ -257,7 +257,7 @@ def test_recovered_records_survive_a_power_cut() -> None:
 def test_epochs_of_lost_records_are_dropped() -> None:
     disk, _ = filled()
     crashed(disk, 40)
-    put(disk, f"{PATH}/leader-epoch-checkpoint", b"0\n4\n0 0\n1 14\n2 28\n9 40\n")
+    put(disk, f"{PATH}/leader-epoch-checkpoint", b"0\n5\n0 0\n1 14\n2 28\n8 40\n9 44\n")
     _, log = opened(disk)
     assert log.epochs.entries() == [(0, 0), (1, 14), (2, 28)]
 

@@ -100,7 +100,9 @@ def test_five_batches_are_remembered() -> None:
     for number in range(1, 6):
         first = number * 3
         expected = (first, first + 2, 1000 + first, 1002 + first, 50 + number)
-        assert fields(states.check(batch(first, 3))[1]) == expected
+        duplicate = states.check(batch(first, 3))[1]
+        assert duplicate is not None
+        assert fields(duplicate) == expected
         assert states.check(batch(first, 2)) == OUT_OF_ORDER
 
 
