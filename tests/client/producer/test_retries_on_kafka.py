@@ -16,7 +16,7 @@ from barnabas.wire.messages.produce_request import (
 )
 from tests.server.hostile.target import Client
 from tests.support.served import kafka_alone
-from tests.support.waiting import PATIENCE_S
+from tests.support.waiting import attempts
 
 pytestmark = [pytest.mark.interop, pytest.mark.soak]
 
@@ -27,15 +27,14 @@ def produce(port, sequence):
     batch = build_batch([record], producer_id=7, producer_epoch=0, base_sequence=sequence)
     topic = TopicProduceData(name="t", partition_data=[PartitionProduceData(0, bytes(batch))])
     request = ProduceRequest(acks=-1, timeout_ms=10_000, topic_data=[topic])
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
+    for _ in attempts("Kafka to lead the partition"):
         with Client(("127.0.0.1", port)) as client:
             error = ErrorCode(
                 client.ask(request, 12).responses[0].partition_responses[0].error_code
             )
-        if not error.retriable or time.monotonic() > deadline:
-            return error
-        time.sleep(0.1)
+        if not error.retriable:
+            break
+    return error
 
 
 def test_after_a_kill_kafka_recognises_only_a_producers_last_batch(tmp_path):
