@@ -4,8 +4,9 @@ It sends `NAME-PARTITION:NUMBER` to each partition in turn, and prints the event
 `barnabas.testing.checkers` reads. A send that fails ends it with an error: no fault of the tests
 lasts as long as its delivery time-out.
 
-One failure is expected with a last argument `with-kafka`. A Kafka broker that was killed no longer recognises
-most repeated batches, and our producer then reports that their outcome is unknown.
+With a last argument `with-kafka`, our producer continues after any send whose outcome is unknown.
+Such failures are expected there, because a Kafka broker that was killed recognises only a
+producer's last batch as a repeat.
 """
 
 from __future__ import annotations
