@@ -28,10 +28,10 @@ PYTEST = $(BIN)/python -m pytest
 KIND = $(patsubst sim,simulated,$(filter sim interop,$(PART)))
 select = -m "$(1)$(if $(KIND), and $(KIND))" tests/$(if $(KIND),,$(PART)) --ignore tests/project/test_tidy.py
 PARALLEL := --numprocesses auto --dist worksteal
-QUICK := not (slow or interop or soak)
+QUICK := not (slow or interop or release)
 # What runs again on each kind of installation: the code that depends on the build or on the Python,
 # and records through the producer, a node and the consumer.
-SHIPPED := -m "not (interop or soak)" tests/records tests/client/producer tests/client/consumer \
+SHIPPED := -m "not (interop or release)" tests/records tests/client/producer tests/client/consumer \
   tests/client/test_encoded_records.py tests/client/test_record_formats.py tests/cli/test_commands.py \
   tests/server/datapath tests/server/network tests/server/replicas tests/server/log/test_shared_rounds.py \
   tests/server/handlers/test_node_produce.py tests/server/handlers/test_node_fetch.py \
@@ -54,10 +54,10 @@ test: $(VENV)/.dev ## The quick tests, in five to ten minutes (PART=streams: one
 	$(PYTEST) $(PARALLEL) $(call select,$(QUICK)) $(ARGS)
 
 test-rest: interop-setup ## What `make test` leaves out: slow tests, and those with outside programs
-	$(PYTEST) $(PARALLEL) $(call select,(slow or interop) and not soak) -rfEs --durations 30 $(ARGS)
+	$(PYTEST) $(PARALLEL) $(call select,(slow or interop) and not release) -rfEs --durations 30 $(ARGS)
 
 test-all: interop-setup ## Both of these; with PART=streams, all tests of one part
-	$(PYTEST) $(PARALLEL) $(call select,not soak) -rfEs $(ARGS)
+	$(PYTEST) $(PARALLEL) $(call select,not release) -rfEs $(ARGS)
 
 test-plain: $(VENV)/.dev ## Nodes and the client with plain kernels, as installed without a compiler
 	BARNABAS_KERNELS=plain $(PYTEST) $(PARALLEL) $(SHIPPED) $(ARGS)
@@ -85,7 +85,7 @@ docs: $(VENV)/.docs ## Build the manual into build/manual; a broken link fails i
 	@echo "Open $(CURDIR)/build/manual/index.html"
 
 interop: interop-setup ## Other languages' clients, Kafka's tools, a real Apache Kafka beside ours; strace
-	$(PYTEST) $(PARALLEL) $(call select,interop and not soak) -rfEs --durations 30 $(ARGS)
+	$(PYTEST) $(PARALLEL) $(call select,interop and not release) -rfEs --durations 30 $(ARGS)
 
 interop-setup: $(VENV)/.dev
 	@tests/interop/setup.sh
@@ -99,7 +99,7 @@ bench: interop-setup ## Measure beside Apache Kafka and others, and write benchm
 
 soak: export BARNABAS_SEED ?= $(shell date -u +%Y%m%d)
 soak: interop-setup ## More seeds, sizes and planted bugs, with today's date as the seed (PART=…, MINUTES=240)
-	$(PYTEST) $(call select,soak) --minutes $(MINUTES) --timeout 3600 --durations 20 $(ARGS)
+	$(PYTEST) $(call select,release) --minutes $(MINUTES) --timeout 3600 --durations 20 $(ARGS)
 
 demo: $(VENV)/.$(if $(filter flights,$(EXAMPLE)),flights,examples) ## Flights through a failover; or EXAMPLE=log_aggregation, stream_processing, event_sourcing, analytics
 	$(BIN)/python -m examples.$(EXAMPLE) $(ARGS)

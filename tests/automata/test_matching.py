@@ -44,7 +44,7 @@ def results(pattern, text, groups):
     return [each and [each.group(number) for number in groups] for each in matches]
 
 
-@pytest.mark.parametrize("count", [400, pytest.param(6_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("count", [400, pytest.param(6_000, marks=pytest.mark.release)])
 @pytest.mark.parametrize("well_formed", [True, False])
 def test_errors_matches_and_groups_are_those_of_re2(count, well_formed):
     chance, options = random.Random(count), re2.Options()

@@ -106,7 +106,7 @@ def check_one_history(draw):
     return any(piece.commit_offset is not None for piece in late)
 
 
-@pytest.mark.parametrize("histories", [500, pytest.param(50_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("histories", [500, pytest.param(50_000, marks=pytest.mark.release)])
 def test_transactions_are_whole_and_tasks_resume_exactly_once(histories):
     outcomes = Counter(check_one_history(random.Random(n)) for n in range(histories))
     assert min(outcomes[True], outcomes[False]) > histories // 20, outcomes

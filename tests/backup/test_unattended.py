@@ -265,7 +265,7 @@ def test_a_damaged_object_that_is_due_for_merging_is_copied_again(node, bucket):
 
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize(
-    "turn", [0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 20))]
+    "turn", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 20))]
 )
 def test_a_restore_past_damage_loses_only_what_it_reports(node, bucket, seed, turn):
     """No aborted record appears, and no transaction hangs, whichever markers are lost."""

@@ -14,13 +14,13 @@ from barnabas import Producer, sync
 from barnabas.wire.errors import ErrorCode, KafkaError
 from tests.interop.fixtures import KEEP_OLD, new_topic
 from tests.interop.kafka import BarnabasProcess, KafkaProcess, Node, java_tool
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 from tests.support.waiting import PATIENCE_S, attempts
 
 pytestmark = pytest.mark.interop
 
 _numbers = itertools.count()
-TARGETS = ("barnabas", "kafka-1", *in_soak("kafka-2"))
+TARGETS = ("barnabas", "kafka-1", *in_release("kafka-2"))
 """test_transactions.py runs on Kafka with transaction.version 2."""
 
 

@@ -178,7 +178,7 @@ def test_a_running_source_notices_a_rollback(node, regrown):
 
 @pytest.mark.parametrize(
     ("advice", "in_file"),
-    [("move", True), ("move", False), pytest.param("resume", True, marks=pytest.mark.soak)],
+    [("move", True), ("move", False), pytest.param("resume", True, marks=pytest.mark.release)],
 )
 def test_offsets_as_keys_replace_no_row(node, tmp_path, request, advice, in_file):
     """With the worker's offsets file, the brokers need not know of the rollback."""

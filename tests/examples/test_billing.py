@@ -23,7 +23,7 @@ def cpu_seconds() -> float:
     return used.ru_utime + used.ru_stime
 
 
-@pytest.mark.parametrize("share", [20, pytest.param(1000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("share", [20, pytest.param(1000, marks=pytest.mark.release)])
 def test_the_example_project_passes_its_tests(
     share: int, capsys: pytest.CaptureFixture[str]
 ) -> None:

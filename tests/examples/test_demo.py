@@ -8,7 +8,7 @@ import pytest
 
 from tests.interop.kafka import run
 from tests.support.paths import REPOSITORY
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 
 pytestmark = pytest.mark.interop
 
@@ -18,7 +18,7 @@ DEMO_SECONDS = 1_500
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(DEMO_SECONDS + 60)
 @pytest.mark.parametrize(
-    "options", [["--limit", "20000"], *in_soak([])], ids=["some flights", "all flights"]
+    "options", [["--limit", "20000"], *in_release([])], ids=["some flights", "all flights"]
 )
 def test_the_demo_runs_to_completion(options: list[str]) -> None:
     command = [sys.executable, "-m", "examples.flights", *options]

@@ -1,6 +1,6 @@
 """The targets under atheris, each in a process of its own.
 
-Each gets up to a few thousand mutations of its seeds. In `make soak` coverage decides what is tried
+Each gets up to a few thousand mutations of its seeds. In `make release-test` coverage decides what is tried
 next, and they get more than a million inputs together.
 An input that fails is kept in build/fuzz, and `python -m tests.fuzz TARGET FILE` repeats it.
 """
@@ -74,7 +74,7 @@ def test_each_target_survives_a_few_thousand_inputs(name: str, seed: int, tmp_pa
     )
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_each_target_survives_a_million_inputs(seed: int, tmp_path: Path) -> None:
     total = 0
     for name in MODULES:

@@ -85,7 +85,7 @@ def node(
     assert not faults, running.log_tail()
 
 
-@pytest.fixture(scope="module", params=["target", pytest.param("kafka", marks=pytest.mark.soak)])
+@pytest.fixture(scope="module", params=["target", pytest.param("kafka", marks=pytest.mark.release)])
 def each_node(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Node]:

@@ -5,7 +5,7 @@ program, and each answer under the hash of its question. An answer is replayed o
 unchanged. Any other question goes to the real program, so a stale recording costs time but never
 gives a wrong result. The run then says so, and `make record` writes the recordings again.
 
-`make soak` runs the same tests without the recordings.
+`make release-test` runs the same tests without the recordings.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ class Recording:
         """
         modes = [
             pytest.param("recorded", marks=pytest.mark.recorded),
-            pytest.param("live", marks=pytest.mark.soak),
+            pytest.param("live", marks=pytest.mark.release),
         ]
 
         @pytest.fixture(scope="module", autouse=True, params=modes)
@@ -133,7 +133,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Cases of the soak have no recording, so they run only once, live."""
-    both = {"recorded", "soak"}
+    both = {"recorded", "release"}
     items[:] = [item for item in items if not both <= {m.name for m in item.iter_markers()}]
 
 

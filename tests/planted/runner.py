@@ -64,7 +64,7 @@ def run_tests(place: Path, tests: Sequence[str], bug: Bug | None) -> Ran:
     command = [sys.executable, "-m", "pytest", "-p", "tests.planted.report", "-p", "no:randomly"]
     command += ["-p", "no:cacheprovider", "-p", "no:xdist"]
     command += ["--hypothesis-profile=unshrunk"]  # that it fails is enough
-    command += ["-m", "not interop"]  # cases of `make soak` too
+    command += ["-m", "not interop"]  # cases of `make release-test` too
     command += ["-x", "-q", "--tb=short", f"--basetemp={place / 'tmp'}", *tests]
     done = subprocess.run(
         command,

@@ -1,7 +1,7 @@
 """Each planted bug is caught by the test that its row in the table names.
 
 Here: that every row still fits the sources, and a few of the bugs. That
-the named tests pass without the bug is what the rest of the run shows. `make soak` plants them all.
+the named tests pass without the bug is what the rest of the run shows. `make release-test` plants them all.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def test_bug_names_are_unique() -> None:
     assert len(BUGS) >= 100
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_named_tests_pass_without_a_bug(tmp_path: Path) -> None:
     tests = sorted({test for bug in BUGS for test in bug.caught_by})
     ran = run_tests(tmp_path, tests, None)
@@ -56,7 +56,7 @@ IN_CI = (in_log.BUGS[0], in_client.BUGS[0], in_groups.BUGS[0])
 @pytest.mark.parametrize(
     "bug",
     [
-        pytest.param(bug, id=bug.name, marks=() if bug in IN_CI else pytest.mark.soak)
+        pytest.param(bug, id=bug.name, marks=() if bug in IN_CI else pytest.mark.release)
         for bug in BUGS
     ],
 )

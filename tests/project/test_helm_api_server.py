@@ -9,7 +9,7 @@ from tests.interop.helm.chart import CHART, EXTERNAL, NAME, PARTS, helm
 from tests.interop.helm.control_plane import HOST, ControlPlane
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak]
+pytestmark = [pytest.mark.interop, pytest.mark.release]
 NAMESPACE = "/api/v1/namespaces/kafka"
 VALUES = {**PARTS, **EXTERNAL, "tls": {"secret": "own", "subject": "CN=kafka"}}
 

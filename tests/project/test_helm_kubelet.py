@@ -13,7 +13,7 @@ from tests.interop.helm import kubelet
 from tests.interop.helm.control_plane import programs
 from tests.support.paths import REPOSITORY
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak, pytest.mark.usefixtures("kcat")]
+pytestmark = [pytest.mark.interop, pytest.mark.release, pytest.mark.usefixtures("kcat")]
 
 
 def test_the_pods_become_ready_and_keep_their_records_through_an_upgrade():

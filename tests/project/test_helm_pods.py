@@ -174,7 +174,7 @@ def test_only_the_first_install_founds_a_cluster() -> None:
     assert Release({"bootstrap": "always"}, "--is-upgrade").text.count(".quorum.bootstrap=all") == 3
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_two_lost_volumes_are_recovered_from_the_third(tmp_path: Path) -> None:
     with Pods(Release({**EXTERNAL, "recoverMetadata": True}), tmp_path) as pods:
         nodes = start_nodes(pods)

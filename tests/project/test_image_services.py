@@ -14,7 +14,7 @@ from tests.interop.containers.posted import POSTED, environments
 from tests.interop.zookeeper.servers import CLASS_PATH, JAVA
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak, pytest.mark.usefixtures("kcat")]
+pytestmark = [pytest.mark.interop, pytest.mark.release, pytest.mark.usefixtures("kcat")]
 NAMES = "host kafka kafka1 kafka2 kafka3 kafka-1 kafka-2 kafka-3 zoo1 zoo2 zoo3"
 NAMES += " zookeeper zookeeper1 zookeeper2 zookeeper3"
 LIST_BROKERS = """from kazoo.client import KazooClient

@@ -54,7 +54,7 @@ TESTS_OF_THE_REST = [
     f"{CONNECTORS}test_exact_values.py::test_a_url_that_requires_tls_never_connects_in_plaintext",
 ]
 pytestmark = [
-    pytest.mark.soak,
+    pytest.mark.release,
     pytest.mark.timeout(3600),
     pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="old releases lack newer wheels"),
 ]
@@ -82,7 +82,7 @@ def run_on(pins, tests, folder):
     """The pinned packages come first on the path, before those that the tests otherwise use."""
     install = [sys.executable, "-m", "pip", "install", "-q", "--prefer-binary", "--no-compile"]
     assert subprocess.call([*install, "--target", folder, *pins]) == 0
-    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-m", "not soak", *tests]
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-m", "not release", *tests]
     command += ["-W", "ignore::DeprecationWarning"]
     env = os.environ | dict.fromkeys(("PYTHONPATH", "LOWER_BOUNDS"), str(folder))
     assert subprocess.call(command, cwd=REPOSITORY, env=env) == 0

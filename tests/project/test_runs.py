@@ -32,7 +32,7 @@ def run_pytest(*arguments, **variables):
 @pytest.mark.slow
 def test_the_seed_does_not_change_which_tests_are_collected():
     def listed(seed):
-        done = run_pytest("--collect-only", "-m", "not soak", BARNABAS_SEED=seed)
+        done = run_pytest("--collect-only", "-m", "not release", BARNABAS_SEED=seed)
         assert done.returncode == 0, done.stdout[-2000:]
         return {line for line in done.stdout.splitlines() if "::" in line}
 

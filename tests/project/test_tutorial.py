@@ -54,7 +54,7 @@ def address(tmp_path: Path) -> Iterator[str]:
         yield kafka.address
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_tutorial_prints_what_it_shows(tmp_path: Path, address: str) -> None:
     """On Apache Kafka. In CI, test_readme.py follows it on our node."""
     folder = tmp_path / "shop"

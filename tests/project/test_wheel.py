@@ -20,7 +20,7 @@ def archive(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return dist.build_archive(tmp_path_factory.mktemp("dist") / "archive")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_compiled_wheel_works_in_a_clean_environment(archive: Path, tmp_path: Path) -> None:
     """CI builds and tries a compiled wheel once, in `make test-newest`."""
     wheel = dist.build_wheel(archive, tmp_path / "wheel")

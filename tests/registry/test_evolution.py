@@ -17,7 +17,7 @@ from tests.registry import avro_pairs
 SCALARS = ("int32", "int64", "uint32", "sint32", "sint64", "fixed32", "sfixed32", "string", "bytes")
 
 pytestmark = pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(each, marks=pytest.mark.soak) for each in range(2, 12))]
+    "seed", [1, *(pytest.param(each, marks=pytest.mark.release) for each in range(2, 12))]
 )
 
 

@@ -15,7 +15,7 @@ from barnabas.registry.formats import SchemaSource, compare, parse
 from tests.registry import json_pairs
 from tests.registry.calls import Calls
 
-SEEDS = [1, *(pytest.param(each, marks=pytest.mark.soak) for each in range(2, 31))]
+SEEDS = [1, *(pytest.param(each, marks=pytest.mark.release) for each in range(2, 31))]
 TEXT, NUMBER = {"type": "string"}, {"type": "number"}
 
 

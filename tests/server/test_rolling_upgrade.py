@@ -40,7 +40,7 @@ class Upgradable(Member):
 
 @pytest.fixture(
     params=[
-        pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.soak)
+        pytest.param(each, marks=() if each == LAST_RELEASE else pytest.mark.release)
         for each in LEVELS
     ]
 )

@@ -52,13 +52,13 @@ def test_scenarios(scenario: str) -> None:
     check_seed(0, scenario, twice=False)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_scenarios_with_more_seeds(scenario: str) -> None:
     for number in SCENARIO_SEEDS:
         check_seed(number, scenario, twice=False)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(seed: int) -> None:
     check_many(check_seed, seed)

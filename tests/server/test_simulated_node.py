@@ -44,6 +44,6 @@ def test_fixed_seeds(number: int) -> None:
     check_seed(number, twice=True)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(seed: int) -> None:
     check_many(check_seed, seed)

@@ -143,7 +143,7 @@ def read_slowly(address: str, ended: threading.Event) -> None:
                 pass
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_node_stays_within_a_cgroup_memory_limit(tmp_path: Path, memory_cgroup: Path) -> None:
     """It writes four times its memory, compacts two million keys, and has 40 readers that lag."""
     enter = ["/bin/sh", "-c", f'echo $$ > {memory_cgroup}/cgroup.procs && exec "$@"', "sh"]

@@ -16,7 +16,7 @@ def test_results_equal_duckdbs(number):
 
 
 @pytest.mark.parametrize("first", range(0, 500, 25))
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(first, seed):
     for number in range(first, first + 25):
         History(seed * 1_000 + number).execute()

@@ -49,7 +49,7 @@ async def matches(sim):
     ("table", "seed"),
     [
         *zip(TABLES, range(3), strict=True),
-        *(pytest.param(t, seed, marks=pytest.mark.soak) for t in TABLES for seed in range(3, 9)),
+        *(pytest.param(t, seed, marks=pytest.mark.release) for t in TABLES for seed in range(3, 9)),
     ],
 )
 def test_a_stream_waits_for_a_repartitioned_table(table, seed):

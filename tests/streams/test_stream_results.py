@@ -35,7 +35,7 @@ def test_results_equal_a_naive_computation(number):
     check_seed(number)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(seed):
     check_many(check_seed, seed)
 

@@ -33,6 +33,6 @@ def test_fixed_seeds(number):
     check_seed(number, twice=number == 4)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(seed):
     check_many(check_seed, seed)

@@ -74,7 +74,7 @@ print(re.search(r"VmHWM:\\s*(\\d+)", pathlib.Path("/proc/self/status").read_text
 """
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_memory_stays_flat_with_a_backlog_ten_times_as_long(node, tmp_path: Path):
     """Each partition begins where the one before it ends, so most records have to wait."""
 

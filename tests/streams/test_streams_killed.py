@@ -156,11 +156,11 @@ class Run:
         self.reader.close()
 
 
-KILLS = [3, pytest.param(12, marks=pytest.mark.soak)]
+KILLS = [3, pytest.param(12, marks=pytest.mark.release)]
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("kills", KILLS)
 def test_exactly_once_survives_kills_on_apache_kafka(kills, tmp_path, seed):
     from tests.support.served import kafka_alone

@@ -4,4 +4,4 @@ import os
 
 FIXED = 1
 SEED = int(os.environ.get("BARNABAS_SEED") or FIXED)
-"""`make soak` sets another one each day."""
+"""`make release-test` sets another one each day."""

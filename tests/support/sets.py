@@ -1,4 +1,4 @@
-"""Which cases of a test run in CI, and which only in `make soak`. This is also a plugin."""
+"""Which cases of a test run in CI, and which only in `make release-test`. This is also a plugin."""
 
 import pytest
 
@@ -6,9 +6,9 @@ BROKER_FIXTURES = ("served", "node", "bootstrap", "address", "broker")
 """The fixtures that give a test our node, or Apache Kafka with the parameter "kafka"."""
 
 
-def in_soak(*cases):
+def in_release(*cases):
     """Cases of one parameter that CI leaves out. Other cases of the test must stay in CI."""
-    return [pytest.param(case, marks=pytest.mark.soak) for case in cases]
+    return [pytest.param(case, marks=pytest.mark.release) for case in cases]
 
 
 def runs_on_kafka(item):
@@ -22,4 +22,4 @@ def pytest_collection_modifyitems(items):
     """Most tests of our libraries do not depend on the broker, so only the soak repeats them."""
     for item in items:
         if runs_on_kafka(item) and not item.get_closest_marker("depends_on_broker"):
-            item.add_marker(pytest.mark.soak)
+            item.add_marker(pytest.mark.release)

@@ -18,7 +18,7 @@ from tests.server.hostile.target import Client
 from tests.support.served import kafka_alone
 from tests.support.waiting import attempts
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak]
+pytestmark = [pytest.mark.interop, pytest.mark.release]
 
 
 def produce(port, sequence):

@@ -343,7 +343,7 @@ def test_every_job_ends_as_its_script_says(monkeypatch, seed, faults):
     check_history(monkeypatch, seed, faults)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("faults", ["deploy", "node", "kill node", "poison node", "fleet kill"])
 @pytest.mark.parametrize("number", range(20))
 def test_many_generated_queue_histories_pass(monkeypatch, seed, number, faults):

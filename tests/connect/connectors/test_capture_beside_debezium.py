@@ -138,7 +138,7 @@ def captured(server, address, workers, name, seed):
 
 
 @pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 10))]
+    "seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 10))]
 )
 @pytest.mark.parametrize("name", CONFIGS)
 def test_the_records_are_debeziums(postgres, address, debezium, standalone, name, seed):

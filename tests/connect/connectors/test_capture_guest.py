@@ -18,7 +18,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.interop
 
 FILTERED = {"publication_autocreate_mode": "filtered"}
-VERSIONS = [None, *(pytest.param(each, marks=pytest.mark.soak) for each in (14, 16, 17, 18))]
+VERSIONS = [None, *(pytest.param(each, marks=pytest.mark.release) for each in (14, 16, 17, 18))]
 
 
 @pytest.fixture(scope="module", params=VERSIONS)
@@ -201,7 +201,7 @@ def test_a_null_under_an_unvalidated_not_null_stays_null(db):
         assert rows(source.read()) == [{"id": 1, "n": None}]
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("versions", "is_kept"),
     [*itertools.product([(17, 18), (18, 18)], [True, False]), ((14, 18), False)],

@@ -25,7 +25,7 @@ SERVERS = {
 
 
 @pytest.fixture(
-    scope="module", params=["mysql", "mariadb", pytest.param("no-gtids", marks=pytest.mark.soak)]
+    scope="module", params=["mysql", "mariadb", pytest.param("no-gtids", marks=pytest.mark.release)]
 )
 def server(request):
     with SERVERS[request.param]() as running:

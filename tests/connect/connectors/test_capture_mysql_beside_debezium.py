@@ -16,7 +16,7 @@ from tests.interop.mysql.column_types import MYSQL, history
 from tests.interop.mysql.servers import IN_MEMORY, Database, MariaDb, MySql, debeziums_jars
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak]
+pytestmark = [pytest.mark.interop, pytest.mark.release]
 
 CONFIGS = {
     "defaults": "",

@@ -6,7 +6,7 @@ from barnabas.connect import ConfigError, ConnectError
 from barnabas.connect.testing import SourceHarness
 from tests.interop.mysql.servers import Database, MariaDb, MySql
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak]
+pytestmark = [pytest.mark.interop, pytest.mark.release]
 
 OLD = """database.server.name=DB database.history.kafka.bootstrap.servers=127.0.0.1:1
     database.history.kafka.topic=history"""

@@ -22,7 +22,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.interop,
-    pytest.mark.soak,
+    pytest.mark.release,
     pytest.mark.parametrize("kind", [MySql, MariaDb]),
 ]
 

@@ -184,7 +184,7 @@ def postgres():
 
 
 @pytest.mark.parametrize(
-    "run", [0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 30))]
+    "run", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 30))]
 )
 def test_the_folded_topics_equal_the_tables_and_a_new_snapshot(postgres, seed, run):
     check(postgres, seed + run)

@@ -81,7 +81,7 @@ def test_a_column_belongs_to_the_first_field_that_reaches_it(tmp_path, cuts):
 
 
 @pytest.mark.parametrize(
-    "turn", [0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 12))]
+    "turn", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 12))]
 )
 def test_batch_cuts_change_nothing(tmp_path, seed, turn):
     chance = random.Random(seed + turn)

@@ -226,7 +226,7 @@ def captured(postgres, shop, steps):
 
 
 SINKS = ["postgres", "mariadb", "sqlite", "duckdb", "iceberg", "dlt"]
-ROUNDS = [0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 6))]
+ROUNDS = [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 6))]
 
 
 @pytest.mark.parametrize("turn", ROUNDS)

@@ -112,9 +112,9 @@ def outcome(address, copy, checkpoints):
             "replication.policy.separator = _", "A_orders", "A_checkpoints_internal", id="default"
         ),
         pytest.param(
-            IDENTITY, "orders", "A.checkpoints.internal", marks=pytest.mark.soak, id="identity"
+            IDENTITY, "orders", "A.checkpoints.internal", marks=pytest.mark.release, id="identity"
         ),
-        pytest.param(EMPTY, "orders", "checkpointsinternal", marks=pytest.mark.soak, id="empty"),
+        pytest.param(EMPTY, "orders", "checkpointsinternal", marks=pytest.mark.release, id="empty"),
     ],
 )
 def test_one_file_gives_the_same_copies(tmp_path, seed, more, copy, checkpoints):

@@ -45,7 +45,7 @@ def archive(path):
     return sorted(rows, key=lambda pair: pair[1]["n"]), types
 
 
-@pytest.mark.parametrize("rounds", [8, pytest.param(200, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("rounds", [8, pytest.param(200, marks=pytest.mark.release)])
 @pytest.mark.parametrize("kind", ["Json", "Parquet"])
 @pytest.mark.slow
 def test_batch_boundaries_and_crashes_do_not_change_the_archive(

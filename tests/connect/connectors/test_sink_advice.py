@@ -78,7 +78,7 @@ def follow_advice(make, records, most=1):
 
 
 @on("sqlite", "duckdb", *SERVERS)
-@pytest.mark.parametrize("count", [2, pytest.param(16, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("count", [2, pytest.param(16, marks=pytest.mark.release)])
 def test_the_advised_setting_stores_any_value_in_any_column(target, seed, count):
     """Each value has a field and a table of its own, so that it gets only its own advice."""
     kinds = [kind + null for kind in COLUMNS for null in ("", " NOT NULL")]

@@ -105,7 +105,7 @@ def test_a_briefly_read_only_database_restarts_the_sink_and_refuses_no_row(serve
     assert (copy.reported, sql(url, "SELECT id FROM t")) == ([], [(1,)])
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("version", [14, 18, 16, 17, "mysql"])
 def test_the_connector_checks_pass_on_mysql_and_other_postgres_versions(version):
     with MySql() if version == "mysql" else PostgresOfVersion(version) as server:
@@ -206,7 +206,7 @@ def test_a_view_is_read_as_the_refusal_advises(server):
         assert [record.value for record in source.poll()] == [{"n": 1}]
 
 
-@pytest.mark.parametrize("upgraded", [pytest.param(False, marks=pytest.mark.soak), True])
+@pytest.mark.parametrize("upgraded", [pytest.param(False, marks=pytest.mark.release), True])
 def test_polling_resumes_after_pg_upgrade_but_not_in_a_lookalike_cluster(upgraded):
     fill = "CREATE TABLE t (id serial PRIMARY KEY)", "INSERT INTO t DEFAULT VALUES"
     with Postgres() as server:

@@ -69,7 +69,7 @@ def changes(chance, without):
 
 @pytest.mark.parametrize(
     ("kind", "user"),
-    [(Postgres, "postgres"), pytest.param(MariaDb, "root", marks=pytest.mark.soak)],
+    [(Postgres, "postgres"), pytest.param(MariaDb, "root", marks=pytest.mark.release)],
 )
 def test_tables_columns_and_rows_are_those_of_debeziums_sink(kind, user, seed):
     # Debezium's statement for JSON is valid in MySQL, but not in MariaDB.

@@ -57,7 +57,7 @@ class Rotator:
             plain.unlink()
 
 
-@pytest.mark.parametrize("rounds", [12, pytest.param(300, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("rounds", [12, pytest.param(300, marks=pytest.mark.release)])
 @pytest.mark.parametrize("style", STYLES)
 @pytest.mark.slow
 def test_random_writes_rotations_and_restarts(tmp_path, monkeypatch, seed, style, rounds):

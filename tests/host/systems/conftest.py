@@ -9,7 +9,7 @@ from tests.host.systems.terminal import Terminal
 from tests.interop.windows import wine
 
 # On Linux, other tests cover what these would, so only the soak repeats them there.
-_HERE = pytest.mark.soak if sys.platform == "linux" else pytest.mark.slow
+_HERE = pytest.mark.release if sys.platform == "linux" else pytest.mark.slow
 _WINE = [pytest.param("wine", marks=pytest.mark.interop)] if sys.platform == "linux" else []
 
 

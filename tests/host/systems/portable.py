@@ -87,7 +87,7 @@ def pytest_collection_modifyitems(items):
             continue
         is_simulated = item.get_closest_marker("simulated") and "conformance" not in item.path.name
         if item.get_closest_marker("slow") or is_simulated:
-            item.add_marker(pytest.mark.soak)
+            item.add_marker(pytest.mark.release)
         elif reason := _reason(item):
             item.add_marker(pytest.mark.skip(reason))
 
@@ -95,7 +95,7 @@ def pytest_collection_modifyitems(items):
 if __name__ == "__main__":
     given = sys.argv[1:]
     folders = () if any(each.startswith("tests/") for each in given) else FOLDERS
-    options = ("-p", __spec__.name, "-m", "not (interop or soak)")
+    options = ("-p", __spec__.name, "-m", "not (interop or release)")
     # Windows' event loop closes a socket one turn later than the others, often after its test.
     lenient = ("-W", "ignore::ResourceWarning") if ON_WINDOWS else ()
     sys.exit(pytest.main([*options, *lenient, *folders, *given]))

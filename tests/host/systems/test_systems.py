@@ -193,7 +193,7 @@ def test_retention_compaction_and_deletion_under_readers(terminal):
     assert not list(terminal.data.rglob("*orphan*"))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_names_ports_and_features_that_a_system_lacks(terminal):
     node = terminal.start_node()
     create(terminal, "orders")
@@ -218,7 +218,7 @@ def test_names_ports_and_features_that_a_system_lacks(terminal):
     assert node.interrupt() == 0
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_cluster_with_its_registry_fails_over_and_stops(terminal):
     registry = f"http://localhost:{(registry_port := free_port())}"
     words = ("cluster", "up", "--port=0", f"--registry-port={registry_port}")
@@ -244,7 +244,7 @@ def test_a_cluster_with_its_registry_fails_over_and_stops(terminal):
     eventually(lambda: len(list(terminal.folder.rglob(".kafka_cleanshutdown"))) == 3)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.skipif(sys.platform != "linux", reason="needs strace")
 def test_each_acknowledgement_has_its_flush(terminal):
     trace = terminal.folder / "trace"

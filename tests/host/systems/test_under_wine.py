@@ -12,7 +12,7 @@ from tests.interop.windows import wine
 from tests.support.paths import REPOSITORY
 
 pytestmark = [
-    *(pytest.mark.interop, pytest.mark.soak),
+    *(pytest.mark.interop, pytest.mark.release),
     pytest.mark.skipif(sys.platform != "linux", reason="Wine runs on Linux"),
 ]
 

@@ -120,7 +120,7 @@ def debian_base(root: Path) -> None:
 
 
 def install_debian(package: str, program: str | None = None) -> None:
-    """For a program that only `make soak` needs. By default it has its package's name."""
+    """For a program that only `make release-test` needs. By default it has its package's name."""
     if not shutil.which(program or package):
         install = ["apt-get", "install", "-y", "-qq", "--no-install-recommends", package]
         subprocess.run(install, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)

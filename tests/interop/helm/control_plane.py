@@ -27,7 +27,7 @@ PACKAGES = ("kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "etcd=3.4.16")
 
 
 def programs() -> Path:
-    """Their folder. They are installed on first use, because only `make soak` needs them."""
+    """Their folder. They are installed on first use, because only `make release-test` needs them."""
     home = HOME / "-".join(PACKAGES).replace("=", "-")
     if not (home / ".made").exists():
         if not shutil.which("micromamba"):

@@ -15,7 +15,7 @@ from tests.interop.kafka import Node, java_command
 from tests.interop.members import QUICK_GROUPS
 from tests.interop.programs import SMALL_HEAP
 from tests.server.clients.word_count import LINES, PARTITIONS, Counts, say
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 from tests.support.waiting import PATIENCE_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
@@ -51,7 +51,7 @@ def counting(
         log.close()
 
 
-@pytest.mark.parametrize("guarantee", [*in_soak("at_least_once"), "exactly_once_v2"])
+@pytest.mark.parametrize("guarantee", [*in_release("at_least_once"), "exactly_once_v2"])
 def test_a_word_count(
     node: Node, make_topic: MakeTopic, tmp_path: Path, seed: int, guarantee: str
 ) -> None:

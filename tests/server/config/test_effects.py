@@ -3,7 +3,7 @@
 Such a test carries `@pytest.mark.effect_of(...)` with the names of the configs whose effect it
 sees: a broker config by its name, a topic config as `topic:NAME`, a broker config whose change at
 run time acts without a restart as `runtime:NAME`. The marks are read from the sources, so that one
-part of the tests can be run alone; a test of `make interop` or `make soak` does not count.
+part of the tests can be run alone; a test of `make interop` or `make release-test` does not count.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from barnabas.server.config.support import support_of, topic_support_of
 from tests.support.paths import REPOSITORY
 
 TESTS = REPOSITORY / "tests"
-ELSEWHERE = ("interop", "soak")
+ELSEWHERE = ("interop", "release")
 
 
 def promised() -> set[str]:

@@ -47,7 +47,7 @@ def test_no_live_broker_is_fenced(number: int, caplog) -> None:
     check_slowdown(number, caplog)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_no_live_broker_is_fenced_with_many_seeds(seed: int, caplog) -> None:
     for number in range(100):
         check_slowdown(seed * 1000 + number, caplog)

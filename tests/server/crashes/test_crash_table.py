@@ -1,4 +1,4 @@
-"""All crash images, counted by operation and fault class (`make soak`): no cell of the table is empty."""
+"""All crash images, counted by operation and fault class (`make release-test`): no cell of the table is empty."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def show(rows: dict[str, Counter[str]]) -> None:
         print("".join(f"{cell:>16}" for cell in (name, row["images"], *(row[c] for c in CLASSES))))
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_crash_images_cover_every_operation_and_fault_class(seed: int) -> None:
     with ProcessPoolExecutor(
         os.cpu_count(), mp_context=get_context("spawn"), initializer=quiet

@@ -1,5 +1,5 @@
 """The real process, killed at each write, sync and change of names of a run: nothing acknowledged is
-lost (`make soak`). A preloaded library numbers the calls of all threads together, so none is left out.
+lost (`make release-test`). A preloaded library numbers the calls of all threads together, so none is left out.
 
 The data lies in memory where that is possible: `kill -9` leaves the page cache alone, and the syncs
 of a disk would take most of the time."""
@@ -22,7 +22,7 @@ from tests.server.crashes.script import SETTINGS
 from tests.server.crashes.traced import MODES, crash
 from tests.server.hostile.target import Target
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak]
+pytestmark = [pytest.mark.interop, pytest.mark.release]
 
 SOURCE = Path(__file__).with_name("nth_call.c")
 MEMORY = Path("/dev/shm")

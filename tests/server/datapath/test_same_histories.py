@@ -39,7 +39,7 @@ def test_fixed_seeds():
     assert_same_histories([(Seed, 1), (Seed, 2), (ClusterSeed, 0), (ClusterSeed, 3)])
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(seed):
     numbers = range(seed * 100, seed * 100 + 30)
     assert_same_histories([(kind, number) for number in numbers for kind in (Seed, ClusterSeed)])

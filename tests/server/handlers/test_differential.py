@@ -1,7 +1,7 @@
 """The same requests to a real Apache Kafka and to a node of ours: every field of every answer.
 
 `make interop` sends each valid request in each version, the stories, and a share of the broken ones
-that the seed picks; `make soak` sends all. What differs must be listed in `differences.py`, and what
+that the seed picks; `make release-test` sends all. What differs must be listed in `differences.py`, and what
 is listed must differ.
 """
 
@@ -102,7 +102,7 @@ def test_a_sample_of_requests_gets_the_same_responses_as_from_kafka(duel: Duel, 
     judge(duel)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timeout(3600)
 def test_all_requests_and_the_state_afterwards(duel: Duel) -> None:
     last_epoch(duel)

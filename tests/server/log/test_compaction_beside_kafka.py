@@ -27,7 +27,7 @@ from tests.interop.seen import read_all
 from tests.interop.swap import DYNAMIC, Swap
 from tests.interop.swap_files import DAMAGE, DUMP, dump, files_of
 from tests.interop.swap_work import CODECS, FIRST_TIMESTAMP
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 from tests.support.topics import create_topics
 from tests.support.waiting import PATIENCE_S, eventually
 
@@ -209,7 +209,7 @@ def check_by_kafkas_tools(home: Path) -> None:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("turns", [1, *in_soak(3)])
+@pytest.mark.parametrize("turns", [1, *in_release(3)])
 def test_kafka_and_barnabas_keep_the_same_records(tmp_path: Path, turns: int) -> None:
     theirs = Swap(tmp_path / "theirs", DYNAMIC, {})
     theirs.kafka.start()

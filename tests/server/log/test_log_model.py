@@ -372,7 +372,7 @@ def test_random_histories(number: int, seed: int) -> None:
     Life(seed * 1000 + number).run(150)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_histories(seed: int) -> None:
     """One in some thousands has met what no other test did."""
     for number in range(MANY):

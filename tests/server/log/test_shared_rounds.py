@@ -181,7 +181,7 @@ ACTIONS = {
 }
 
 
-@pytest.mark.parametrize("count", [30, pytest.param(1000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("count", [30, pytest.param(1000, marks=pytest.mark.release)])
 def test_generated_histories(count, seed):
     for number in range(seed * count, (seed + 1) * count):
         print("history", number)

@@ -36,7 +36,7 @@ def silent(node: Node) -> bool:
     return not any(answers(node.port, timeout=3.0) for _ in range(TRIES))
 
 
-@pytest.mark.soak  # runs no code of ours
+@pytest.mark.release  # runs no code of ours
 def test_a_real_kafka_with_a_heap_of_one_gigabyte_stops_responding(tmp_path: Path) -> None:
     node = ShippedKafka(tmp_path)
     assert node.heap == "-Xmx1G"

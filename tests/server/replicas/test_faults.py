@@ -49,7 +49,7 @@ def survive(directory, nodes, faults, seed):
     ("nodes", "faults"),
     [
         (OURS, ["kill", "freeze", "isolate", "kill-all"]),
-        pytest.param(MIXED[0], ["kill", "isolate"], marks=pytest.mark.soak),
+        pytest.param(MIXED[0], ["kill", "isolate"], marks=pytest.mark.release),
     ],
     ids=["ours", "mixed"],
 )
@@ -57,7 +57,7 @@ def test_nothing_is_lost_doubled_or_reordered(tmp_path, nodes, faults, seed):
     survive(tmp_path, nodes, faults, seed)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.parametrize("nodes", [OURS, *MIXED], ids=["ours", "one-kafka", "two-kafkas"])

@@ -179,7 +179,7 @@ def test_every_record_is_accepted_or_dead_lettered_on_zookeeper():
     run_seed(1, on_zookeeper)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("run", [in_trio, on_zookeeper])
 def test_many_seeds(seed, run):
     for number in range(50):

@@ -261,6 +261,6 @@ def test_every_record_is_accepted_or_dead_lettered_and_never_held_twice(seed):
     check_histories(seed, 20)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_histories(seed):
     check_histories(seed, 400)

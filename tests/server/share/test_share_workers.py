@@ -118,7 +118,7 @@ def test_the_state_behind_a_long_job_stays_small():
     assert len(queue.store.read()[1]) < 100
 
 
-@pytest.mark.parametrize("jobs", [10_000, pytest.param(1_000_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("jobs", [10_000, pytest.param(1_000_000, marks=pytest.mark.release)])
 def test_a_postponed_backlog_is_stored_in_few_offset_ranges(jobs):
     queue = Worked([BatchOffsets(0, jobs - 1)])
     while taken := queue.take(5 if queue.ms < 1_500 else 500):
@@ -131,7 +131,7 @@ def test_a_postponed_backlog_is_stored_in_few_offset_ranges(jobs):
     assert len(queue.store.read()[1]) == len(queue.partition.runs) < 1_010
 
 
-@pytest.mark.parametrize("max_runs", [300, pytest.param(16_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("max_runs", [300, pytest.param(16_000, marks=pytest.mark.release)])
 def test_scattered_delays_stop_at_a_limit_and_all_jobs_end(max_runs):
     queue = Worked([BatchOffsets(0, 3 * max_runs)], max_runs=max_runs)
     while queue.partition.start <= 3 * max_runs:

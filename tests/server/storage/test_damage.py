@@ -296,7 +296,7 @@ def harm_at_random(seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "number", [1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 200))]
+    "number", [1, *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 200))]
 )
 def test_no_record_is_lost_while_each_offset_is_intact_on_some_replica(number):
     harm_at_random(number)

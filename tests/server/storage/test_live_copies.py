@@ -110,7 +110,7 @@ def test_a_node_on_a_live_copy_serves_intact_records_and_reports_losses(
     check_copy(number, caplog)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_live_copies_serve_intact_records_and_report_losses(seed: int, caplog) -> None:
     for number in range(200):
         check_copy(seed * 1000 + number, caplog)

@@ -34,7 +34,7 @@ from tests.interop.swap_work import (
     write_as_ours,
     write_more_as_kafka,
 )
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 from tests.support.topics import create_topic
 from tests.support.waiting import PATIENCE_S
 
@@ -183,7 +183,7 @@ LONG = [
         settings,
         directories,
         3,
-        marks=[pytest.mark.soak, pytest.mark.timeout(1800)],
+        marks=[pytest.mark.release, pytest.mark.timeout(1800)],
     )
     for quorum, settings, directories in ((STATIC, {}, 1), (DYNAMIC, OFTEN, 3))
     for kafka in (STOPPED, KILLED)
@@ -232,7 +232,7 @@ def abort_open_transaction(node: Node) -> None:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("clean", [True, *in_soak(False)], ids=["stopped", "killed"])
+@pytest.mark.parametrize("clean", [True, *in_release(False)], ids=["stopped", "killed"])
 def test_a_barnabas_directory_moves_to_kafka_and_back(tmp_path: Path, clean: bool) -> None:
     swap = Swap(tmp_path, STATIC, OFTEN, formatted=False)
     kafka, ours = swap.kafka, swap.ours

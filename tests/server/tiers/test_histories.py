@@ -33,7 +33,7 @@ async def troubles(t, node=1):
 
 
 @pytest.mark.parametrize(
-    "number", [0, 1, *(pytest.param(n, marks=pytest.mark.soak) for n in range(2, 60))]
+    "number", [0, 1, *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 60))]
 )
 def test_any_tree_of_rollbacks_serves_the_records_acknowledged_on_its_branch(number):
     async def scenario(t):

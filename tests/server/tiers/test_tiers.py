@@ -71,7 +71,7 @@ def test_fixed_seeds(number):
     TierSeed(number, faults_s=3).execute()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.parametrize("number", range(60))
 def test_more_seeds(number, monkeypatch):
     monkeypatch.setattr(upload, "CHUNK_BYTES", 1_000)

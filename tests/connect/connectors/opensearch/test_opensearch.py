@@ -143,7 +143,7 @@ MODES = ["keys", "upsert", "offsets", "stream"]
 
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize(
-    "round_", [0, *(pytest.param(n, marks=pytest.mark.soak) for n in range(1, 7))]
+    "round_", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 7))]
 )
 def test_refusals_lost_responses_and_restarts_change_nothing(server, topic, seed, mode, round_):
     draw = random.Random(f"{seed} {mode} {round_}")
@@ -334,7 +334,7 @@ def own_server():
         yield running
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timeout(1800)
 def test_each_document_is_there_once_after_kills_of_worker_and_server(
     own_server, topic, address, tmp_path, seed
@@ -392,7 +392,7 @@ def test_each_document_is_there_once_after_kills_of_worker_and_server(
                     worker.wait_for(f"{topic}-{mode}", "RUNNING")
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_the_log_aggregation_example_writes_to_opensearch(server):
     command = [sys.executable, "-m", "examples.log_aggregation", "--limit", "500"]
     done = subprocess.run(

@@ -116,8 +116,8 @@ def prepare(node: Node) -> None:
     [
         pytest.param(True, "classic", id="stopped-classic"),
         pytest.param(False, "consumer", id="killed-consumer"),
-        pytest.param(True, "consumer", id="stopped-consumer", marks=pytest.mark.soak),
-        pytest.param(False, "classic", id="killed-classic", marks=pytest.mark.soak),
+        pytest.param(True, "consumer", id="stopped-consumer", marks=pytest.mark.release),
+        pytest.param(False, "classic", id="killed-classic", marks=pytest.mark.release),
     ],
 )
 def test_members_stay_in_the_group_while_their_node_is_swapped(

@@ -15,7 +15,7 @@ from tests.interop.kafka import KafkaProcess, Node, java_tool, target_class
 from tests.interop.members import QUICK_GROUPS, Group, Member
 from tests.interop.programs import NAMED
 from tests.support.node import Shell
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 from tests.support.topics import create_topics
 from tests.support.waiting import PATIENCE_S, attempts
 
@@ -39,11 +39,11 @@ CASES = [
     Case("confluent", "uniform"),
     Case("confluent", "range"),
     Case("java", "uniform"),
-    *in_soak(Case("java", "range")),
+    *in_release(Case("java", "range")),
 ]
 
 
-@pytest.fixture(scope="module", params=["target", pytest.param("kafka", marks=pytest.mark.soak)])
+@pytest.fixture(scope="module", params=["target", pytest.param("kafka", marks=pytest.mark.release)])
 def grouping(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Node]:
@@ -111,7 +111,7 @@ def test_a_static_member_leaves_temporarily(grouping: Node, tmp_path: Path) -> N
         group.check()
 
 
-@pytest.mark.parametrize("program", ["confluent", *in_soak("java")])
+@pytest.mark.parametrize("program", ["confluent", *in_release("java")])
 def test_members_outlive_a_crash_of_the_node(grouping: Node, program: str) -> None:
     with Group(grouping, f"crash-{program}") as group:
         members = [group.join(NAMED[program], "uniform", protocol=CONSUMER) for _ in range(2)]
@@ -124,7 +124,7 @@ def test_members_outlive_a_crash_of_the_node(grouping: Node, program: str) -> No
         group.check()
 
 
-@pytest.mark.parametrize("program", ["confluent", *in_soak("java")])
+@pytest.mark.parametrize("program", ["confluent", *in_release("java")])
 def test_a_group_changes_the_protocol_and_back_while_it_works(grouping: Node, program: str) -> None:
     """A rolling upgrade, and a downgrade, under load."""
     with Group(grouping, f"online-{program}") as group:

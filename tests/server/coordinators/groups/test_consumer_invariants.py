@@ -258,7 +258,7 @@ def test_random_histories() -> None:
     )
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_histories() -> None:
     run_state_machine_as_test(
         ConsumerGroups, settings=settings(max_examples=3_000, stateful_step_count=60)

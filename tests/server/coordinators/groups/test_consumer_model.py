@@ -493,7 +493,7 @@ def test_random_groups_match_the_model() -> None:
     )
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_groups_match_the_model() -> None:
     run_state_machine_as_test(
         AgainstModel, settings=settings(max_examples=5_000, stateful_step_count=60)

@@ -13,7 +13,7 @@ import pytest
 from tests.interop.kafka import KafkaProcess, Node, target_class
 from tests.interop.members import LASTING_SESSION_MS, QUICK_GROUPS, SESSION_MS, Group, Member
 from tests.interop.programs import NAMED
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 
 pytestmark = pytest.mark.interop
 
@@ -47,7 +47,7 @@ CASES = (
     Case("franz-go", "uniform", protocol="consumer"),
     Case("platformatic", "uniform", protocol="consumer"),
     # Other assignors of the same clients. Most also run in the mixed groups below.
-    *in_soak(
+    *in_release(
         *(Case("barnabas", assignor) for assignor in ("range", "cooperative-sticky")),
         *(Case(name, "range") for name in ("confluent", "kafka-python", "franz-go", "java")),
         Case("franz-go", "range", protocol="consumer"),
@@ -56,14 +56,14 @@ CASES = (
 STATIC = (
     Case("java", "range", static=True),
     Case("barnabas", "cooperative-sticky", static=True),
-    *in_soak(Case("franz-go", "cooperative-sticky", static=True)),
+    *in_release(Case("franz-go", "cooperative-sticky", static=True)),
 )
 HALTED = (
     Case("confluent", "cooperative-sticky"),
     Case("java", "uniform", protocol="consumer"),
     Case("barnabas", "cooperative-sticky"),
     Case("barnabas", "uniform", protocol="consumer"),
-    *in_soak(
+    *in_release(
         Case("confluent", "uniform", protocol="consumer"),
         Case("java", "cooperative-sticky"),
         Case("aiokafka", "range"),
@@ -85,7 +85,7 @@ RANGE = ("barnabas", "java", "franz-go", "confluent", "sarama", "kafka-python", 
 """Clients whose range assignors know each other's words."""
 
 
-@pytest.fixture(scope="module", params=["target", pytest.param("kafka", marks=pytest.mark.soak)])
+@pytest.fixture(scope="module", params=["target", pytest.param("kafka", marks=pytest.mark.release)])
 def grouping(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Node]:
@@ -225,7 +225,7 @@ def test_a_group_moves_to_the_new_protocol_online_and_back(grouping: Node) -> No
         group.check()
 
 
-@pytest.mark.parametrize("assignor", [*in_soak("sticky"), "cooperative-sticky"])
+@pytest.mark.parametrize("assignor", [*in_release("sticky"), "cooperative-sticky"])
 def test_our_members_share_a_group_with_java_members(grouping: Node, assignor: str) -> None:
     """Either leads in turn, and reads what the other's assignor wrote."""
     with Group(grouping, f"beside-{assignor}") as group:

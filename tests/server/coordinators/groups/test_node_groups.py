@@ -43,6 +43,6 @@ def test_fixed_seeds(number: int) -> None:
     check_seed(number, twice=number < 3)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(seed: int) -> None:
     check_many(check_seed, seed)

@@ -27,7 +27,7 @@ from tests.interop.clients.member import now
 from tests.interop.kafka import KafkaProcess, Node, target_class
 from tests.interop.members import HEARTBEAT_MS, QUICK_GROUPS, SESSION_MS, Member, keep_history
 from tests.interop.programs import NAMED, Program
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 from tests.support.topics import create_topics
 from tests.support.waiting import PATIENCE_S, attempts
 
@@ -228,7 +228,7 @@ def durable(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     assert "a bug of ours" not in node.log_text(), node.log_tail()
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.release)])
 @pytest.mark.parametrize("name", LOOPED)
 def test_the_output_is_exactly_that_of_the_input(durable: Node, name: str, kills: int) -> None:
     """Loops of one client; the node is killed so many times, and now and then a loop with it."""
@@ -248,7 +248,7 @@ def test_the_output_is_exactly_that_of_the_input(durable: Node, name: str, kills
 
 
 @pytest.mark.usefixtures("java")
-@pytest.mark.parametrize("name", ["barnabas", *in_soak("barnabas-sync")])
+@pytest.mark.parametrize("name", ["barnabas", *in_release("barnabas-sync")])
 def test_our_loops_are_exact_on_apache_kafka(tmp_path: Path, name: str) -> None:
     """Only loops are killed. A single Kafka 4.4.0 that is killed in PrepareCommit can complete the
     transaction without its markers, and then aborts it together with the producer's next one."""

@@ -26,7 +26,7 @@ from tests.interop.kafka_view import look_at_transactions, wait_for_markers
 from tests.interop.seen import ask, loaded
 from tests.interop.swap import DYNAMIC, Swap
 from tests.server.hostile.target import Client
-from tests.support.sets import in_soak
+from tests.support.sets import in_release
 from tests.support.topics import create_topic
 from tests.support.waiting import PATIENCE_S, attempts
 
@@ -237,7 +237,7 @@ def decided_offsets_of_travellers(node: Node) -> set[tuple[int, int]]:
 
 @pytest.mark.timeout(300)
 @pytest.mark.usefixtures("java")
-@pytest.mark.parametrize("clean", [*in_soak(True), False], ids=["stopped", "killed"])
+@pytest.mark.parametrize("clean", [*in_release(True), False], ids=["stopped", "killed"])
 def test_kafka_and_barnabas_load_each_others_transaction_state(tmp_path: Path, clean: bool) -> None:
     """`__transaction_state` that Kafka wrote is loaded by our node, and the other way round.
 

@@ -127,7 +127,7 @@ def test_nothing_is_lost_doubled_or_reordered(tmp_path):
     survive(tmp_path, 3, faults)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 @pytest.mark.timeout(3_000)
 @pytest.mark.parametrize("servers", [1, 3])
 def test_the_cluster_survives_every_broker_and_zookeeper_fault(tmp_path, servers, seed):

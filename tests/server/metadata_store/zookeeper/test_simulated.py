@@ -40,7 +40,7 @@ def test_fixed_seeds(number: int) -> None:
     check_seed(number, twice=number == 0)
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_many_seeds(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     count = min(SOAK_SEEDS, many_seeds.COUNT)
     monkeypatch.setattr(many_seeds, "COUNT", count)

@@ -20,7 +20,7 @@ from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.groups.harness import Harness
 from tests.server.coordinators.groups.streams.application import given, heartbeat
 
-ROUNDS = [12, pytest.param(300, marks=pytest.mark.soak)]
+ROUNDS = [12, pytest.param(300, marks=pytest.mark.release)]
 PARTITIONS = 4
 
 

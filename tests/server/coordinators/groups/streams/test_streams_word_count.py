@@ -109,7 +109,7 @@ def test_a_stopped_classic_application_continues_and_the_tool_resets_and_deletes
     assert group not in tool(node.address, "--list").split()
 
 
-@pytest.mark.soak
+@pytest.mark.release
 def test_a_word_count_is_exact_while_instances_and_nodes_are_killed(
     tmp_path: Path, seed: int
 ) -> None:
