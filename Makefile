@@ -14,8 +14,8 @@ ARGS ?=
 EXAMPLE ?= flights
 # The tests of one folder of tests/ alone, such as streams or server/log.
 PART ?=
-# For how long `make soak` may begin tests.
-MINUTES ?= 240
+# For how long `make fuzz` runs (default 60), or after how long `make release-test` pauses.
+MINUTES ?=
 # Accepted for older scripts. There is one build, with compiled kernels.
 COMPILED ?=
 $(if $(COMPILED),$(info COMPILED is not needed: the default build compiles the kernels.))
@@ -39,7 +39,7 @@ SHIPPED := -m "not (interop or release)" tests/records tests/client/producer tes
 # Without cached bytecode, each worker of each run spends half a minute on compiling the tests.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest check format reference docs interop interop-setup record bench soak demo dist lock clean
+.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest check format reference docs interop interop-setup record bench release-test fuzz soak demo dist lock clean
 
 help: ## Show this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -97,9 +97,18 @@ bench: interop-setup ## Measure beside Apache Kafka and others, and write benchm
 	@$(BIN)/python -m compileall -q src
 	$(BIN)/python -m benchmarks $(ARGS)
 
-soak: export BARNABAS_SEED ?= $(shell date -u +%Y%m%d)
-soak: interop-setup ## More seeds, sizes and planted bugs, with today's date as the seed (PART=…, MINUTES=240)
-	$(PYTEST) $(call select,release) --minutes $(MINUTES) --timeout 3600 --durations 20 $(ARGS)
+# With CI=true, a missing tool fails its tests instead of skipping them.
+release-test: interop-setup ## The fixed tests that CI leaves out, in up to 2.5 hours; a second run resumes (PART=…)
+	ledger=$$($(BIN)/python -m tests.support.ledger); \
+	CI=true exec $(PYTEST) $(PARALLEL) $(call select,release) --ledger=build/release-test/$$ledger \
+	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 1800 -rfEs $(ARGS)
+
+fuzz: $(VENV)/.dev ## The simulators and fuzzers in turn, with fresh seeds (MINUTES=60, PART=…)
+	@exec $(BIN)/python -m tests.fuzz.turns tests/$(if $(KIND), -k $(KIND),$(PART)) --minutes=$(or $(MINUTES),60) $(ARGS)
+
+soak: ## All of `make release-test`, then `make fuzz` for MINUTES
+	$(MAKE) release-test MINUTES=
+	$(MAKE) fuzz
 
 demo: $(VENV)/.$(if $(filter flights,$(EXAMPLE)),flights,examples) ## Flights through a failover; or EXAMPLE=log_aggregation, stream_processing, event_sourcing, analytics
 	$(BIN)/python -m examples.$(EXAMPLE) $(ARGS)
@@ -167,7 +176,7 @@ $(VENV)/.flights $(VENV)/.examples: $(VENV)/.%: requirements/%.txt $(VENV)/.run
 	@$(PIP) install --require-hashes -r $<
 	@touch $@
 
-setup test test-rest test-all interop record bench soak demo: kernels
+setup test test-rest test-all interop record bench release-test fuzz demo: kernels
 
 $(CACHE)/uv-$(UV_VERSION)/bin/uv:
 	@$(PYTHON) -m venv $(CACHE)/uv-$(UV_VERSION)

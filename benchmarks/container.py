@@ -2,7 +2,7 @@
 
     python -m benchmarks.container
 
-It builds the Dockerfile on the soak's stand-in base first, which takes some minutes.
+It builds the Dockerfile on the release tests' stand-in base first, which takes some minutes.
 """
 
 from __future__ import annotations

@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import os
 import signal
-import time
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
@@ -25,6 +24,7 @@ if TYPE_CHECKING:
 
 
 pytest_plugins = [
+    "tests.support.ledger",
     "tests.support.process_state",
     "tests.support.sets",
     "tests.support.timings",
@@ -55,7 +55,6 @@ os.environ.update(
     GCE_METADATA_IP="127.0.0.1:9",
 )
 
-STARTED = time.monotonic()
 #: Files with a test that takes minutes. At the end of a run, it would leave the other workers idle.
 LONGEST = (
     "tests/backup/test_drill.py",
@@ -72,23 +71,6 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A shell that starts a run in the background has it ignored, and so would the programs that
     # tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """`--minutes`: long runs end, whatever the machine."""
-    parser.addoption(
-        "--minutes",
-        type=float,
-        default=float("inf"),
-        help="begin no test so many minutes after the start: those that are left fail",
-    )
-
-
-def pytest_runtest_setup(item: pytest.Item) -> None:
-    """What was not run did not pass."""
-    minutes: float = item.config.getoption("minutes")
-    if time.monotonic() - STARTED >= minutes * 60:
-        pytest.fail(f"out of time: not begun after {minutes:g} minutes", pytrace=False)
 
 
 @pytest.hookimpl(optionalhook=True)

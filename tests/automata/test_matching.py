@@ -46,8 +46,9 @@ def results(pattern, text, groups):
 
 @pytest.mark.parametrize("count", [400, pytest.param(6_000, marks=pytest.mark.release)])
 @pytest.mark.parametrize("well_formed", [True, False])
-def test_errors_matches_and_groups_are_those_of_re2(count, well_formed):
-    chance, options = random.Random(count), re2.Options()
+@pytest.mark.seeds
+def test_errors_matches_and_groups_are_those_of_re2(count, well_formed, seed):
+    chance, options = random.Random(count * seed), re2.Options()
     options.log_errors = False
     tokens = f"{ATOMS} {EMPTY} {REPEATS} {SCRAPS}".split()
     for _ in range(count):

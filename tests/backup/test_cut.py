@@ -106,9 +106,11 @@ def check_one_history(draw):
     return any(piece.commit_offset is not None for piece in late)
 
 
-@pytest.mark.parametrize("histories", [500, pytest.param(50_000, marks=pytest.mark.release)])
-def test_transactions_are_whole_and_tasks_resume_exactly_once(histories):
-    outcomes = Counter(check_one_history(random.Random(n)) for n in range(histories))
+@pytest.mark.parametrize("histories", [500, pytest.param(10_000, marks=pytest.mark.release)])
+@pytest.mark.seeds
+def test_transactions_are_whole_and_tasks_resume_exactly_once(histories, seed):
+    numbers = range((seed - 1) * histories, seed * histories)
+    outcomes = Counter(check_one_history(random.Random(n)) for n in numbers)
     assert min(outcomes[True], outcomes[False]) > histories // 20, outcomes
 
 

@@ -264,12 +264,10 @@ def test_a_damaged_object_that_is_due_for_merging_is_copied_again(node, bucket):
 
 
 @pytest.mark.usefixtures("tiny")
-@pytest.mark.parametrize(
-    "turn", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 20))]
-)
-def test_a_restore_past_damage_loses_only_what_it_reports(node, bucket, seed, turn):
+@pytest.mark.seeds([1], release=5)
+def test_a_restore_past_damage_loses_only_what_it_reports(node, bucket, seed):
     """No aborted record appears, and no transaction hangs, whichever markers are lost."""
-    draw, address = random.Random(seed + turn), node.bootstrap_servers
+    draw, address = random.Random(seed), node.bootstrap_servers
     with (
         Producer(bootstrap_servers=address, transactional_id="a") as one,
         Producer(bootstrap_servers=address, transactional_id="b") as two,
@@ -287,7 +285,7 @@ def test_a_restore_past_damage_loses_only_what_it_reports(node, bucket, seed, tu
     (before,) = read(address, "t")
     on(node, "backup create b")
     keys = [each.key for each in bucket.list("segments")]
-    for key in (*draw.sample(keys, 4), keys[-(turn % 2)]):
+    for key in (*draw.sample(keys, 4), keys[seed % 2 - 1]):
         bucket.delete(key)
     assert "--skip-damaged" in backup("restore", "b", "--data", "data", code=6).err
     said = backup("restore", "b", "--data", "data", "--skip-damaged").err

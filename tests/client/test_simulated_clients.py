@@ -66,9 +66,9 @@ def test_sent_records_arrive_once_and_in_order() -> None:
     play(work, partitions=3)
 
 
-@pytest.mark.parametrize("number", range(12))
-def test_no_record_is_lost_or_duplicated_under_connection_faults(number: int, seed: int) -> None:
-    chance = Random(f"{seed}/{number}")
+@pytest.mark.seeds(range(12))
+def test_no_record_is_lost_or_duplicated_under_connection_faults(seed: int) -> None:
+    chance = Random(seed)
 
     def prepare(node: FakeNode) -> None:
         node.faults.extend(chance.choices(FAULTS, k=30))

@@ -1,4 +1,4 @@
-"""The example project under examples/billing: a share of its thousand tests; all of them in soak."""
+"""The example project under examples/billing: CI runs a share of its thousand tests."""
 
 from __future__ import annotations
 

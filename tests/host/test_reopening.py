@@ -13,7 +13,6 @@ from barnabas.host.files.reopening import ReopeningDisk
 from barnabas.testing.sim import FaultPlan, SimDisk
 from tests.sim.cluster_run import ClusterSeed
 from tests.sim.node_run import Seed
-from tests.support.sets import in_release
 
 FOLDERS = ("a", "b", "a/c")
 FILES = ("f", "g", *(f"{folder}/{name}" for folder in FOLDERS for name in "fg"))
@@ -147,10 +146,8 @@ def test_a_lock_and_a_failed_sync_follow_their_directory():
 @pytest.mark.simulated
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [Seed, ClusterSeed])
-@pytest.mark.parametrize("number", [*range(3), *in_release(*range(3, 40))])
-def test_simulated_nodes_keep_their_invariants_under_windows_file_rules(
-    monkeypatch, seed, kind, number
-):
+@pytest.mark.seeds([1, 2, 3], release=10, turn_s=15)
+def test_simulated_nodes_keep_their_invariants_under_windows_file_rules(monkeypatch, seed, kind):
     swarm = FaultPlan.swarm
     monkeypatch.setattr(FaultPlan, "swarm", lambda pick: replace(swarm(pick), windows_disks=True))
-    assert kind(seed + number).execute() == []
+    assert kind(seed).execute() == []

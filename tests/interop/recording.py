@@ -99,9 +99,9 @@ class Recording:
         return ask()
 
     def fixture(self) -> Any:
-        """An autouse fixture. With it, a file's tests run on the recording, and live in the soak.
+        """An autouse fixture. With it, a file's tests run on the recording, and live for a release.
 
-        Its value is whether this is the run in the soak, which may ask more.
+        Its value is whether this is the live run, which may ask more.
         """
         modes = [
             pytest.param("recorded", marks=pytest.mark.recorded),
@@ -132,7 +132,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Cases of the soak have no recording, so they run only once, live."""
+    """Cases that CI leaves out have no recording, so they run only once, live."""
     both = {"recorded", "release"}
     items[:] = [item for item in items if not both <= {m.name for m in item.iter_markers()}]
 

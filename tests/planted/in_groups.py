@@ -8,7 +8,6 @@ GROUPS = "tests/server/coordinators/groups/test_classic_groups.py::"
 OFFSETS = "tests/server/coordinators/groups/test_offsets.py::"
 MODEL = "tests/server/coordinators/groups/test_classic_model.py::test_random_histories"
 CRASHES = "tests/server/crashes/test_crash_groups.py::test_recovery_from_a_sample_of_crash_images"
-SEEDS = "tests/server/coordinators/groups/test_node_groups.py::test_fixed_seeds"
 CONSUMERS = "tests/server/coordinators/groups/test_consumer_invariants.py::test_random_histories"
 OFFSETS_MODEL = "tests/server/coordinators/groups/test_offsets_model.py::test_random_histories"
 

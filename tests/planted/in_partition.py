@@ -7,7 +7,7 @@ from tests.planted.bug import Bug
 PRODUCERS = "tests/server/datapath/state/test_producers.py::"
 EPOCHS = "tests/server/datapath/state/test_epochs.py::"
 RAFT = "tests/server/metadata_store/raft/test_leading.py::"
-SEEDS = "tests/server/test_simulated_node.py::test_fixed_seeds"
+SEEDS = "tests/server/test_simulated_node.py::test_seeds"
 
 REPLICA = "tests/server/datapath/state/test_replica.py::"
 

@@ -14,7 +14,7 @@ PRODUCE = "tests/server/handlers/test_node_produce.py::"
 METADATA = "tests/server/metadata_store/test_metadata_log.py::"
 DRIVER = "tests/server/metadata_store/test_quorum_driver.py::"
 HOST = "tests/host/test_host_disk.py::"
-SEEDS = "tests/server/test_simulated_node.py::test_fixed_seeds"
+SEEDS = "tests/server/test_simulated_node.py::test_seeds"
 VIOLATED = r"^\d+ violations(.|\n)*\b({})\b"
 
 BUGS = (

@@ -64,7 +64,8 @@ def run_tests(place: Path, tests: Sequence[str], bug: Bug | None) -> Ran:
     command = [sys.executable, "-m", "pytest", "-p", "tests.planted.report", "-p", "no:randomly"]
     command += ["-p", "no:cacheprovider", "-p", "no:xdist"]
     command += ["--hypothesis-profile=unshrunk"]  # that it fails is enough
-    command += ["-m", "not interop"]  # cases of `make release-test` too
+    # A bug may need the cases of `make release-test`, which runs those without a bug anyway.
+    command += ["-m", "not interop" if bug else "not (interop or release)"]
     command += ["-x", "-q", "--tb=short", f"--basetemp={place / 'tmp'}", *tests]
     done = subprocess.run(
         command,

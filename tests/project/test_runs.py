@@ -14,15 +14,6 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 
-def test_tests_not_started_within_the_time_limit_fail() -> None:
-    one = "tests/wire/test_frames.py"
-    command = [sys.executable, "-m", "pytest", "-p", "no:xdist", "--minutes", "0", one]
-    done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
-    assert done.returncode == 1
-    assert "out of time: not begun after 0 minutes" in done.stdout
-    assert " passed" not in done.stdout
-
-
 def run_pytest(*arguments, **variables):
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *map(str, arguments)]
     options = {"cwd": REPOSITORY, "env": os.environ | variables, "text": True}

@@ -76,7 +76,8 @@ def damaged(random: Random) -> tuple[bytes, int]:
     return bytes(data), writer.count + random.choice((0,) * 9 + (-1, 1, 2**31, 2**70))
 
 
-@pytest.mark.parametrize("cases", [3_000, pytest.param(500_000, marks=pytest.mark.release)])
+@pytest.mark.parametrize("cases", [3_000, pytest.param(100_000, marks=pytest.mark.release)])
+@pytest.mark.seeds
 def test_damaged_records_are_judged_alike(seed, cases):
     random = Random(seed)
     well_formed = sum(assert_readers_agree(*damaged(random)) for _ in range(cases))

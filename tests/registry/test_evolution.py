@@ -13,12 +13,11 @@ from google.protobuf.message_factory import GetMessageClass
 
 from barnabas.registry import formats
 from tests.registry import avro_pairs
+from tests.support.sets import in_release
 
 SCALARS = ("int32", "int64", "uint32", "sint32", "sint64", "fixed32", "sfixed32", "string", "bytes")
 
-pytestmark = pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(each, marks=pytest.mark.release) for each in range(2, 12))]
-)
+pytestmark = pytest.mark.parametrize("seed", [1, *in_release(2, 3, 4)])
 
 
 def test_an_accepted_avro_schema_reads_old_data(seed: int) -> None:

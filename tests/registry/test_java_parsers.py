@@ -22,8 +22,9 @@ from tests.registry import avro_pairs, json_pairs
 from tests.registry.calls import Calls
 from tests.registry.proto_files import proto_file
 from tests.support.paths import REPOSITORY
+from tests.support.sets import in_release
 
-SEEDS = [1, *(pytest.param(each, marks=pytest.mark.release) for each in range(2, 11))]
+SEEDS = [1, *in_release(2, 3)]
 pytestmark = [pytest.mark.interop, pytest.mark.parametrize("seed", SEEDS)]
 SOURCE = Path(__file__).with_name("Parsers.java")
 RECORDING = Recording("schema-parsers", SOURCE, REPOSITORY / "tests/interop/registry/pom.xml")

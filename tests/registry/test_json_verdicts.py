@@ -14,8 +14,9 @@ from pydantic import ConfigDict, Field, create_model
 from barnabas.registry.formats import SchemaSource, compare, parse
 from tests.registry import json_pairs
 from tests.registry.calls import Calls
+from tests.support.sets import in_release
 
-SEEDS = [1, *(pytest.param(each, marks=pytest.mark.release) for each in range(2, 31))]
+SEEDS = [1, *in_release(2, 3, 4)]
 TEXT, NUMBER = {"type": "string"}, {"type": "number"}
 
 

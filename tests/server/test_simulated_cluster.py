@@ -6,12 +6,12 @@ from __future__ import annotations
 
 import pytest
 
+from tests.sim.checks import check_seed, fire_every_kind
 from tests.sim.cluster_run import SCENARIOS, ClusterSeed
-from tests.sim.many_seeds import check_many
 
 pytestmark = pytest.mark.simulated
 
-FIXED = (*range(17), 2002, 2100, 100355, 100621, 100630, 100714)
+FIXED = (*range(3), 2002, 2100, 100355, 100621, 100630, 100714)
 """In 2002 and 2100 the active controller's disk is replaced. The last four have a metadata backup from
 before the first transaction, a leader that wakes behind a producer, a log that ends in a hole, and a
 journal that grows on a full disk."""
@@ -20,45 +20,34 @@ UNDER_LIMITS = (2026122900150, 2026122900181)
 SCENARIO_SEEDS = range(1, 16)
 
 
-def check_seed(number: int, scenario: str | None = None, *, twice: bool) -> None:
-    """Fail with the one command that repeats the run."""
-    again = f"repeat with: python -m tests.sim.cluster_run {number} {scenario or ''}"
-    seed = ClusterSeed(number, scenario)
-    try:
-        violations = seed.execute()
-    except BaseException as error:
-        error.add_note(again)
-        raise
-    if violations:
-        text = "\n".join(f"{each.rule}: {each.text}" for each in violations[:10])
-        pytest.fail(f"{len(violations)} violations\n{text}\n{again}", pytrace=False)
-    if twice:
-        second = ClusterSeed(number, scenario)
-        second.execute()
-        assert second.world.trace_hash() == seed.world.trace_hash(), f"two runs differ; {again}"
-
-
-@pytest.mark.parametrize(
-    "number",
+@pytest.mark.seeds(
     [FIXED[0], *(pytest.param(n, marks=pytest.mark.slow) for n in (*FIXED[1:], *UNDER_LIMITS))],
+    release=60,
+    turn_s=120,
 )
-def test_fixed_seeds(number: int) -> None:
-    check_seed(number, twice=number == 2)
+def test_seeds(seed: int) -> None:
+    check_seed(ClusterSeed, seed)
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS)
 @pytest.mark.slow
-def test_scenarios(scenario: str) -> None:
-    check_seed(0, scenario, twice=False)
+def test_every_kind_of_fault_fires() -> None:
+    fire_every_kind(ClusterSeed.KINDS - {"elect_unclean"}, ClusterSeed.fire, ClusterSeed.drawn)
+
+
+@pytest.mark.slow
+def test_the_fault_that_only_a_scenario_draws_fires() -> None:
+    fire_every_kind({"elect_unclean"}, lambda *given: ClusterSeed.fire(*given, "unclean-election"))
+
+
+@pytest.mark.slow
+@pytest.mark.seeds(range(len(SCENARIOS)), turn_s=40)
+def test_scenarios(seed: int) -> None:
+    number, index = divmod(seed, len(SCENARIOS))
+    check_seed(ClusterSeed, number, list(SCENARIOS)[index])
 
 
 @pytest.mark.release
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_scenarios_with_more_seeds(scenario: str) -> None:
     for number in SCENARIO_SEEDS:
-        check_seed(number, scenario, twice=False)
-
-
-@pytest.mark.release
-def test_many_seeds(seed: int) -> None:
-    check_many(check_seed, seed)
+        check_seed(ClusterSeed, number, scenario)

@@ -6,8 +6,7 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.testing.checkers import Violation
-from tests.sim.many_seeds import check_many
+from tests.sim.checks import check_seed, fire_every_kind
 from tests.sim.node_run import Seed
 
 pytestmark = pytest.mark.simulated
@@ -15,35 +14,15 @@ pytestmark = pytest.mark.simulated
 FIXED = range(25)
 
 
-def run(number: int) -> tuple[str, list[Violation]]:
-    """(trace hash, violations) of one run."""
-    seed = Seed(number)
-    violations = seed.execute()
-    return seed.world.trace_hash(), violations
-
-
-def check_seed(number: int, *, twice: bool) -> None:
-    """Fail with the one command that repeats the run."""
-    again = f"repeat with: python -m tests.sim.node_run {number}"
-    try:
-        trace, violations = run(number)
-    except BaseException as error:
-        error.add_note(again)
-        raise
-    if violations:
-        text = "\n".join(f"{each.rule}: {each.text}" for each in violations[:10])
-        pytest.fail(f"{len(violations)} violations\n{text}\n{again}", pytrace=False)
-    if twice:
-        assert run(number)[0] == trace, f"two runs differ; {again}"
-
-
-@pytest.mark.parametrize(
-    "number", [FIXED[0], *(pytest.param(n, marks=pytest.mark.slow) for n in FIXED[1:])]
+@pytest.mark.seeds(
+    [FIXED[0], *(pytest.param(n, marks=pytest.mark.slow) for n in FIXED[1:])],
+    release=100,
+    turn_s=60,
 )
-def test_fixed_seeds(number: int) -> None:
-    check_seed(number, twice=True)
+def test_seeds(seed: int) -> None:
+    check_seed(Seed, seed, twice=seed < 8)
 
 
-@pytest.mark.release
-def test_many_seeds(seed: int) -> None:
-    check_many(check_seed, seed)
+@pytest.mark.slow
+def test_every_kind_of_fault_fires() -> None:
+    fire_every_kind(Seed.KINDS, Seed.fire, Seed.drawn)

@@ -26,7 +26,11 @@ CHANGES = ("change_voters", "reassign", "elect_preferred")
 
 
 class Faults:
-    """One method for each kind. A fault lasts for a while, and others may begin meanwhile."""
+    """One method for each kind. A fault lasts for a while, and others may begin meanwhile.
+
+    A method returns False if it found nothing to act on. Otherwise its kind is added to the
+    cluster's `fired`.
+    """
 
     def __init__(
         self,
@@ -94,7 +98,8 @@ class Faults:
         self.network.heal()
 
     async def _run(self, kind: str, machine: Machine, held: set[int]) -> None:
-        await getattr(self, kind)(machine)
+        if await getattr(self, kind)(machine) is not False:
+            self.cluster.fired.add(kind)
         self._say(f"END {kind} {machine.name}")
         self._busy -= held
 
@@ -123,11 +128,12 @@ class Faults:
         await self._while()
         machine.start()
 
-    async def crash_point(self, machine: Machine) -> None:
+    async def crash_point(self, machine: Machine) -> bool:
         disk, pick = machine.host.disk, self._pick
         disk.crash_at(disk.op_count + pick.randrange(1, 30), after=pick.randrange(2) == 0)
-        await self.cluster.until(lambda: not machine.host.is_alive, 1)
+        reached = await self.cluster.until(lambda: not machine.host.is_alive, 1)
         await (self.kill if self._page_cache or pick.randrange(2) else self.power)(machine)
+        return reached
 
     async def kill_all(self, _: Machine) -> None:
         await asyncio.gather(*map(self.kill, self.cluster.machines))
@@ -135,17 +141,18 @@ class Faults:
     async def power_all(self, _: Machine) -> None:
         await asyncio.gather(*map(self.power, self.cluster.machines))
 
-    async def disk_error(self, machine: Machine) -> None:
+    async def disk_error(self, machine: Machine) -> bool:
         pick, faults = self._pick, machine.host.disk.faults
         kind = pick.choice(("sync", "write", "rename", "sync_dir", "read", "create", "truncate"))
         path = pick.choice(("", ".log", "cluster_metadata"))
         machine.may_fail = True
-        faults.rules.append(DiskFault(kind, path=path, skip=pick.randrange(4), times=-1))
+        faults.rules.append(rule := DiskFault(kind, path=path, skip=pick.randrange(4), times=-1))
         await self._while()
         faults.rules.clear()
         machine.power_loss()
         machine.may_fail = False
         machine.start()
+        return rule.times < -1  # Each operation that fails counts it down.
 
     async def new_disk(self, machine: Machine) -> None:
         """With another node out of reach, the empty one must not make up a majority."""
@@ -154,7 +161,7 @@ class Faults:
         machine.start()
         await self.isolate(self._other(machine))
 
-    async def damage(self, machine: Machine) -> None:
+    async def damage(self, machine: Machine) -> bool:
         """A wrong bit in the metadata log, in a snapshot or in quorum-state, or a file that is gone."""
         pick, disk = self._pick, machine.host.disk
         await asyncio.sleep(0.3)  # what it has committed by now is noted on its disk
@@ -162,16 +169,19 @@ class Faults:
         names = [n for n in disk.list_dir(METADATA) if n.endswith((".log", ".checkpoint", "state"))]
         path = f"{METADATA}/{pick.choice(names)}"
         self._say(f"damaging {path}")
+        before = read_files(disk, METADATA)
         if path.endswith("state"):
             disk.damage(path, lambda content: content.__delitem__(slice(20, None)))
         elif disk.file_size(path) and pick.randrange(4):
             disk.flip_bit(path, pick.randrange(disk.file_size(path)), pick.randrange(8))
         elif path.endswith(".log"):
             disk.unlink(path)
+        damaged = read_files(disk, METADATA) != before
         machine.start()
         await self.isolate(self._other(machine))
+        return damaged
 
-    async def lose_partition(self, machine: Machine) -> None:
+    async def lose_partition(self, machine: Machine) -> bool:
         """A partition's directory was removed while the node was down."""
         disk = machine.host.disk
         await machine.stop() if self._pick.randrange(2) else machine.kill()
@@ -181,6 +191,7 @@ class Faults:
             disk.sync_dir(DATA)
         machine.start()
         await self.isolate(self._other(machine))
+        return bool(names)
 
     async def pause(self, machine: Machine) -> None:
         machine.host.pause()
@@ -202,10 +213,10 @@ class Faults:
         for machine in self.cluster.machines:
             machine.host.ports.clock.skew_ms += 3_600_000
 
-    async def copy(self, machine: Machine) -> None:
+    async def copy(self, machine: Machine) -> bool:
         """A copy of the node's files starts on another machine, perhaps while the node is down."""
         if not machine.up:
-            return
+            return False
         copy = machine.clone()
         copy.renew_inode()
         if not self._recovering and self._pick.randrange(2):
@@ -216,22 +227,22 @@ class Faults:
             self._invariants.violated("copy", f"a copy of {machine.name} starts: {copy.failure}")
         copy.kill()
         machine.start()
+        return True
 
     async def roll_back(self, machine: Machine) -> None:
         """The volume with the partitions goes back to a snapshot. The metadata log stays."""
-        disk = machine.host.disk
-        snapshot = disk.snapshot()
+        snapshot = machine.host.disk.snapshot()
         await self._while()
         machine.kill()
-        metadata = read_files(disk, METADATA)
-        disk.restore(snapshot)
-        write_files(disk, METADATA, metadata)
+        restore_partitions(machine, snapshot)
         machine.start()
 
-    async def stall(self, machine: Machine) -> None:
-        machine.host.disk.faults.stall_us = self._pick.choice((20_000, 400_000))
+    async def stall(self, machine: Machine) -> bool:
+        faults = machine.host.disk.faults
+        before, faults.stall_us = faults.stalled, self._pick.choice((20_000, 400_000))
         await self._while()
-        machine.host.disk.faults.stall_us = 0
+        faults.stall_us = 0
+        return faults.stalled > before
 
     async def run_out(self, machine: Machine) -> None:
         """Its node must not stop, and must start if it is killed meanwhile."""
@@ -277,13 +288,13 @@ class Faults:
         for source, target in links:
             self.network.mend(source.name, target.name)
 
-    async def elect_unclean(self, _: Machine) -> None:
+    async def elect_unclean(self, _: Machine) -> bool:
         """A follower misses records, and is then the only replica that can be elected."""
         cluster = self.cluster
         state = cluster.active and cluster.active.store.image.topics.partition(UNCLEAN, 0)
         brokers = [cluster[each] for each in state.replicas] if state else []
         if len(self._busy) > 1 or not brokers or state.leader < 0:
-            return
+            return False
         late = self._pick.choice([m for m in brokers if m.id != state.leader])
         others = [m for m in brokers if m is not late]
         self._busy |= {m.id for m in brokers}
@@ -295,6 +306,7 @@ class Faults:
         await asyncio.sleep(3)
         self.network.heal()
         self._busy -= {m.id for m in brokers}
+        return True
 
     # -- what an operator does -------------------------------------------------------------------
 
@@ -310,40 +322,57 @@ class Faults:
         voters = [voter.key for voter in cluster.active.store.voters.voters.values()]
         return [key for key in voters if keys.get(key.id, key) != key]
 
-    async def change_voters(self, _: Machine) -> None:
+    async def change_voters(self, _: Machine) -> bool:
         """Remove a voter or add a controller, leaving three or more. Replaced disks go first."""
         cluster, active = self.cluster, self.cluster.active
         if not cluster.dynamic or active is None:
-            return
+            return False
         keys = {m.id: m.store.settings.quorum.own for m in cluster.controllers if m.store}
         voters = [voter.key for voter in active.store.voters.voters.values()]
         replaced = self._replaced_voters()
         outside = [key for key in keys.values() if key.id not in active.store.voters.voters]
         if replaced or (len(voters) > 3 and (not outside or self._pick.randrange(2))):
-            await self._operate(self._operator.remove_voter(self._pick.choice(replaced or voters)))
-        elif outside:
+            return await self._operate(
+                self._operator.remove_voter(self._pick.choice(replaced or voters))
+            )
+        if outside:
             key = self._pick.choice(outside)
-            await self._operate(self._operator.add_voter(cluster[key.id], key.directory_id))
+            return await self._operate(self._operator.add_voter(cluster[key.id], key.directory_id))
+        return False
 
-    async def reassign(self, _: Machine) -> None:
+    async def reassign(self, _: Machine) -> bool:
         pick, topics = self._pick, self._operator.run.topics
         if topics:
             topic = pick.choice(sorted(topics))
             replicas = pick.sample([m.id for m in self.cluster.brokers], 3)
             wanted = replicas if pick.randrange(5) else None
-            await self._operate(
+            return await self._operate(
                 self._operator.reassign(topic, pick.randrange(topics[topic]), wanted)
             )
+        return False
 
-    async def elect_preferred(self, _: Machine) -> None:
-        await self._operate(self._operator.elect_preferred())
+    async def elect_preferred(self, _: Machine) -> bool:
+        return await self._operate(self._operator.elect_preferred())
 
-    async def _operate(self, work) -> None:
-        async def patiently() -> None:
+    async def _operate(self, work) -> bool:
+        """Whether the cluster responded."""
+
+        async def patiently() -> bool:
             with suppress(ClientError):
                 self._say(f"answer: {await work}")
+                return True
+            return False
 
-        await self._operator.host.spawn(patiently())
+        return await self._operator.host.spawn(patiently())
+
+
+def restore_partitions(machine: Machine, snapshot) -> None:
+    """Put a snapshot of the volume back, but keep the metadata log, if the node has one."""
+    disk = machine.host.disk
+    metadata = read_files(disk, METADATA) if machine.has_metadata_log else None
+    disk.restore(snapshot)
+    if metadata is not None:
+        write_files(disk, METADATA, metadata)
 
 
 def read_files(disk: SimDisk, directory: str) -> dict[str, bytes]:

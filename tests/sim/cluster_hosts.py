@@ -23,6 +23,8 @@ BOTH, BROKER, CONTROLLER = "broker,controller", "broker", "controller"
 class Machine:
     """One host. `node` is its present process, from before that has started."""
 
+    has_metadata_log = True
+
     def __init__(self, cluster: SimCluster, node_id: int, roles: str, name: str = "") -> None:
         self.cluster = cluster
         self.id = node_id
@@ -36,6 +38,8 @@ class Machine:
         self.up = False
         self.may_fail = False
         """Its disk was made to fail, so its node may stop by itself."""
+        self.is_deaf = False
+        """No other node can reach its broker's port."""
         self.failure = ""
         self._life: asyncio.Task[None] | None = None
 
@@ -118,7 +122,7 @@ class Machine:
     def clone(self, cluster: SimCluster | None = None) -> Machine:
         """Another machine with a snapshot of this one's volume, configured for `cluster`."""
         name = f"copy{len(self.cluster.world.hosts)}"
-        copy = Machine(cluster or self.cluster, self.id, self.roles, name)
+        copy = type(self)(cluster or self.cluster, self.id, self.roles, name)
         copy.host.disk.restore(self.host.disk.snapshot())
         copy.may_fail = True
         return copy
@@ -190,6 +194,8 @@ class SimCluster:
         self.settings = dict(settings or {})
         self.dynamic = dynamic
         self.violations: list[Violation] = []
+        self.fired: set[str] = set()
+        """The kinds of fault that have acted on it."""
         self.machines = [Machine(self, number, each) for number, each in enumerate(roles, 1)]
         self.controllers = [m for m in self.machines if CONTROLLER in m.roles]
         self.brokers = [m for m in self.machines if BROKER in m.roles]

@@ -18,7 +18,7 @@ from barnabas.records.batch import CRC_OFFSET, iter_batches
 from barnabas.server.controller.seen_metadata import SEEN_METADATA, accept_restored
 from barnabas.server.log.names import LOG
 from tests.sim.cluster_clients import Operator
-from tests.sim.cluster_faults import Faults, read_files, write_files
+from tests.sim.cluster_faults import Faults, read_files, restore_partitions, write_files
 from tests.sim.cluster_hosts import METADATA, Machine
 from tests.sim.cluster_invariants import Invariants
 from tests.sim.node_host import DATA, PORT
@@ -36,7 +36,7 @@ REPLICATED = re.compile(r"(a|b|in|out|__consumer_offsets|__transaction_state)-\d
 
 
 class Incidents:
-    """One method for each kind."""
+    """One method for each kind. As in `Faults`, it returns False if it found nothing to act on."""
 
     def __init__(
         self,
@@ -62,7 +62,8 @@ class Incidents:
         machine = self._pick.choice(self._pick.choice((leaders, None)) or self.cluster.brokers)
         self._say(f"INCIDENT {kind} {machine.name}")
         with self._faults.holding([machine]):
-            await getattr(self, kind)(machine)
+            if await getattr(self, kind)(machine) is not False:
+                self.cluster.fired.add(kind)
         self._say(f"END {kind} {machine.name}")
 
     def _partitions(self) -> list:
@@ -105,13 +106,16 @@ class Incidents:
             for each in pick.sample(down, len(down)):
                 await self._down(each)
                 await asyncio.sleep(pick.choice((0, 0, 0.5)))
-            metadata = read_files(disk, METADATA)
-            disk.restore(snapshot)
             # With a voter that lags, an old copy would make a majority without some records.
-            if self._quiet and self._invariants.all_voters_hold_the_committed(but=machine):
+            if (
+                machine.has_metadata_log
+                and self._quiet
+                and self._invariants.all_voters_hold_the_committed(but=machine)
+            ):
+                disk.restore(snapshot)
                 self._invariants.forget_votes(machine)
             else:
-                write_files(disk, METADATA, metadata)
+                restore_partitions(machine, snapshot)
             await self._start_in_any_order(down)
 
     async def restored_metadata(self, machine: Machine) -> None:
@@ -208,15 +212,16 @@ class Incidents:
         self._say(f"damaging {path}")
         return path
 
-    async def lost_segment(self, machine: Machine) -> None:
+    async def lost_segment(self, machine: Machine) -> bool:
         await self._down(machine)
         if path := self._segment(machine):
             disk = machine.host.disk
             disk.unlink(path)
             disk.sync_dir(path.rpartition("/")[0])
         machine.start()
+        return path is not None
 
-    async def short_segment(self, machine: Machine) -> None:
+    async def short_segment(self, machine: Machine) -> bool:
         """Cut anywhere, or between two batches, where the rest looks whole."""
         await self._down(machine)
         if path := self._segment(machine):
@@ -229,8 +234,9 @@ class Incidents:
 
             machine.host.disk.damage(path, cut)
         machine.start()
+        return path is not None
 
-    async def flipped_bit(self, machine: Machine) -> None:
+    async def flipped_bit(self, machine: Machine) -> bool:
         if self._pick.randrange(2):
             await self._down(machine)
         if path := self._segment(machine):
@@ -243,6 +249,7 @@ class Incidents:
             self._say(f"at byte {position} of {disk.file_size(path)}")
             disk.flip_bit(path, position, self._pick.randrange(8))
         machine.start()
+        return path is not None
 
     # -- clocks ----------------------------------------------------------------------------------
 
@@ -260,7 +267,7 @@ class Incidents:
 
     # -- brokers that cannot work ----------------------------------------------------------------
 
-    async def hung_syncs(self, machine: Machine) -> None:
+    async def hung_syncs(self, machine: Machine) -> bool:
         """The data volume hangs. The metadata is on another one, so heartbeats go on."""
         faults = machine.host.disk.faults
         # Nothing waits for the note of seen metadata, so a stall does not begin with it.
@@ -270,6 +277,7 @@ class Incidents:
         if await self.cluster.until(lambda: disk.faults.stalled > before, 2):
             await self._hands_over(machine, "its syncs hang")
         faults.stall_us, faults.stall_spares = 0, None
+        return faults.stalled > before
 
     async def deaf_broker(self, machine: Machine) -> None:
         """No node can reach the broker's port. Its own connections work."""
@@ -277,7 +285,9 @@ class Incidents:
         others = [each.name for each in self.cluster.machines if each is not machine]
         for other in others:
             network.cut(other, machine.name, PORT)
+        machine.is_deaf = True
         await self._hands_over(machine, "its followers cannot reach it")
+        machine.is_deaf = False
         for other in others:
             network.mend(other, machine.name, PORT)
 

@@ -17,6 +17,7 @@ from barnabas.testing.sim import FaultPlan, SimWorld
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
 from tests.sim import cluster_clients as clients
+from tests.sim.checks import check_run, kinds_of
 from tests.sim.cluster_faults import CHANGES, CRASHES, HISTORIES, LIMITS, LINKS, LOSSES, Faults
 from tests.sim.cluster_hosts import BOTH, BROKER, CONTROLLER, SimCluster
 from tests.sim.cluster_incidents import (
@@ -182,8 +183,11 @@ SCENARIOS = {
 class ClusterSeed:
     """One run."""
 
+    KINDS = kinds_of(Faults, but=("end",)) | kinds_of(Incidents, but=("run",))
+    draw = Knobs.draw
+
     def __init__(self, seed: int, scenario: str | None = None, *, verbose: bool = False) -> None:
-        knobs = self.knobs = Knobs.draw(seed, **SCENARIOS.get(scenario, {}))
+        knobs = self.knobs = self.draw(seed, **SCENARIOS.get(scenario, {}))
         self._faults_s = BRIEF_FAULTS_S if seed < BRIEF_BELOW and not scenario else FAULTS_S
         if scenario and knobs.incident:
             self._faults_s = 0
@@ -220,6 +224,24 @@ class ClusterSeed:
             for n in range(2 if knobs.workload == QUORUM else 1)
         ]
         self.admin = clients.Operator(self.run, self.host, "admin", cluster, pause_ms=0)
+
+    @classmethod
+    def drawn(cls, seed: int) -> set[str]:
+        """The kinds of fault that this seed can fire."""
+        knobs = cls.draw(seed)
+        return {*knobs.faults, knobs.incident} - {None}
+
+    @classmethod
+    def fire(cls, seed: int, wanted: frozenset[str], *scenario: str) -> set[str]:
+        """Check a seed with only those of its faults that are `wanted`, and return what fired."""
+        run = cls(seed, *scenario)
+        faults = tuple(each for each in run.knobs.faults if each in wanted)
+        incident = run.knobs.incident if run.knobs.incident in wanted else None
+        run.knobs = replace(run.knobs, faults=faults or run.knobs.faults, incident=incident)
+        if incident and not faults:
+            run._faults_s = 0
+        check_run(run)
+        return run.cluster.fired
 
     def execute(self) -> list[Violation]:
         """Everything; what was violated."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
 from random import Random
@@ -12,6 +13,8 @@ from barnabas.testing.sim.disk_faults import NEEDED_BY
 
 FULL_DISK = -1
 RESOURCES = (*NEEDED_BY, FULL_DISK)
+SHORTAGES = {each: errno.errorcode.get(each, "full disk") for each in RESOURCES}
+"""Each resource's name as a kind of fault."""
 KEPT_SEEDS = frozenset({2002, 2090, 2100, 2160, 100355, 100621, 100630, 100714, 755372682003})
 """They draw none of these faults: tests keep them for a history that other faults would change."""
 

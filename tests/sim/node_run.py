@@ -15,7 +15,8 @@ from barnabas.records.compression import Codec
 from barnabas.testing.checkers import History, Partition, Violation, check
 from barnabas.testing.sim import DiskFault, FaultPlan, SimHost, SimWorld
 from barnabas.wire.errors import KafkaError
-from tests.sim.limits import KEPT_SEEDS, RESOURCES, slow, without
+from tests.sim.checks import check_run
+from tests.sim.limits import KEPT_SEEDS, RESOURCES, SHORTAGES, slow, without
 from tests.sim.node_admin import AdminClient
 from tests.sim.node_clients import Client, RawProducer, RawReader, Run
 from tests.sim.node_end import check_files, prove_alive, read_everything
@@ -26,6 +27,7 @@ FAULTS_MS = 6_000
 ALIVE_MS = 60_000
 """How long a healed node may take to serve everything again."""
 CRASHES = ("kill", "power", "stop", "crash point")
+DELAYS = ("pause", "cut", "stall", "clog")
 LIMITS = ("run out", "run out", "slow")
 LIMITS_FROM = 100
 """Lower seeds stay as they were, since `tests/planted` knows which of them finds which bug."""
@@ -48,7 +50,7 @@ class Knobs:
         """A rough but honest node."""
         page_cache = pick.randrange(3) == 0
         errors = pick.randrange(4) == 0
-        kinds = ["kill", "power", "stop", "crash point", "pause", "cut", "stall", "clog"]
+        kinds = [*CRASHES, *DELAYS]
         faults = pick.sample(kinds, pick.randrange(2, 6)) + (["disk error"] if errors else [])
         topics = {
             name: (pick.randrange(1, 4), _topic(pick))
@@ -163,7 +165,11 @@ class LibraryProducer:
 class Seed:
     """One run of one seed."""
 
+    KINDS = frozenset({*CRASHES, *DELAYS, *LIMITS, *SHORTAGES.values(), "disk error"})
+
     def __init__(self, seed: int) -> None:
+        self.fired: set[str] = set()
+        self._resources = RESOURCES
         pick = Random(f"{seed}/run")
         self.pick, self._number = pick, seed
         self.knobs = Knobs.draw(pick)
@@ -183,6 +189,23 @@ class Seed:
         self.history = History()
         self.run = Run(self.history, self.host.host.address, self.knobs.page_cache)
         self.admin = AdminClient(self.run, self.clients[0], "admin", Random(f"{seed}/admin"))
+
+    @classmethod
+    def fire(cls, seed: int, wanted: frozenset[str]) -> set[str]:
+        """Check a seed with only those of its faults that are `wanted`, and return what fired."""
+        run = cls(seed)
+        run._resources = [each for each in RESOURCES if SHORTAGES[each] in wanted] or RESOURCES
+        if not wanted.isdisjoint(SHORTAGES.values()):
+            wanted |= {"run out"}
+        faults = tuple(each for each in run.knobs.faults if each in wanted)
+        run.knobs = replace(run.knobs, faults=faults or run.knobs.faults)
+        check_run(run)
+        return run.fired
+
+    @classmethod
+    def drawn(cls, seed: int) -> set[str]:
+        """The kinds of fault that a seed from `LIMITS_FROM` on can fire."""
+        return {*Knobs.draw(Random(f"{seed}/run")).faults, *LIMITS, *SHORTAGES.values()}
 
     def execute(self) -> list[Violation]:
         """Everything; what was violated."""
@@ -254,6 +277,8 @@ class Seed:
 
     async def _befall(self, fault: str) -> None:
         pick, host, network = self.pick, self.host.host, self.world.network
+        if fault not in (*CRASHES, "disk error"):  # These may find nothing to act on.
+            self.fired.add(fault)
         if fault in CRASHES:
             await self._crash(fault)
             await asyncio.sleep(pick.uniform(0.0, 0.3))
@@ -282,7 +307,9 @@ class Seed:
     async def _run_out(self) -> None:
         """The node must not stop. If it is ended meanwhile, its next start must not fail."""
         pick, node, starting = self.pick, self.host.node, None
-        with without(self.host.host, pick.choice(RESOURCES)):
+        resource = pick.choice(self._resources)
+        self.fired.add(SHORTAGES[resource])
+        with without(self.host.host, resource):
             await asyncio.sleep(pick.uniform(0.05, 3))
             if node.failed.done():
                 self.run.violations.append(Violation("stopped", node.failed.result()))
@@ -299,8 +326,11 @@ class Seed:
             disk.crash_at(disk.op_count + pick.randrange(1, 30), after=pick.randrange(2) == 0)
             death = asyncio.ensure_future(host.host.crashed())
             await asyncio.wait([death], timeout=1)
+            if death.done():
+                self.fired.add(kind)
             death.cancel()
             kind = pick.choice(("kill", "power"))
+        self.fired.add(kind)
         # A stop that a shortage has cut short says so, and then promises no more than a kill.
         node = host.node
         if kind == "stop" and await host.stop() and not node.not_clean:
@@ -317,10 +347,12 @@ class Seed:
         pick, disk = self.pick, self.host.host.disk
         kind = pick.choice(("sync", "write", "rename", "sync_dir", "read", "create", "truncate"))
         path = pick.choice(("", ".log", "cluster_metadata"))
-        disk.faults.rules.append(
-            DiskFault(kind, path=path, skip=pick.randrange(4), times=pick.choice((1, -1)))
-        )
+        rule = DiskFault(kind, path=path, skip=pick.randrange(4), times=pick.choice((1, -1)))
+        times = rule.times
+        disk.faults.rules.append(rule)
         await asyncio.sleep(pick.uniform(0.2, 2))
+        if rule.times != times:
+            self.fired.add("disk error")
         self._after_disk_error()
         await self.up()
 

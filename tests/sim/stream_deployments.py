@@ -11,13 +11,14 @@ import asyncio
 import re
 
 from barnabas.streams import TopologyError
-from tests.sim.stream_histories import History, main
+from tests.sim.stream_histories import FEEDS, History, main
 from tests.sim.stream_queries import MINUTE, Query
 
 EVENTS = ("add_filter", "add_aggregate", "lose_offsets", "expire", "grow", "raise_grace", "rewind")
 
 
 class Deployments(History):
+    KINDS = (*FEEDS, "drain", *EVENTS, "roll_back")
     clocks = ("right",)
 
     def __init__(self, number):
@@ -104,6 +105,7 @@ class Deployments(History):
     async def rewind(self):
         """Only where every input certainly feeds a sum."""
         if self.query.ending not in ("late", "sequence") or len(self.query.topics) > 1:
+            self.events[-1] = "lose_offsets"
             await self.lose_offsets()
             return
         await asyncio.sleep(2)
@@ -126,6 +128,7 @@ class Deployments(History):
         logs = [log.name for sub in direct for log in sub.changelogs.values()]
         keys_move = bool(logs)
         if keys_move and not any([await sim.rows(log) for log in logs]):
+            self.events.pop()
             return  # There is no state to keep yet.
         self.partitions += 1
         await sim.client(sim.admin.create_partitions(dict.fromkeys(topics, self.partitions)))

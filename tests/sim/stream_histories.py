@@ -32,6 +32,7 @@ PHASE_MS = 9 * MINUTE
 WRONG = -2
 """The value of a record that the SQL does not see at all, not even its time."""
 CLOCKS = ("right", "future records", "jumps", "fast partition", "slow partition")
+FEEDS = ("backlog", "live", "skew")
 KEEPS_LATE = any(each.name == "late_records_topic_name" for each in fields(TaskConfig))
 """False when the generator is run against release 0.2.0."""
 
@@ -60,6 +61,7 @@ def answer(sql, written):
 class History:
     """Subclasses add events in `between_phases`."""
 
+    KINDS = (*CLOCKS[1:], *FEEDS, "drain", "restart", "lost disk")
     clocks = CLOCKS
 
     def __init__(self, number):
@@ -81,7 +83,11 @@ class History:
         self.clock = self.faults.choice(self.clocks)
         if self.clock == "slow partition":  # It takes a majority to tell which clock is wrong.
             self.partitions = 3
-        self.apps, self.written, self.events = [], [], [self.clock]
+        self.apps, self.written, self.events = [], [], []
+
+    @property
+    def fired(self):
+        return set(self.events)
 
     def execute(self):
         try:
@@ -90,10 +96,11 @@ class History:
             error.add_note(f"seed {self.number}: {self.query.ending} {self.query.steps}")
             error.add_note(f"{self.partitions} partitions, {self.events}, {self.settings}")
             raise
-        return self.sim.world.trace_hash()
 
     async def _main(self, sim):
         random = self.random
+        if self.clock not in ("right", "jumps"):  # Jumps fire only in a backlog.
+            self.events.append(self.clock)
         for topic in self.query.topics:
             await sim.create(topic, self.partitions, retention_ms="-1")
         for topic in ("out", "late"):
@@ -153,6 +160,7 @@ class History:
         for _, group in groupby(records, lambda each: each[:2]):
             own = list(group)
             if self.clock == "jumps" and self.faults.random() < 0.7:
+                self.events.append(self.clock)
                 last = max(own, key=lambda each: each.time)
                 wrong = self._wrong(last, self.begin + 200 * MINUTE)
                 own.insert(self.faults.randrange(len(own) + 1), wrong)
@@ -205,7 +213,7 @@ class History:
             await asyncio.sleep(pause * self.random.random())
 
     async def _feed(self, records):
-        self.events.append(way := self.random.choice(("backlog", "live", "skew")))
+        self.events.append(way := self.random.choice(FEEDS))
         if way == "backlog":
             await self.stop()
             await self.write(self._with_jumps(sorted(records, key=lambda each: each[:2])))

@@ -71,6 +71,8 @@ def naive_summary(lines):
 
 
 class ResultsSeed:
+    KINDS = ("pause", "stop", "kill", "lose state")
+
     def __init__(self, number):
         random = self.random = Random(number)
         self.shape = SHAPES[number % len(SHAPES)]
@@ -86,6 +88,7 @@ class ResultsSeed:
             "max.partition.fetch.bytes": random.choice((500, 1 << 20)),
         }
         self.sim = StreamWorld(number)
+        self.world, self.fired = self.sim.world, set()
         self.input = [self._partition(each) for each in range(self.partitions)]
 
     def _partition(self, number):
@@ -195,7 +198,6 @@ class ResultsSeed:
 
     def execute(self):
         self.sim.run(self._main)
-        return self.sim.world.trace_hash()
 
     async def _send(self, partition, lines):
         rows = [(b"k", json.dumps(line).encode()) for line in lines]
@@ -215,6 +217,7 @@ class ResultsSeed:
         paused = random.choice(apps) if live else None
         if paused is not None:
             paused.worker.paused = True
+            self.fired.add("pause")
         for number, lines in enumerate(self.input):
             for first in range(0, len(lines), 7):
                 await self._send(number, lines[first : first + 7])
@@ -228,9 +231,13 @@ class ResultsSeed:
             app = random.choice(apps)
             if random.random() < 0.3:
                 await app.stop()
+                self.fired.add("stop")
             else:
                 app.kill()
-            app.start(lose_state=random.random() < 0.5)
+                self.fired.add("kill")
+            if lost := random.random() < 0.5:
+                self.fired.add("lose state")
+            app.start(lose_state=lost)
         await sim.until(lambda: all(app.running for app in apps), "all instances run")
         for _ in range(1 + (self.shape == "two stages")):
             await sim.settle()

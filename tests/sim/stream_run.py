@@ -47,6 +47,8 @@ def long(number):
 
 
 class StreamSeed:
+    KINDS = CRASHES + ZOMBIES
+
     def __init__(self, number, *, calm=False):
         random = self.random = Random(number)
         self.exactly_once = calm or random.random() < 0.75
@@ -56,6 +58,7 @@ class StreamSeed:
         plan = replace(plan, segment=(1_460, 65_536), read=(65_536, 65_536), bandwidth=10**8)
         plan = None if calm else replace(plan, clock_skew_ms=(-500, 500))
         self.sim = StreamWorld(number, plan, brokers=3 if number % 10 == 9 else 1)
+        self.world = self.sim.world
         self.settings = {
             "processing.guarantee": "exactly_once_v2" if self.exactly_once else "at_least_once",
             "commit.interval.ms": random.choice((100, 500, 1_500)),
@@ -64,11 +67,10 @@ class StreamSeed:
             "default.dsl.store": random.choice(("rocksdb", "rocksdb", "in_memory")),
             "statestore.cache.max.bytes": random.choice((0, 2_000, 1 << 20)),
         }
-        self.sent = []
+        self.sent, self.fired = [], set()
 
     def execute(self):
         self.sim.run(self._main)
-        return self.sim.world.trace_hash()
 
     async def _main(self, sim):
         await sim.create("in", 2)
@@ -125,7 +127,9 @@ class StreamSeed:
             raise instance.error
         if instance.life is None:
             instance.start()
-        elif kind == "broker":
+            return
+        self.fired.add(kind)
+        if kind == "broker":
             node = random.choice(sim.nodes)
             random.choice((node.kill, node.power_loss))()
             await asyncio.sleep(lasts)
@@ -183,4 +187,5 @@ if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(created).3f %(name)s %(message)s")
     run = StreamSeed(int(sys.argv[1]))
     print(run.settings)
-    print(run.execute())
+    run.execute()
+    print(run.world.trace_hash())

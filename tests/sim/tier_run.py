@@ -9,9 +9,10 @@ import asyncio
 import sys
 from contextlib import suppress
 from random import Random
+from unittest.mock import patch
 
 from barnabas.client.errors import ClientError
-from barnabas.server.tiers import layout
+from barnabas.server.tiers import layout, upload
 from barnabas.wire.errors import ErrorCode
 from tests.sim.tier_cluster import ABORT_KEY, Read, Tiered, tiered
 from tests.sim.tier_store import StoreFaults
@@ -21,13 +22,24 @@ VALUE_BYTES = 300
 RETENTION_BYTES = 12_000
 #: A request to a broker that is gone, or while there is no leader or controller.
 AWAY = (ClientError, TimeoutError, KeyError, AttributeError, RuntimeError)
+STORE_FAULTS = {
+    "healthy store": StoreFaults(),
+    "store is away": StoreFaults(fails=1),
+    "store fails": StoreFaults(fails=0.2),
+    "store lies": StoreFaults(lies=0.2),
+    "slow store": StoreFaults(latency_ms=700),
+    "flaky store": StoreFaults(latency_ms=50, fails=0.05, lies=0.05),
+}
+RESTARTS = ("stop", "kill", "power_loss")
 
 
 class TierSeed:
     """Every third seed has unclean elections, and every fourth a retention by size."""
 
-    def __init__(self, seed: int, *, faults_s: int = FAULTS_S, verbose: bool = False) -> None:
-        self.seed, self.faults_s, self.verbose = seed, faults_s, verbose
+    KINDS = (*STORE_FAULTS, *RESTARTS, "new disk", "isolate", "unclean election", "trim")
+
+    def __init__(self, seed: int, *, verbose: bool = False) -> None:
+        self.seed, self.verbose = seed, verbose
         self.pick = Random(f"{seed}/tiers")
         self.unclean, self.expires = seed % 3 == 2, seed % 4 == 3
         self.acked: dict[int, bytes] = {}
@@ -35,15 +47,22 @@ class TierSeed:
         self.served: dict[tuple[int, int], bytes] = {}
         self.trimmed = 0
         self.over = False
+        self.fired: set[str] = set()
 
-    def execute(self) -> str:
-        """Raises `AssertionError` for a violation; returns the trace's hash."""
+    def execute(self) -> None:
+        """Raises `AssertionError` for a violation."""
         mode = {"barnabas.ack.mode": "page-cache" if self.seed % 5 == 4 else "synced"}
-        return tiered(self._main, mode, brokers=3, seed=self.seed).trace_hash()
+        # With small chunks, an upload can fail in the middle of a segment.
+        with patch.multiple(upload, CHUNK_BYTES=1_000, BLOCK_BYTES=4_096):
+            self.world = tiered(self._main, mode, brokers=3, seed=self.seed)
 
     def say(self, text: str) -> None:
         if self.verbose:
             print(f"{self.t.world.loop.now_us / 1e6:7.2f} {text}")
+
+    def _fire(self, kind: str, detail: object) -> None:
+        self.fired.add(kind)
+        self.say(f"{kind}: {detail}")
 
     async def _main(self, t: Tiered) -> None:
         self.t, pick = t, self.pick
@@ -57,7 +76,7 @@ class TierSeed:
         clients = asyncio.gather(self._write(), self._read())
         faults = [self._store, self._store, self._restart, self._isolate, self._trim]
         faults += [self._elect_unclean] * 2 if self.unclean else [self._new_disk]
-        end_us = t.world.loop.now_us + self.faults_s * 1e6
+        end_us = t.world.loop.now_us + FAULTS_S * 1e6
         while t.world.loop.now_us < end_us and not clients.done():
             await asyncio.sleep(pick.uniform(0.2, 1))
             await pick.choice(faults)()
@@ -131,18 +150,9 @@ class TierSeed:
 
     async def _store(self) -> None:
         pick = self.pick
-        faults = pick.choice(
-            [
-                StoreFaults(),
-                StoreFaults(fails=1),
-                StoreFaults(fails=0.2),
-                StoreFaults(lies=0.2),
-                StoreFaults(latency_ms=700),
-                StoreFaults(latency_ms=50, fails=0.05, lies=0.05),
-            ]
-        )
+        kind, faults = pick.choice(list(STORE_FAULTS.items()))
         nodes = pick.sample(sorted(self.t.stores), pick.choice((1, 3, 3)))
-        self.say(f"{faults} for {nodes}")
+        self._fire(kind, nodes)
         for node in nodes:
             self.t.stores[node].faults = faults
 
@@ -151,8 +161,8 @@ class TierSeed:
         return self.t.cluster[self.pick.choice([1, 2, 3, *[leader] * 2 * (leader > 0)])]
 
     async def _restart(self) -> None:
-        machine, how = self._victim(), self.pick.choice(("stop", "kill", "power_loss"))
-        self.say(f"{how} {machine.name}")
+        machine, how = self._victim(), self.pick.choice(RESTARTS)
+        self._fire(how, machine.name)
         if how == "stop":
             await machine.stop()
         else:
@@ -164,7 +174,7 @@ class TierSeed:
     async def _new_disk(self) -> None:
         machine = self._victim()
         if not self.t.cluster.unhealthy():
-            self.say(f"new disk for {machine.name}")
+            self._fire("new disk", machine.name)
             machine.erase()
             machine.format()
             machine.start()
@@ -173,7 +183,7 @@ class TierSeed:
     async def _isolate(self) -> None:
         """It still reaches the store, and clients reach it."""
         machine = self._victim()
-        self.say(f"isolate {machine.name}")
+        self._fire("isolate", machine.name)
         self.t.cluster.isolate(machine)
         await asyncio.sleep(self.pick.uniform(1, 3))
         self.t.world.network.heal()
@@ -184,7 +194,7 @@ class TierSeed:
         others = [machine for machine in cluster.brokers if machine.id != leader]
         if len(others) == 3:
             return
-        self.say(f"n{leader} goes on alone, and is lost")
+        self._fire("unclean election", f"n{leader} goes on alone, and is lost")
         for machine in others:
             machine.kill()
         await asyncio.sleep(self.pick.uniform(2, 4))
@@ -200,7 +210,7 @@ class TierSeed:
 
     async def _trim(self) -> None:
         offset = self.pick.randint(0, max(self.acked, default=0) * 2 // 3)
-        self.say(f"trim to {offset}")
+        self._fire("trim", offset)
         self.trimmed = max(self.trimmed, offset)
         with suppress(*AWAY):
             async with asyncio.timeout(1):
@@ -261,6 +271,7 @@ def _check_isolation(batches: list[Read]) -> None:
 if __name__ == "__main__":
     for argument in sys.argv[1:]:
         try:
-            print(argument, TierSeed(int(argument), verbose=len(sys.argv) == 2).execute())
+            (run := TierSeed(int(argument), verbose=len(sys.argv) == 2)).execute()
+            print(argument, run.world.trace_hash())
         except AssertionError as violation:
             print(argument, "FAILED:", violation)

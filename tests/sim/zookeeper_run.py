@@ -23,18 +23,22 @@ from barnabas.server.metadata_store.zookeeper.port import Create, Delete, SetDat
 from barnabas.server.metadata_store.zookeeper.store import ZooKeeperStore
 from barnabas.testing.sim.loop import GATE
 from tests.sim.cluster_hosts import BOTH, Machine
+from tests.sim.cluster_incidents import EMPTIED, RESTORE
 from tests.sim.cluster_invariants import Invariants, _comparable
-from tests.sim.cluster_run import ALIVE_S, ClusterSeed
+from tests.sim.cluster_run import ALIVE_S, ClusterSeed, Knobs
 from tests.sim.node_host import DATA, PORT
 from tests.sim.zookeeper_model import Client, Ensemble
 
 ROOT = "/apps/kafka"
-RAFT_FAULTS = ("damage", "change_voters")
+RAFT_FAULTS = {"damage", "change_voters", "elect_unclean", RESTORE, EMPTIED}
+"""They need a metadata log on the disks, voters, or a controller that is not a broker."""
 FAULTS = ("away", "cut", "expire", "flaky", "delete_controller", "delete_broker")
 
 
 class ZooKeeperMachine(Machine):
     """A broker with a Kafka 3.9 configuration."""
+
+    has_metadata_log = False
 
     def config(self) -> BrokerConfig:
         settings = {
@@ -105,11 +109,22 @@ class ZooKeeperInvariants(Invariants):
 class ZooKeeperSeed(ClusterSeed):
     """One run."""
 
+    KINDS = ClusterSeed.KINDS - RAFT_FAULTS | set(FAULTS)
+
+    @staticmethod
+    def draw(seed: int) -> Knobs:
+        knobs = Knobs.draw(seed)
+        kept = tuple(each for each in knobs.faults if each not in RAFT_FAULTS)
+        incident = None if knobs.incident in RAFT_FAULTS else knobs.incident
+        return replace(knobs, faults=kept or ("kill",), incident=incident)
+
+    @classmethod
+    def drawn(cls, seed: int) -> set[str]:
+        return super().drawn(seed) | set(FAULTS)
+
     def __init__(self, seed: int, *, verbose: bool = False) -> None:
         super().__init__(seed, verbose=verbose)
-        cluster, knobs = self.cluster, self.knobs
-        kept = tuple(each for each in knobs.faults if each not in RAFT_FAULTS)
-        self.knobs = replace(knobs, faults=kept or ("kill",))
+        cluster = self.cluster
         for machine in cluster.machines:
             machine.__class__, machine.roles = ZooKeeperMachine, BOTH
         cluster.controllers = cluster.brokers = cluster.machines
@@ -117,7 +132,7 @@ class ZooKeeperSeed(ClusterSeed):
         self.chance = Random(f"{seed}/zookeeper")
         self.ensemble = Ensemble(self.world.loop, self.chance)
         self.invariants = ZooKeeperInvariants(cluster, self.ensemble, verbose=verbose)
-        self._tasks = []
+        self._running = self._troubling = None
 
     def execute(self):
         def open_client(settings):
@@ -134,10 +149,10 @@ class ZooKeeperSeed(ClusterSeed):
             return super().execute()
 
     async def _start(self) -> None:
-        self._tasks.append(asyncio.ensure_future(self.ensemble.run()))
+        self._running = asyncio.ensure_future(self.ensemble.run())
         self.ensemble.drop_rate = self.chance.choice((0, 0.01))
         await super()._start()
-        self._tasks.append(asyncio.ensure_future(self._trouble()))
+        self._troubling = asyncio.ensure_future(self._trouble())
 
     async def _trouble(self) -> None:
         ensemble, chance = self.ensemble, self.chance
@@ -152,10 +167,14 @@ class ZooKeeperSeed(ClusterSeed):
             broker, controller = f"{ROOT}/brokers/ids/{machine.id}", f"{ROOT}/controller"
             if kind in ("expire", "delete_broker"):
                 self.invariants.evicted(machine)
-            if kind == "expire" and broker in ensemble.znodes:
-                ensemble.expire(ensemble.znodes[broker].owner)
-            for name, path in (("delete_broker", broker), ("delete_controller", controller)):
-                if kind == name and path in ensemble.znodes:
+            path = {"expire": broker, "delete_broker": broker, "delete_controller": controller}.get(
+                kind
+            )
+            if path is None or path in ensemble.znodes:
+                self.cluster.fired.add(kind)
+                if kind == "expire":
+                    ensemble.expire(ensemble.znodes[path].owner)
+                elif path:
                     ensemble.multi([Delete(path)])
             ensemble.away = kind == "away"
             ensemble.cut = {machine.name} if kind == "cut" else set()
@@ -163,11 +182,25 @@ class ZooKeeperSeed(ClusterSeed):
             await asyncio.sleep(chance.uniform(0.05, chance.choice((0.4, 2.5))))
             self._mend()
 
+    async def _incident(self, faults) -> None:
+        advised = asyncio.ensure_future(self._depose_deaf_controllers())
+        await super()._incident(faults)
+        advised.cancel()
+
+    async def _depose_deaf_controllers(self) -> None:
+        """What docs/zookeeper.md advises for a controller that the other brokers cannot reach."""
+        while True:
+            await asyncio.sleep(0.5)
+            active, path = self.cluster.active, f"{ROOT}/controller"
+            if active and active.is_deaf and path in self.ensemble.znodes:
+                self.invariants.say(f"the operator deletes {path}")
+                self.ensemble.multi([Delete(path)])
+
     def _mend(self) -> None:
         self.ensemble.away, self.ensemble.cut, self.ensemble.drop_rate = False, set(), 0.0
 
     def _calm(self) -> None:
-        self._tasks.pop().cancel()
+        self._troubling.cancel()
         self._mend()
         super()._calm()
 

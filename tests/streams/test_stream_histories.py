@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import pytest
 
+from tests.sim.checks import fire_every_kind_of
 from tests.sim.stream_histories import History
+from tests.support.sets import in_release
 
 pytestmark = pytest.mark.simulated
 
 
-@pytest.mark.parametrize("number", [*range(16), 126, 261])
+@pytest.mark.seeds([*range(8), *in_release(*range(8, 16)), 126, 261], release=60, turn_s=30)
 @pytest.mark.slow
-def test_results_equal_duckdbs(number):
-    History(number).execute()
+def test_results_equal_duckdbs(seed):
+    History(seed).execute()
 
 
-@pytest.mark.parametrize("first", range(0, 500, 25))
-@pytest.mark.release
-def test_many_seeds(first, seed):
-    for number in range(first, first + 25):
-        History(seed * 1_000 + number).execute()
+@pytest.mark.slow
+def test_every_kind_of_fault_fires():
+    fire_every_kind_of(History)

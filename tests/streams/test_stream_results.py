@@ -11,7 +11,7 @@ import pytest
 from barnabas.serialization import Long, String
 from barnabas.streams import StreamsBuilder, TimeWindows
 from barnabas.streams.errors import StorageError
-from tests.sim.many_seeds import check_many
+from tests.sim.checks import check_seed, fire_every_kind_of
 from tests.sim.stream_results import BEGIN, MINUTE, SHAPES, ResultsSeed
 from tests.sim.stream_world import JournalStorage, StreamWorld
 from tests.streams.simulated import EOS, ROUND, copying, counted, expect_counts, failure
@@ -20,24 +20,15 @@ from tests.streams.timed import results, send_at
 pytestmark = pytest.mark.simulated
 
 
-def check_seed(number: int, *, twice: bool = False) -> None:
-    try:
-        trace = ResultsSeed(number).execute()
-        assert not twice or ResultsSeed(number).execute() == trace, "two runs differ"
-    except BaseException as error:
-        error.add_note(f"repeat with: python -m tests.sim.stream_results {number}")
-        raise
-
-
-@pytest.mark.parametrize("number", range(len(SHAPES)))
+@pytest.mark.seeds(range(len(SHAPES)), release=36, turn_s=20)
 @pytest.mark.slow
-def test_results_equal_a_naive_computation(number):
-    check_seed(number)
+def test_results_equal_a_naive_computation(seed):
+    check_seed(ResultsSeed, seed)
 
 
-@pytest.mark.release
-def test_many_seeds(seed):
-    check_many(check_seed, seed)
+@pytest.mark.slow
+def test_every_kind_of_fault_fires():
+    fire_every_kind_of(ResultsSeed)
 
 
 def simulated(scenario):

@@ -5,19 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.many_seeds import check_many
+from tests.sim.checks import check_seed, fire_every_kind_of
 from tests.sim.stream_run import StreamSeed
 
 pytestmark = pytest.mark.simulated
-
-
-def check_seed(number: int, *, twice: bool) -> None:
-    try:
-        trace = StreamSeed(number).execute()
-        assert not twice or StreamSeed(number).execute() == trace, "two runs differ"
-    except BaseException as error:
-        error.add_note(f"repeat with: python -m tests.sim.stream_run {number}")
-        raise
 
 
 def test_a_run_without_faults_gives_the_expected_output():
@@ -26,13 +17,13 @@ def test_a_run_without_faults_gives_the_expected_output():
     assert run.sent
 
 
-@pytest.mark.parametrize("number", [0, 1, 4, 23])
+@pytest.mark.seeds([4, 23], release=40, turn_s=30)
 @pytest.mark.slow
-def test_fixed_seeds(number):
-    """In the last two, the coordinator loses power while it holds a JoinGroup."""
-    check_seed(number, twice=number == 4)
+def test_seeds(seed):
+    """In 4 and 23, the coordinator loses power while it holds a JoinGroup."""
+    check_seed(StreamSeed, seed, twice=seed == 4)
 
 
-@pytest.mark.release
-def test_many_seeds(seed):
-    check_many(check_seed, seed)
+@pytest.mark.slow
+def test_every_kind_of_fault_fires():
+    fire_every_kind_of(StreamSeed)

@@ -161,13 +161,12 @@ KILLS = [3, pytest.param(12, marks=pytest.mark.release)]
 
 @pytest.mark.timeout(600)
 @pytest.mark.release
-@pytest.mark.parametrize("kills", KILLS)
-def test_exactly_once_survives_kills_on_apache_kafka(kills, tmp_path, seed):
+def test_exactly_once_survives_kills_on_apache_kafka(tmp_path, seed):
     from tests.support.served import kafka_alone
 
     kafka = kafka_alone(tmp_path / "kafka")
     with kafka, Run(kafka.bootstrap_servers, tmp_path, seed) as run:
-        run.suffer(kills)
+        run.suffer(12)
         run.check()
 
 

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from select import select
+from unittest.mock import patch
 
 VARIABLE = "TEST_RUN_FOLDER"
 
@@ -33,9 +34,12 @@ def run_folder() -> Iterator[Path]:
         return
     command = [sys.executable, "-I", __file__, str(folder), str(os.getpid())]
     with subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True) as cleaner:
-        os.environ[VARIABLE] = os.environ["TMPDIR"] = tempfile.tempdir = str(folder)
         try:
-            yield folder
+            with (
+                patch.dict(os.environ, dict.fromkeys((VARIABLE, "TMPDIR"), str(folder))),
+                patch.object(tempfile, "tempdir", str(folder)),
+            ):
+                yield folder
         finally:
             cleaner.communicate(b"\n")
 

@@ -4,4 +4,3 @@ import os
 
 FIXED = 1
 SEED = int(os.environ.get("BARNABAS_SEED") or FIXED)
-"""`make release-test` sets another one each day."""

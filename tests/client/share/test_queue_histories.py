@@ -108,6 +108,7 @@ class Worker:
         try:
             await asyncio.sleep(3600 if outcome == "hang" else job.seconds)
             if outcome == "crash":
+                history.fired.add("poison")
                 self.kill()
                 await asyncio.sleep(3600)
         except asyncio.CancelledError:
@@ -140,7 +141,7 @@ class Worker:
 class History:
     def __init__(self, seed, faults):
         self.random, self.faults = Random(seed), faults
-        self.world = SimWorld(seed)
+        self.world, self.fired = SimWorld(seed), set()
         self.now = self.world.loop.time
         self.nodes = SimCluster(self.world, [BOTH] * 3, SMALL)
         servers = ",".join(f"{each.host.address}:{PORT}" for each in self.nodes.machines)
@@ -188,7 +189,10 @@ class History:
         for kind in kinds:
             await asyncio.sleep(self.random.uniform(0.5, 5))
             worker = self.random.choice(self.workers)
-            if kind == "deploy" and worker.processor:
+            if kind == "deploy" and not worker.processor:
+                continue
+            self.fired.add(kind)
+            if kind == "deploy":
                 worker.stopping = True
                 worker.processor.stop()
             elif kind == "kill":
@@ -336,15 +340,17 @@ def check_history(monkeypatch, seed, faults):
     monkeypatch.setattr(SimLoop, "call_soon_threadsafe", SimLoop.call_soon)
     monkeypatch.setattr(processor, "open_ports", lambda _: history.ports)
     history.check(*history.world.run(history.run()))
+    return history.fired
 
 
 @pytest.mark.parametrize("faults", ["deploy", "kill node", "poison", "fleet"])
 def test_every_job_ends_as_its_script_says(monkeypatch, seed, faults):
-    check_history(monkeypatch, seed, faults)
+    fired = check_history(monkeypatch, seed, faults)
+    assert fired >= set(faults.split()), "a kind of fault never fired"
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("faults", ["deploy", "node", "kill node", "poison node", "fleet kill"])
-@pytest.mark.parametrize("number", range(20))
-def test_many_generated_queue_histories_pass(monkeypatch, seed, number, faults):
-    check_history(monkeypatch, seed * 100 + number, faults)
+@pytest.mark.slow
+@pytest.mark.seeds([3], release=30, turn_s=30)
+def test_seeds(monkeypatch, seed):
+    mixes = ("deploy", "node", "kill node", "poison node", "fleet kill")
+    check_history(monkeypatch, seed, mixes[seed % len(mixes)])

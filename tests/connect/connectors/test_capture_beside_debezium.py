@@ -16,6 +16,7 @@ from tests.interop.connect.capturing import JSON, Database, topics
 from tests.interop.connect.column_types import PRELUDE, history
 from tests.interop.connect.databases import Postgres
 from tests.interop.connect.processes import JAVA_CONNECTORS, WorkerProcess
+from tests.support.sets import in_release
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
@@ -137,9 +138,7 @@ def captured(server, address, workers, name, seed):
     ]
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 10))]
-)
+@pytest.mark.parametrize("seed", [0, *in_release(1, 2)])
 @pytest.mark.parametrize("name", CONFIGS)
 def test_the_records_are_debeziums(postgres, address, debezium, standalone, name, seed):
     with standalone() as worker:

@@ -9,6 +9,7 @@ import pytest
 from barnabas.connect.errors import Unavailable
 from tests.interop.connect.capturing import Database, fold
 from tests.interop.connect.databases import Postgres
+from tests.support.sets import in_release
 
 pytestmark = pytest.mark.interop
 
@@ -183,8 +184,6 @@ def postgres():
         yield server
 
 
-@pytest.mark.parametrize(
-    "run", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 30))]
-)
+@pytest.mark.parametrize("run", [0, *in_release(*range(1, 8))])
 def test_the_folded_topics_equal_the_tables_and_a_new_snapshot(postgres, seed, run):
     check(postgres, seed + run)

@@ -80,11 +80,9 @@ def test_a_column_belongs_to_the_first_field_that_reaches_it(tmp_path, cuts):
     assert refused == [2, 3, 4, 5, 6]
 
 
-@pytest.mark.parametrize(
-    "turn", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 12))]
-)
-def test_batch_cuts_change_nothing(tmp_path, seed, turn):
-    chance = random.Random(seed + turn)
+@pytest.mark.seeds([1], release=3)
+def test_batch_cuts_change_nothing(tmp_path, seed):
+    chance = random.Random(seed)
 
     def value(depth=0):
         draw = chance.random()
@@ -99,7 +97,7 @@ def test_batch_cuts_change_nothing(tmp_path, seed, turn):
         records.append(Record("test", row if chance.random() < 0.85 else None, key))
     cuts = [0, *sorted(chance.sample(range(1, len(records)), 4)), len(records)]
     parts = [records[start:end] for start, end in pairwise(cuts)]
-    config = {} if turn % 3 == 2 else UPSERT
+    config = {} if seed % 3 == 0 else UPSERT
     together = outcome(tmp_path / "a.duckdb", [records], config)
     assert together[0]["test"][1]
     assert outcome(tmp_path / "b.duckdb", parts, config) == together

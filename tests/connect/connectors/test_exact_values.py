@@ -29,6 +29,7 @@ from tests.connect.round_trips import PLAIN, through_kafka
 from tests.interop.connect.databases import MariaDb, Postgres
 from tests.interop.connectors.installed import installed
 from tests.interop.kafka import HOST
+from tests.support.sets import in_release
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.filterwarnings("ignore")]
@@ -226,7 +227,7 @@ def captured(postgres, shop, steps):
 
 
 SINKS = ["postgres", "mariadb", "sqlite", "duckdb", "iceberg", "dlt"]
-ROUNDS = [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 6))]
+ROUNDS = [0, *in_release(1)]
 
 
 @pytest.mark.parametrize("turn", ROUNDS)

@@ -38,7 +38,7 @@ def logrotate(folder, directives):
     return rotate
 
 
-@pytest.mark.parametrize("rounds", [6, pytest.param(60, marks=pytest.mark.release)])
+@pytest.mark.parametrize("rounds", [6, pytest.param(24, marks=pytest.mark.release)])
 @pytest.mark.parametrize("style", ["create", "nocreate", "copytruncate", "copy", "renamecopy"])
 def test_random_writes_rotations_and_restarts(tmp_path, seed, style, rounds):
     for number in range(rounds):

@@ -45,9 +45,10 @@ def archive(path):
     return sorted(rows, key=lambda pair: pair[1]["n"]), types
 
 
-@pytest.mark.parametrize("rounds", [8, pytest.param(200, marks=pytest.mark.release)])
+@pytest.mark.parametrize("rounds", [8, pytest.param(40, marks=pytest.mark.release)])
 @pytest.mark.parametrize("kind", ["Json", "Parquet"])
 @pytest.mark.slow
+@pytest.mark.seeds
 def test_batch_boundaries_and_crashes_do_not_change_the_archive(
     tmp_path, monkeypatch, seed, kind, rounds
 ):

@@ -57,9 +57,10 @@ class Rotator:
             plain.unlink()
 
 
-@pytest.mark.parametrize("rounds", [12, pytest.param(300, marks=pytest.mark.release)])
+@pytest.mark.parametrize("rounds", [12, pytest.param(60, marks=pytest.mark.release)])
 @pytest.mark.parametrize("style", STYLES)
 @pytest.mark.slow
+@pytest.mark.seeds
 def test_random_writes_rotations_and_restarts(tmp_path, monkeypatch, seed, style, rounds):
     for number in range(rounds):
         draw = random.Random(f"{seed} {style} {number}")

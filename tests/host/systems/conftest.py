@@ -8,7 +8,7 @@ import pytest
 from tests.host.systems.terminal import Terminal
 from tests.interop.windows import wine
 
-# On Linux, other tests cover what these would, so only the soak repeats them there.
+# On Linux, other tests cover what these would, so CI does not repeat them there.
 _HERE = pytest.mark.release if sys.platform == "linux" else pytest.mark.slow
 _WINE = [pytest.param("wine", marks=pytest.mark.interop)] if sys.platform == "linux" else []
 

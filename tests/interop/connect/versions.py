@@ -1,4 +1,4 @@
-"""Other versions of PostgreSQL than Debian's, from conda-forge. Only soak tests use them."""
+"""Other versions of PostgreSQL than Debian's, from conda-forge. Only release tests use them."""
 
 import shutil
 import subprocess

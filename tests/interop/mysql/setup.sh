@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Into .cache/mysql: MySQL from conda-forge. The soak tests fetch Debezium's jars themselves.
+# Into .cache/mysql: MySQL from conda-forge. The release tests fetch Debezium's jars themselves.
 set -euo pipefail
 home=$PWD/.cache/mysql/server
 version=9.6.0

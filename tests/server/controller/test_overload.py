@@ -27,7 +27,8 @@ async def slow_down(machines, pick: Random, longest_pause_s: float) -> None:
     await asyncio.gather(*(slow(m.host, pick, 20, longest_pause_s) for m in machines))
 
 
-def check_slowdown(seed: int, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.seeds(range(4), release=20)
+def test_no_live_broker_is_fenced(seed: int, caplog: pytest.LogCaptureFixture) -> None:
     pick = Random(seed)
 
     @Incident(SHAPES[seed % 2], seed=seed)
@@ -40,17 +41,6 @@ def check_slowdown(seed: int, caplog: pytest.LogCaptureFixture) -> None:
         assert "is fenced" not in caplog.text
         assert "damaged" not in caplog.text
         assert cluster.partition().leader_epoch == 0
-
-
-@pytest.mark.parametrize("number", range(4))
-def test_no_live_broker_is_fenced(number: int, caplog) -> None:
-    check_slowdown(number, caplog)
-
-
-@pytest.mark.release
-def test_no_live_broker_is_fenced_with_many_seeds(seed: int, caplog) -> None:
-    for number in range(100):
-        check_slowdown(seed * 1000 + number, caplog)
 
 
 def test_an_idle_controller_notices_that_its_brokers_are_slow_together(caplog) -> None:

@@ -10,6 +10,8 @@ from tests.server.crashes.log_images import (
     crash_everywhere,
     crash_recovery,
 )
+from tests.sim.checks import fire_every_kind
+from tests.sim.crash_classes import CLASSES
 
 pytestmark = pytest.mark.slow
 
@@ -27,3 +29,10 @@ def test_recovery_from_a_sample_of_crash_images(
 
 def test_a_sample_of_crashes_during_recovery(seed: int) -> None:
     assert crash_recovery(QUICK, seed, 0.015).images >= 10
+
+
+def test_every_kind_of_fault_fires() -> None:
+    def run(seed, _missing):
+        return crash_everywhere("roll", QUICK, seed, 0.25).by_class.keys() - {"nothing pending"}
+
+    fire_every_kind(CLASSES, run)

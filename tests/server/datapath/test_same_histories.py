@@ -24,22 +24,18 @@ def history(kind, number):
     return [*events, *map(repr, seed.run.history.contents.items())]
 
 
-def assert_same_histories(worlds):
-    with plain_process() as plain:
-        for kind, number in worlds:
-            theirs = plain.submit(history, kind, number)
-            ours = history(kind, number)
-            assert len(ours) > 1_000
-            for compiled_event, plain_event in zip_longest(ours, theirs.result()):
-                assert compiled_event == plain_event, f"{kind.__name__}({number})"
+@pytest.fixture(scope="module")
+def plain():
+    with plain_process() as process:
+        yield process
 
 
 @pytest.mark.slow
-def test_fixed_seeds():
-    assert_same_histories([(Seed, 1), (Seed, 2), (ClusterSeed, 0), (ClusterSeed, 3)])
-
-
-@pytest.mark.release
-def test_many_seeds(seed):
-    numbers = range(seed * 100, seed * 100 + 30)
-    assert_same_histories([(kind, number) for number in numbers for kind in (Seed, ClusterSeed)])
+@pytest.mark.seeds([1, 3], release=6, turn_s=15)
+@pytest.mark.parametrize("kind", [Seed, ClusterSeed])
+def test_seeds(plain, kind, seed):
+    theirs = plain.submit(history, kind, seed)
+    ours = history(kind, seed)
+    assert len(ours) > 1_000
+    for compiled_event, plain_event in zip_longest(ours, theirs.result()):
+        assert compiled_event == plain_event

@@ -123,6 +123,7 @@ ACTIONS = {
 
 
 @pytest.mark.parametrize("steps", [600, pytest.param(10_000, marks=pytest.mark.release)])
+@pytest.mark.seeds
 def test_generated_histories(steps, seed):
     draw, rights = Random(seed), Rights()
 

@@ -318,10 +318,10 @@ def batches_of(data: bytes) -> list[tuple[BatchHeader, list[Record]]]:
     ]
 
 
-@pytest.mark.parametrize("number", range(SEEDS))
+@pytest.mark.seeds(range(1_000, 1_000 + SEEDS), turn_s=15)
 @pytest.mark.slow
-def test_random_histories(number: int, seed: int) -> None:
-    Life(seed * 1000 + number).live(120)
+def test_random_histories(seed: int) -> None:
+    Life(seed).live(120)
 
 
 @pytest.mark.parametrize(

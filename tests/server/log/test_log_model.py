@@ -24,7 +24,7 @@ from tests.server.log.world import DIRECTORY, World, batch, fetch, read_all
 pytestmark = pytest.mark.slow
 
 SEEDS = int(os.environ.get("BARNABAS_LOG_SEEDS", "60"))
-MANY = 20_000
+MANY = 3_000
 PARTITION = f"{DIRECTORY}/t-0"
 
 
@@ -367,9 +367,9 @@ class Life:
             assert (known[producer].txn_first_offset >= 0) == (producer in model.opened)
 
 
-@pytest.mark.parametrize("number", range(SEEDS))
-def test_random_histories(number: int, seed: int) -> None:
-    Life(seed * 1000 + number).run(150)
+@pytest.mark.seeds(range(1_000, 1_000 + SEEDS), turn_s=15)
+def test_random_histories(seed: int) -> None:
+    Life(seed).run(150)
 
 
 @pytest.mark.release

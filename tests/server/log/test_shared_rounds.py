@@ -181,7 +181,8 @@ ACTIONS = {
 }
 
 
-@pytest.mark.parametrize("count", [30, pytest.param(1000, marks=pytest.mark.release)])
+@pytest.mark.parametrize("count", [30, pytest.param(300, marks=pytest.mark.release)])
+@pytest.mark.seeds
 def test_generated_histories(count, seed):
     for number in range(seed * count, (seed + 1) * count):
         print("history", number)

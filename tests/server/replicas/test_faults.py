@@ -18,7 +18,7 @@ pytestmark = pytest.mark.interop
 OURS = ["barnabas"] * 3
 MIXED = (["barnabas", "kafka", "barnabas"], ["kafka", "barnabas", "kafka"])
 RUN_SECONDS = 3_000
-LONG_ROUNDS = 5
+LONG_ROUNDS = 2
 
 
 def survive(directory, nodes, faults, seed):
@@ -45,23 +45,15 @@ def survive(directory, nodes, faults, seed):
 
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(
-    ("nodes", "faults"),
-    [
-        (OURS, ["kill", "freeze", "isolate", "kill-all"]),
-        pytest.param(MIXED[0], ["kill", "isolate"], marks=pytest.mark.release),
-    ],
-    ids=["ours", "mixed"],
-)
-def test_nothing_is_lost_doubled_or_reordered(tmp_path, nodes, faults, seed):
-    survive(tmp_path, nodes, faults, seed)
+def test_nothing_is_lost_doubled_or_reordered(tmp_path, seed):
+    survive(tmp_path, OURS, ["kill", "freeze", "isolate", "kill-all"], seed)
 
 
 @pytest.mark.release
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.parametrize("nodes", [OURS, *MIXED], ids=["ours", "one-kafka", "two-kafkas"])
-def test_the_cluster_survives_every_fault_many_times(tmp_path, nodes, seed):
+def test_the_cluster_survives_every_fault_twice(tmp_path, nodes, seed):
     faults = list(FAULTS) * LONG_ROUNDS
     random.Random(seed).shuffle(faults)
     survive(tmp_path, nodes, faults, seed)

@@ -25,6 +25,7 @@ from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResp
 from tests.server.calm import Session, records
 from tests.server.config.group_requests import configure
 from tests.server.share.member import Member, progress, reset
+from tests.sim.checks import fire_every_kind
 from tests.sim.cluster_hosts import BOTH, SimCluster
 from tests.sim.replica_faults import Trio, in_trio
 from tests.sim.zookeeper_model import Client, Ensemble
@@ -33,6 +34,7 @@ from tests.sim.zookeeper_run import ZooKeeperMachine
 pytestmark = pytest.mark.simulated
 
 RECORDS = 60
+FAULTS = ("kill", "power_loss")
 SETTINGS = {
     "offsets.topic.num.partitions": "1",
     "offsets.topic.replication.factor": "3",
@@ -135,8 +137,9 @@ def on_zookeeper(scenario, settings, *, seed: int) -> None:
         world.run(main())
 
 
-def run_seed(seed: int, run=in_trio) -> None:
-    random = Random(seed)
+def run_seed(seed: int, run=in_trio) -> set[str]:
+    """Returns the kinds of fault that fired."""
+    random, fired = Random(seed), set()
 
     async def scenario(trio: Trio) -> None:
         await prepare(trio)
@@ -149,7 +152,8 @@ def run_seed(seed: int, run=in_trio) -> None:
         for _ in range(3):
             await asyncio.sleep(3 * random.random())
             machine = trio.cluster[random.choice((trio.state.leader, random.randrange(1, 4)))]
-            random.choice((machine.kill, machine.power_loss))()
+            fired.add(kind := random.choice(FAULTS))
+            getattr(machine, kind)()
             await asyncio.sleep(4 * random.random())
             machine.start()
             await trio.cluster.healthy(60)
@@ -168,19 +172,17 @@ def run_seed(seed: int, run=in_trio) -> None:
         assert all(value == trio.acked[offset] for offset, value in dead.items())
 
     run(scenario, SETTINGS, seed=seed)
+    return fired
 
 
 @pytest.mark.effect_of("share.coordinator.state.topic.replication.factor")
-def test_every_record_is_accepted_or_dead_lettered():
-    run_seed(1)
-
-
-def test_every_record_is_accepted_or_dead_lettered_on_zookeeper():
-    run_seed(1, on_zookeeper)
-
-
-@pytest.mark.release
+@pytest.mark.seeds([1], release=10, turn_s=10)
 @pytest.mark.parametrize("run", [in_trio, on_zookeeper])
-def test_many_seeds(seed, run):
-    for number in range(50):
-        run_seed(seed * 1_000 + number, run)
+def test_every_record_is_accepted_or_dead_lettered(seed, run):
+    run_seed(seed, run)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("run", [in_trio, on_zookeeper])
+def test_every_kind_of_fault_fires(run):
+    fire_every_kind(FAULTS, lambda seed, _: run_seed(seed, run))

@@ -268,7 +268,8 @@ def test_a_lost_compacted_segment_counts_as_damage_but_compaction_and_retention_
     in_trio(scenario, often | {"log.initial.task.delay.ms": "0"})
 
 
-def harm_at_random(seed: int) -> None:
+@pytest.mark.seeds([1], release=40, turn_s=10)
+def test_no_record_is_lost_while_each_offset_is_intact_on_some_replica(seed: int) -> None:
     """Each offset stays whole on one replica at least; nodes crash while they repair."""
     random = Random(seed)
 
@@ -293,13 +294,6 @@ def harm_at_random(seed: int) -> None:
         await trio.healed()
 
     in_trio(scenario, seed=seed)
-
-
-@pytest.mark.parametrize(
-    "number", [1, *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 200))]
-)
-def test_no_record_is_lost_while_each_offset_is_intact_on_some_replica(number):
-    harm_at_random(number)
 
 
 @pytest.mark.parametrize(("changes", "lost"), [(2, "segment"), (1, "batch")])

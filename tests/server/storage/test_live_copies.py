@@ -56,7 +56,10 @@ async def read_all(s: Session, index: int) -> dict[int, bytes]:
         offset = max(header.next_offset for _, header in iter_batches(answer.records))
 
 
-def check_copy(seed: int, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.seeds(range(6), release=40)
+def test_a_node_on_a_live_copy_serves_intact_records_and_reports_losses(
+    seed: int, caplog: pytest.LogCaptureFixture
+) -> None:
     pick = Random(seed)
 
     async def scenario(s: Session) -> None:
@@ -101,19 +104,6 @@ def check_copy(seed: int, caplog: pytest.LogCaptureFixture) -> None:
 
     with journals_for(seed):
         calm(scenario, QUICK)
-
-
-@pytest.mark.parametrize("number", range(6))
-def test_a_node_on_a_live_copy_serves_intact_records_and_reports_losses(
-    number: int, caplog
-) -> None:
-    check_copy(number, caplog)
-
-
-@pytest.mark.release
-def test_many_live_copies_serve_intact_records_and_report_losses(seed: int, caplog) -> None:
-    for number in range(200):
-        check_copy(seed * 1000 + number, caplog)
 
 
 def test_a_moved_node_reports_paused_features_until_it_is_adopted(caplog) -> None:

@@ -157,7 +157,8 @@ def test_undoing_a_rollback_loses_only_records_written_after_the_rollback(tmp_pa
         assert locate_blocking(admin, "t", lost).kinship is Kinship.FOREIGN
 
 
-@pytest.mark.parametrize("rounds", [8, pytest.param(120, marks=pytest.mark.release)])
+@pytest.mark.parametrize("rounds", [8, pytest.param(40, marks=pytest.mark.release)])
+@pytest.mark.seeds
 def test_a_position_is_valid_exactly_if_the_log_has_its_record(rounds, seed, tmp_path):
     """Restarts, moves and rollbacks at random. Timestamps tell nothing, and no record is read."""
     pick, data, copies, positions = random.Random(seed), tmp_path / "data", [], []

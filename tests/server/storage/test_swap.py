@@ -182,12 +182,15 @@ LONG = [
         ours,
         settings,
         directories,
-        3,
+        2,
         marks=[pytest.mark.release, pytest.mark.timeout(1800)],
     )
-    for quorum, settings, directories in ((STATIC, {}, 1), (DYNAMIC, OFTEN, 3))
-    for kafka in (STOPPED, KILLED)
-    for ours in (STOPPED, KILLED)
+    # With CI's case, each way to end Kafka meets each way to end our node, and each kind of quorum.
+    for quorum, kafka, ours, settings, directories in (
+        (STATIC, STOPPED, KILLED, {}, 1),
+        (STATIC, KILLED, STOPPED, {}, 1),
+        (DYNAMIC, STOPPED, STOPPED, OFTEN, 3),
+    )
 ]
 
 

@@ -32,12 +32,10 @@ async def troubles(t, node=1):
     return {each.kind: each.detail for each in await t.broker(node).tiers.conditions()}
 
 
-@pytest.mark.parametrize(
-    "number", [0, 1, *(pytest.param(n, marks=pytest.mark.release) for n in range(2, 60))]
-)
-def test_any_tree_of_rollbacks_serves_the_records_acknowledged_on_its_branch(number):
+@pytest.mark.seeds([0, 1], release=10)
+def test_any_tree_of_rollbacks_serves_the_records_acknowledged_on_its_branch(seed):
     async def scenario(t):
-        pick, saved = Random(number), []
+        pick, saved = Random(seed), []
         await t.create()
         for turn in range(5):
             await t.write(pick.randrange(7, 15), 5_000 - turn)
@@ -50,7 +48,7 @@ def test_any_tree_of_rollbacks_serves_the_records_acknowledged_on_its_branch(num
             await restart_all(t, snapshots)
             t.set_faults()
 
-    tiered(scenario, brokers=1 + number % 2, seed=number)
+    tiered(scenario, brokers=1 + seed % 2, seed=seed)
 
 
 def test_an_ordinary_restart_begins_no_new_history():

@@ -20,6 +20,7 @@ from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, F
 from barnabas.wire.messages.fetch_response import FetchResponse
 from tests.backup.memory_store import MemoryObjectStore
 from tests.server.other_broker import configure
+from tests.sim.checks import check_seed, fire_every_kind_of
 from tests.sim.replica_faults import PATH
 from tests.sim.tier_cluster import TIERED, tiered
 from tests.sim.tier_run import TierSeed
@@ -65,18 +66,15 @@ def spoil(t, key):
     t.bucket.objects[key] = data[:100] + bytes([data[100] ^ 1]) + data[101:]
 
 
-@pytest.mark.parametrize("number", [0, 2])
+@pytest.mark.seeds([5], release=30, turn_s=30)
 @pytest.mark.slow
-def test_fixed_seeds(number):
-    TierSeed(number, faults_s=3).execute()
+def test_seeds(seed):
+    check_seed(TierSeed, seed)
 
 
-@pytest.mark.release
-@pytest.mark.parametrize("number", range(60))
-def test_more_seeds(number, monkeypatch):
-    monkeypatch.setattr(upload, "CHUNK_BYTES", 1_000)
-    trace = TierSeed(number).execute()
-    assert number > 2 or TierSeed(number).execute() == trace
+@pytest.mark.slow
+def test_every_kind_of_fault_fires():
+    fire_every_kind_of(TierSeed)
 
 
 @pytest.mark.effect_of(

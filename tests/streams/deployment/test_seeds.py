@@ -2,20 +2,17 @@
 
 import pytest
 
+from tests.sim.checks import fire_every_kind_of
 from tests.sim.stream_deployments import Deployments
 
 pytestmark = pytest.mark.simulated
 
 
-@pytest.mark.parametrize(
-    "number",
-    [
-        *range(6),
-        55,
-        95,
-        457,
-        *(pytest.param(n, marks=pytest.mark.release) for n in range(100, 190)),
-    ],
-)
-def test_the_results_equal_those_of_the_finished_topics(number):
-    Deployments(number).execute()
+@pytest.mark.seeds([*range(6), 55, 95, 457], release=42, turn_s=20)
+def test_the_results_equal_those_of_the_finished_topics(seed):
+    Deployments(seed).execute()
+
+
+@pytest.mark.slow
+def test_every_kind_of_fault_fires():
+    fire_every_kind_of(Deployments)

@@ -191,6 +191,19 @@ def test_retry_on_a_new_connection_overtakes_the_old_one() -> None:
     Two().run(case)
 
 
+def test_a_spike_delays_a_segment() -> None:
+    async def case(two: Two) -> None:
+        await two.connect()
+        two.world.network.plan = FaultPlan(spike_rate=1.0, spike_us=500_000)
+        two.near.transport.write(b"x")
+        await asyncio.sleep(0.4)
+        assert two.far[0].received == b""
+        await asyncio.sleep(0.2)
+        assert two.far[0].received == b"x"
+
+    Two().run(case)
+
+
 def test_resets_and_refusals_by_rate() -> None:
     async def case(two: Two) -> None:
         await two.connect()

@@ -30,6 +30,7 @@ from tests.connect.workers import read_topic, unique
 from tests.interop.connect.processes import WorkerProcess
 from tests.interop.search.server import MAX_REQUEST_BYTES, OpenSearch
 from tests.support.paths import REPOSITORY
+from tests.support.sets import in_release
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
@@ -142,9 +143,7 @@ MODES = ["keys", "upsert", "offsets", "stream"]
 
 
 @pytest.mark.parametrize("mode", MODES)
-@pytest.mark.parametrize(
-    "round_", [0, *(pytest.param(n, marks=pytest.mark.release) for n in range(1, 7))]
-)
+@pytest.mark.parametrize("round_", [0, *in_release(1, 2)])
 def test_refusals_lost_responses_and_restarts_change_nothing(server, topic, seed, mode, round_):
     draw = random.Random(f"{seed} {mode} {round_}")
     kind, pairs = draw.choice([CONFLUENT, AIVEN]), changes(draw, 120, 9)

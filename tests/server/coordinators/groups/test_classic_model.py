@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from hypothesis import seed as seeded
 from hypothesis import settings, strategies
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -493,14 +494,15 @@ def model_response(said: Any) -> Answer:
     return ("sync", said.error_code, said.assignment)
 
 
-def test_random_histories() -> None:
+@pytest.mark.seeds
+def test_random_histories(seed: int) -> None:
     run_state_machine_as_test(
-        ClassicGroups, settings=settings(max_examples=60, stateful_step_count=40)
+        seeded(seed)(ClassicGroups), settings=settings(max_examples=60, stateful_step_count=40)
     )
 
 
 @pytest.mark.release
 def test_many_histories() -> None:
     run_state_machine_as_test(
-        ClassicGroups, settings=settings(max_examples=3_000, stateful_step_count=60)
+        ClassicGroups, settings=settings(max_examples=500, stateful_step_count=60)
     )

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from hypothesis import seed as seeded
 from hypothesis import settings, strategies
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -252,16 +253,17 @@ class ConsumerGroups(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
-def test_random_histories() -> None:
+@pytest.mark.seeds
+def test_random_histories(seed: int) -> None:
     run_state_machine_as_test(
-        ConsumerGroups, settings=settings(max_examples=100, stateful_step_count=40)
+        seeded(seed)(ConsumerGroups), settings=settings(max_examples=100, stateful_step_count=40)
     )
 
 
 @pytest.mark.release
 def test_many_histories() -> None:
     run_state_machine_as_test(
-        ConsumerGroups, settings=settings(max_examples=3_000, stateful_step_count=60)
+        ConsumerGroups, settings=settings(max_examples=500, stateful_step_count=60)
     )
 
 

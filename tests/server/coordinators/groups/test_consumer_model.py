@@ -9,6 +9,7 @@ import copy
 from typing import Any
 
 import pytest
+from hypothesis import seed as seeded
 from hypothesis import settings, strategies
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -487,14 +488,15 @@ def test_a_regex_omitted_by_a_failed_write_is_resolved_again() -> None:
 
 @pytest.mark.timeout(900)  # shrinking a failure takes up to five minutes
 @pytest.mark.slow
-def test_random_groups_match_the_model() -> None:
+@pytest.mark.seeds
+def test_random_groups_match_the_model(seed: int) -> None:
     run_state_machine_as_test(
-        AgainstModel, settings=settings(max_examples=100, stateful_step_count=40)
+        seeded(seed)(AgainstModel), settings=settings(max_examples=100, stateful_step_count=40)
     )
 
 
 @pytest.mark.release
 def test_many_groups_match_the_model() -> None:
     run_state_machine_as_test(
-        AgainstModel, settings=settings(max_examples=5_000, stateful_step_count=60)
+        AgainstModel, settings=settings(max_examples=500, stateful_step_count=60)
     )

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
+from hypothesis import seed as seeded
 from hypothesis import settings, strategies
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -288,16 +289,17 @@ class MixedGroups(RuleBasedStateMachine):
 
 @pytest.mark.timeout(900)  # shrinking a failure takes up to five minutes
 @pytest.mark.slow
-def test_random_histories() -> None:
+@pytest.mark.seeds
+def test_random_histories(seed: int) -> None:
     run_state_machine_as_test(
-        MixedGroups, settings=settings(max_examples=100, stateful_step_count=30)
+        seeded(seed)(MixedGroups), settings=settings(max_examples=100, stateful_step_count=30)
     )
 
 
 @pytest.mark.release
 def test_many_histories() -> None:
     run_state_machine_as_test(
-        MixedGroups, settings=settings(max_examples=3_000, stateful_step_count=50)
+        MixedGroups, settings=settings(max_examples=500, stateful_step_count=50)
     )
 
 

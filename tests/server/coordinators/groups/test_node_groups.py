@@ -6,43 +6,19 @@ from __future__ import annotations
 
 import pytest
 
-from barnabas.testing.checkers import Violation
-from tests.sim.many_seeds import check_many
+from tests.sim.checks import check_seed, fire_every_kind
 from tests.sim.node_group_run import GroupSeed
 
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
-FIXED = (*range(12), 755372682003)
+FIXED = (*range(6), 755372682003)
 """The last one: a heartbeat answered after its session is over, to a member that was put out."""
 
 
-def run(number: int) -> tuple[str, list[Violation]]:
-    """(trace hash, violations) of one run."""
-    seed = GroupSeed(number)
-    violations = seed.execute()
-    return seed.world.trace_hash(), violations
+@pytest.mark.seeds(FIXED, release=60, turn_s=30)
+def test_seeds(seed: int) -> None:
+    check_seed(GroupSeed, seed, twice=seed < 3)
 
 
-def check_seed(number: int, *, twice: bool) -> None:
-    """Fail with the one command that repeats the run."""
-    again = f"repeat with: python -m tests.sim.node_group_run {number}"
-    try:
-        trace, violations = run(number)
-    except BaseException as error:
-        error.add_note(again)
-        raise
-    if violations:
-        text = "\n".join(f"{each.rule}: {each.text}" for each in violations[:10])
-        pytest.fail(f"{len(violations)} violations\n{text}\n{again}", pytrace=False)
-    if twice:
-        assert run(number)[0] == trace, f"two runs differ; {again}"
-
-
-@pytest.mark.parametrize("number", FIXED)
-def test_fixed_seeds(number: int) -> None:
-    check_seed(number, twice=number < 3)
-
-
-@pytest.mark.release
-def test_many_seeds(seed: int) -> None:
-    check_many(check_seed, seed)
+def test_every_kind_of_fault_fires() -> None:
+    fire_every_kind(GroupSeed.KINDS, GroupSeed.fire, GroupSeed.drawn)

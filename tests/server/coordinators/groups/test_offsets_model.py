@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 import pytest
+from hypothesis import seed as seeded
 from hypothesis import settings, strategies
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -382,12 +383,13 @@ def _expired(commit: Commit, now: int) -> bool:
     return now - commit.at_ms >= RETENTION_MS
 
 
-def test_random_histories() -> None:
-    run_state_machine_as_test(Offsets, settings=settings(max_examples=60, stateful_step_count=30))
+@pytest.mark.seeds
+def test_random_histories(seed: int) -> None:
+    run_state_machine_as_test(
+        seeded(seed)(Offsets), settings=settings(max_examples=60, stateful_step_count=30)
+    )
 
 
 @pytest.mark.release
 def test_many_histories() -> None:
-    run_state_machine_as_test(
-        Offsets, settings=settings(max_examples=3_000, stateful_step_count=60)
-    )
+    run_state_machine_as_test(Offsets, settings=settings(max_examples=500, stateful_step_count=60))

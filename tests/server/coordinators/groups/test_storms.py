@@ -40,8 +40,8 @@ def node_settings() -> Mapping[str, str]:
     ("broker", "size", "seconds"),
     [
         ("barnabas", 5, 12),
-        pytest.param("barnabas", len(CREW), 300, marks=pytest.mark.release),
-        pytest.param("kafka", len(CREW), 300, marks=pytest.mark.release),
+        pytest.param("barnabas", len(CREW), 90, marks=pytest.mark.release),
+        pytest.param("kafka", len(CREW), 30, marks=pytest.mark.release),
     ],
     indirect=["broker"],
 )

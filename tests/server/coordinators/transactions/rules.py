@@ -186,7 +186,7 @@ TOGETHER: Final = {
     ),
     "9 all of it, beside a naive model": (f"{MODEL}.test_random_histories_match_the_model",),
     "proof 4 T2, T3, T4, T6": (f"{INVARIANTS}.test_random_histories",),
-    "proof 4 T1 to T7 on a whole node that suffers": ("test_node_groups.test_fixed_seeds",),
+    "proof 4 T1 to T7 on a whole node that suffers": ("test_node_groups.test_seeds",),
 }
 
 OLD_BUGS: Final = {

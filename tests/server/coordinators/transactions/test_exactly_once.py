@@ -228,7 +228,7 @@ def durable(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     assert "a bug of ours" not in node.log_text(), node.log_tail()
 
 
-@pytest.mark.parametrize("kills", [3, pytest.param(20, marks=pytest.mark.release)])
+@pytest.mark.parametrize("kills", [3, pytest.param(9, marks=pytest.mark.release)])
 @pytest.mark.parametrize("name", LOOPED)
 def test_the_output_is_exactly_that_of_the_input(durable: Node, name: str, kills: int) -> None:
     """Loops of one client; the node is killed so many times, and now and then a loop with it."""

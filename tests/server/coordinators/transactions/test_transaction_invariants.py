@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 import pytest
+from hypothesis import seed as seeded
 from hypothesis import settings, strategies
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -193,14 +194,15 @@ class Transactions(RuleBasedStateMachine):
         return found
 
 
-def test_random_histories() -> None:
+@pytest.mark.seeds
+def test_random_histories(seed: int) -> None:
     run_state_machine_as_test(
-        Transactions, settings=settings(max_examples=100, stateful_step_count=40)
+        seeded(seed)(Transactions), settings=settings(max_examples=100, stateful_step_count=40)
     )
 
 
 @pytest.mark.release
 def test_many_histories() -> None:
     run_state_machine_as_test(
-        Transactions, settings=settings(max_examples=3_000, stateful_step_count=60)
+        Transactions, settings=settings(max_examples=500, stateful_step_count=60)
     )

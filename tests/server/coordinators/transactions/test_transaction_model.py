@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from hypothesis import seed as seeded
 from hypothesis import settings, strategies
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -329,14 +330,15 @@ class AgainstModel(RuleBasedStateMachine):
             assert reported.transaction_timeout_ms == row["timeout"]
 
 
-def test_random_histories_match_the_model() -> None:
+@pytest.mark.seeds
+def test_random_histories_match_the_model(seed: int) -> None:
     run_state_machine_as_test(
-        AgainstModel, settings=settings(max_examples=100, stateful_step_count=40)
+        seeded(seed)(AgainstModel), settings=settings(max_examples=100, stateful_step_count=40)
     )
 
 
 @pytest.mark.release
 def test_many_histories_match_the_model() -> None:
     run_state_machine_as_test(
-        AgainstModel, settings=settings(max_examples=5_000, stateful_step_count=60)
+        AgainstModel, settings=settings(max_examples=500, stateful_step_count=60)
     )

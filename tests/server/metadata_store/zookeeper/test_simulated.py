@@ -8,43 +8,20 @@ from unittest.mock import patch
 import pytest
 
 from barnabas.server.metadata_store.zookeeper.log import LogWriter
-from tests.sim import many_seeds
+from tests.sim.checks import check_seed, fire_every_kind
 from tests.sim.zookeeper_run import ZooKeeperSeed
 
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
-SOAK_SEEDS = 500
+
+@pytest.mark.seeds([2, 2090, 2160], release=40, turn_s=60)
+def test_seeds(seed: int) -> None:
+    """In 2090 and 2160, controllers change while a broker waits for its former session to end."""
+    check_seed(ZooKeeperSeed, seed)
 
 
-def check_seed(number: int, *, twice: bool) -> None:
-    """Fail with the one command that repeats the run."""
-    again = f"repeat with: python -m tests.sim.zookeeper_run {number}"
-    seed = ZooKeeperSeed(number)
-    try:
-        violations = seed.execute()
-    except BaseException as error:
-        error.add_note(again)
-        raise
-    if violations:
-        text = "\n".join(f"{each.rule}: {each.text}" for each in violations[:10])
-        pytest.fail(f"{len(violations)} violations\n{text}\n{again}", pytrace=False)
-    if twice:
-        second = ZooKeeperSeed(number)
-        second.execute()
-        assert second.world.trace_hash() == seed.world.trace_hash(), f"two runs differ; {again}"
-
-
-@pytest.mark.parametrize("number", [*range(6), 2090, 2160])
-def test_fixed_seeds(number: int) -> None:
-    """In the last two, controllers change while a broker waits for its former session to end."""
-    check_seed(number, twice=number == 0)
-
-
-@pytest.mark.release
-def test_many_seeds(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    count = min(SOAK_SEEDS, many_seeds.COUNT)
-    monkeypatch.setattr(many_seeds, "COUNT", count)
-    many_seeds.check_many(check_seed, seed)
+def test_every_kind_of_fault_fires() -> None:
+    fire_every_kind(ZooKeeperSeed.KINDS, ZooKeeperSeed.fire, ZooKeeperSeed.drawn)
 
 
 def test_the_runs_notice_a_controller_that_is_not_fenced() -> None:

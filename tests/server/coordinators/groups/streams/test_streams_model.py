@@ -20,7 +20,7 @@ from barnabas.wire.errors import ErrorCode
 from tests.server.coordinators.groups.harness import Harness
 from tests.server.coordinators.groups.streams.application import given, heartbeat
 
-ROUNDS = [12, pytest.param(300, marks=pytest.mark.release)]
+ROUNDS = [12, pytest.param(100, marks=pytest.mark.release)]
 PARTITIONS = 4
 
 
@@ -48,8 +48,9 @@ def check_assignment(
 
 
 @pytest.mark.parametrize("rounds", ROUNDS)
+@pytest.mark.seeds
 def test_assignments_are_complete_balanced_and_sticky(seed: int, rounds: int) -> None:
-    random = Random(0 if rounds == ROUNDS[0] else seed)
+    random = Random(seed)
     for _ in range(rounds):
         stateful, stateless = (
             [Task(name, n) for name in names for n in range(random.randrange(9))]
@@ -199,8 +200,9 @@ class Application(Harness):
 
 
 @pytest.mark.parametrize("rounds", ROUNDS)
+@pytest.mark.seeds
 def test_no_task_runs_twice_and_the_group_settles(seed: int, rounds: int) -> None:
-    random = Random(0 if rounds == ROUNDS[0] else seed)
+    random = Random(seed)
     for _ in range(rounds):
         application = Application(random)
         for step in range(120):
