@@ -1,6 +1,7 @@
 """`make release-test` resumes, `make fuzz` takes turns, and a kind of fault that never fires is noticed."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -110,9 +111,6 @@ def test_passes_do_not_carry_over_to_other_code_or_another_seed(tmp_path, monkey
 
 
 TARGETS = """
-@pytest.mark.seeds([1], release=2)
-def test_holds(seed): pass
-
 @pytest.mark.seeds
 @pytest.mark.parametrize("how", ["an assertion", "a crash"])
 def test_breaks(seed, how):
@@ -122,17 +120,18 @@ def test_has_no_seeds(): pass
 """
 
 
-def test_the_fuzzer_succeeds_when_its_time_is_up_and_repeats_no_seed(tmp_path):
-    code, output, ran = Project(tmp_path, TARGETS).fuzz("--minutes=0.01 --jobs=2 -k 'not breaks'")
-    assert code == 0, output
-    assert f"{len(ran)} seeds passed and 0 failed. 1 of 1 targets had a turn." in output
-    assert len(set(ran)) == len(ran) >= 2
-    assert "test_holds[1]" not in ran
+def test_the_fuzzer_succeeds_when_its_time_is_up_and_each_turn_has_fresh_seeds():
+    command = [sys.executable, "-m", "tests.fuzz.turns", "tests/backup/test_cut.py"]
+    output = subprocess.check_output(
+        [*command, "--minutes=0.002", "--jobs=2"], cwd=REPOSITORY, text=True
+    )
+    assert output.endswith(" seeds passed and 0 failed. 1 of 1 targets had a turn.\n")
+    assert len(set(re.findall(r"[1-9]\d* seeds from (\d+)", output))) == 2
 
 
 def test_the_fuzzer_goes_on_after_a_failure_and_its_commands_repeat_each(tmp_path):
     project = Project(tmp_path, TARGETS)
-    code, output, _ = project.fuzz("--minutes=4 --jobs=1 -k breaks")
+    code, output, _ = project.fuzz("--minutes=4 --jobs=1")
     assert code == 1
     commands = output.partition("Repeat the failures with:\n")[2].splitlines()
     assert sorted(project.run(each)[0] for each in commands) == [1, 3], output

@@ -6,6 +6,8 @@ out the tests that passed. It repeats those that failed, were skipped, or did no
 
 A pass holds only for the code that was tested. `python -m tests.support.ledger` therefore prints a
 file name that depends on the commit, on all changes since, and on the settings of the run.
+
+The fuzzer imports this module before it starts pytest, which needs the mark PYTEST_DONT_REWRITE.
 """
 
 from __future__ import annotations
