@@ -1,6 +1,7 @@
 """What the public API consists of: names, parameters, commands, options, configs,
 plugins and their settings, routes, metrics, loggers, fixtures, extras, environment variables, Make's
-targets, and every import that its documents show.
+targets, Kafka's scripts, the image's variables and paths, and every import that its documents
+show.
 
 `python -m tests.project.public_api` adds the checkout to `public_api.json`, and takes nothing away.
 An entry that ends in `!` must be given, so a new one of those breaks callers too.
@@ -17,10 +18,11 @@ import re
 import socket
 import tempfile
 import tomllib
-from contextlib import closing
+from contextlib import closing, redirect_stderr, redirect_stdout, suppress
 from dataclasses import fields
 from functools import partial
 from http.client import HTTPConnection
+from io import StringIO
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -215,6 +217,30 @@ def command_line():
         yield path, list(usage(command))
 
 
+def script_flags(path, main, *command):
+    """The flags in the help of one of Kafka's scripts, and in that of each of its subcommands."""
+    from barnabas.cli.scripts.flags import Finished
+
+    with redirect_stdout(StringIO()) as shown, redirect_stderr(shown), suppress(Finished):
+        main([*command, "--help"])
+    yield path, sorted(set(re.findall(r"(?<=\s)--?[a-zA-Z][\w.-]*", shown.getvalue())))
+    if not command and (listed := re.search(r"\{([\w,-]+)\}", shown.getvalue())):
+        for name in listed[1].split(","):
+            yield from script_flags(f"{path} {name}", main, name)
+
+
+def scripts_and_image():
+    from barnabas.cli.node.environment import IMAGES
+    from barnabas.cli.scripts import SCRIPTS
+
+    for name, module in SCRIPTS.items():
+        yield from script_flags(f"$ {name}", importlib.import_module(module).main)
+    variables = {name for each in IMAGES for name in each.variables | each.unused}
+    paths = {path for each in IMAGES for path in (*each.data, *each.config_files, *each.scripts)}
+    yield "variables of the image", sorted(variables)
+    yield "paths of the image", sorted(paths)
+
+
 def packaging():
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     yield "extras", list(project["optional-dependencies"])
@@ -366,6 +392,7 @@ def public_api(wanted, folder):
         **dict(uses_of_classes()),
         "pytest fixtures": fixtures(),
         **dict(command_line()),
+        **dict(scripts_and_image()),
         **dict(packaging()),
         **dict(server_configs()),
         **dict(plugins()),
