@@ -7,6 +7,7 @@ closed. No task ever counts as idle: the watermark depends on the committed time
 import shutil
 import sys
 import time
+from contextlib import contextmanager
 from datetime import timedelta
 
 from barnabas.serialization import String
@@ -18,6 +19,13 @@ from tests.stored.clients import TIME_MS, client_of, read
 from tests.support.waiting import eventually
 
 PAGES = ["cart", "help", "home", "shop"]
+CONFIG = {
+    "processing.guarantee": "exactly_once_v2",
+    "default.dsl.store": "rocksdb",
+    "source.idle.ms": 10**9,
+    "topic.retention.ms": -1,
+    "topic.delete.retention.ms": 10**14,
+}
 
 
 def second_of(window):
@@ -37,14 +45,7 @@ def application(client, state, seconds=10, **options):
         .map(lambda window, count: (window.key, f"{second_of(window)}:{count}"))
         .to("counts", key=String(), value=String())
     )
-    config = {
-        "application.id": "pages",
-        "processing.guarantee": "exactly_once_v2",
-        "default.dsl.store": "rocksdb",
-        "source.idle.ms": 10**9,
-        "topic.retention.ms": -1,
-        "topic.delete.retention.ms": 10**14,
-    }
+    config = {**CONFIG, "application.id": "pages"}
     return KafkaStreams(builder.build(), config, **client, state_dir=str(state), **options)
 
 
@@ -69,22 +70,30 @@ def check_counts(client, *expected):
     assert by_page == dict.fromkeys(PAGES, expected), by_page
 
 
+@contextmanager
+def archived_state(make, client, directory):
+    """Run the application that `make` returns, and then copy its state to `directory / "state"`."""
+    live = directory / "live"
+    with make(client, live):
+        yield
+        time.sleep(3)  # the last commit reaches the disk
+        # RocksDB puts the host's name into LOG, and into the tables that it writes at its close.
+        shutil.copytree(live, directory / "state", ignore=shutil.ignore_patterns("LOG*"))
+    shutil.rmtree(live)
+
+
 def write(commit):
     with (
         new_archive(f"streams-{commit}") as directory,
         Broker(NEVER_EXPIRE, directory=directory / "node") as node,
     ):
-        client, live = client_of(node), directory / "live"
+        client = client_of(node)
         node.create_topic("clicks", 2)
         node.create_topic("counts")
         click(client, 0, 1, 2, 12, 25, 38)
         click(client, 1, 3, 14)
-        with application(client, live):
+        with archived_state(application, client, directory):
             check_counts(client, "0:3")
-            time.sleep(3)  # the last commit reaches the disk
-            # RocksDB puts the host's name into LOG, and into the tables that it writes at its close.
-            shutil.copytree(live, directory / "state", ignore=shutil.ignore_patterns("LOG*"))
-        shutil.rmtree(live)
 
 
 if __name__ == "__main__":
