@@ -50,8 +50,9 @@ def test_workers_and_sinks_repeat_nothing_and_skip_nothing(release, tmp_path, mo
 
 
 @pytest.mark.parametrize("kind", data.FORM_WORKERS)
-def test_sources_keep_their_stored_form_and_offset(kind, tmp_path, monkeypatch):
-    unpack("forms-c7c208be", tmp_path)
+@pytest.mark.parametrize("release", ["c7c208be", "f1f78856"])
+def test_sources_keep_their_stored_form_and_offset(release, kind, tmp_path, monkeypatch):
+    unpack(f"forms-{release}", tmp_path)
     monkeypatch.chdir(tmp_path)
     data.insert(2)
     with (

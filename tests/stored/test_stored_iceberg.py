@@ -1,4 +1,4 @@
-"""The Iceberg sink goes on from the offsets that de954c2d stored in a table."""
+"""The Iceberg sink goes on from the offsets that a release stored in a table."""
 
 import pytest
 
@@ -9,8 +9,9 @@ from tests.stored.connect_data import ICEBERG
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("libraries")]
 
 
-def test_stored_rows_are_not_written_again(tmp_path, monkeypatch):
-    unpack("iceberg-de954c2d", tmp_path)
+@pytest.mark.parametrize("release", ["de954c2d", "f1f78856"])
+def test_stored_rows_are_not_written_again(release, tmp_path, monkeypatch):
+    unpack(f"iceberg-{release}", tmp_path)
     monkeypatch.chdir(tmp_path)
     with SinkHarness("IcebergSink", ICEBERG) as sink:
         sink.put({"n": n} for n in (-1, -1, -1, 3, 4))

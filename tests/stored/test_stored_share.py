@@ -10,6 +10,7 @@ from barnabas.testing import Broker
 from tests.stored.archives import unpack
 from tests.stored.clients import barnabas, client_of, read, rows, send
 from tests.stored.delays_data import DAY_MS
+from tests.stored.queues_data import QUEUES
 from tests.stored.share_data import CONFIG, JOBS, LETTERS, take
 from tests.support.waiting import eventually
 
@@ -65,3 +66,18 @@ def test_the_delayed_jobs_of_c7c208be_are_delivered_when_due(days, due, tmp_path
         # Jobs are handed out in order, so whatever is due comes no later than the new one.
         with ShareConsumer("jobs", **client_of(node), group_id="workers") as queue:
             assert [job.offset for job in take(queue, len(due) + 1)] == [*due, 3]
+
+
+def test_each_queue_of_a_group_keeps_its_own_dead_letter_topic(tmp_path):
+    unpack("queues-f1f78856", tmp_path)
+    with Broker(CONFIG, directory=tmp_path / "node") as node:
+        client, letters = client_of(node), [(f"dlq.{topic}", 0) for topic in QUEUES]
+        with Producer(**client) as producer:
+            for topic in QUEUES:
+                send(producer, [(topic, 0)], topic, timestamp_ms=None)
+        with ShareConsumer(QUEUES, **client, group_id="workers") as queue:
+            for job in take(queue, 2):
+                queue.reject(job)
+        eventually(lambda: len(read(client, letters)) == 2)
+        found = {row.topic: row.value for row in read(client, letters)}
+    assert found == {"dlq.mails": "mails", "dlq.photos": "photos"}
