@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.containers.bases import install_debian
 from tests.interop.containers.engine import IMAGE, built_image
 from tests.interop.helm import kubelet
 from tests.interop.helm.control_plane import programs
+from tests.interop.installs import install_debian
 from tests.support.paths import REPOSITORY
 
 pytestmark = [pytest.mark.interop, pytest.mark.release, pytest.mark.usefixtures("kcat")]

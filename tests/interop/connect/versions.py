@@ -1,10 +1,7 @@
 """Other versions of PostgreSQL than Debian's, from conda-forge. Only release tests use them."""
 
-import shutil
-import subprocess
-
 from tests.interop.connect.databases import Postgres
-from tests.interop.fixtures import absent
+from tests.interop.installs import install_conda
 from tests.support.paths import REPOSITORY
 
 
@@ -17,10 +14,5 @@ class PostgresOfVersion(Postgres):
     def initialise(self):
         _, *arguments = super().initialise()
         home = (REPOSITORY / ".cache").resolve() / f"postgresql-{self.version}"
-        if not (home / "bin" / "initdb").exists():
-            if not shutil.which("micromamba"):
-                absent("micromamba")
-            install = ("create", "-q", "-y", "-p", home, "-c", "conda-forge")
-            subprocess.run(["micromamba", *install, f"postgresql={self.version}"], check=True)
-        self.bin = home / "bin"
+        self.bin = install_conda(home, f"postgresql={self.version}")
         return [self.bin / "initdb", *arguments]

@@ -10,6 +10,7 @@ import sysconfig
 from pathlib import Path
 
 from tests.interop.fixtures import absent
+from tests.interop.installs import install_debian
 
 CERTIFICATES = "etc/ssl/certs/ca-certificates.crt"
 #: Of Debian's smallest system.
@@ -117,10 +118,3 @@ def debian_base(root: Path) -> None:
     )
     (root / CERTIFICATES).parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(f"/{CERTIFICATES}", root / CERTIFICATES)
-
-
-def install_debian(package: str, program: str | None = None) -> None:
-    """For a program that only `make release-test` needs. By default it has its package's name."""
-    if not shutil.which(program or package):
-        install = ["apt-get", "install", "-y", "-qq", "--no-install-recommends", package]
-        subprocess.run(install, check=True, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import os
 import secrets
-import shutil
 import ssl
 import subprocess
 from contextlib import ExitStack, closing, suppress
@@ -16,9 +15,9 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 from barnabas.host.credentials.certificates import issue, make_authority
-from tests.interop.fixtures import absent
 from tests.interop.helm.chart import HOME, Manifest
 from tests.interop.helm.pod_network import API_SERVER
+from tests.interop.installs import install_conda
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
@@ -28,15 +27,7 @@ PACKAGES = ("kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "etcd=3.4.16")
 
 def programs() -> Path:
     """Their folder. They are installed on first use, because only `make release-test` needs them."""
-    home = HOME / "-".join(PACKAGES).replace("=", "-")
-    if not (home / ".made").exists():
-        if not shutil.which("micromamba"):
-            absent("micromamba")
-        shutil.rmtree(home, ignore_errors=True)
-        create = ["micromamba", "create", "-q", "-y", "-p", str(home), "-c", "conda-forge"]
-        subprocess.run([*create, *PACKAGES], check=True, stdin=subprocess.DEVNULL)
-        (home / ".made").touch()
-    return home / "bin"
+    return install_conda(HOME / "-".join(PACKAGES).replace("=", "-"), *PACKAGES)
 
 
 class ControlPlane:

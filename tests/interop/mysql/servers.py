@@ -11,6 +11,7 @@ import pymysql
 from barnabas.connect.testing import SourceHarness
 from tests.interop.connect.databases import Server
 from tests.interop.fixtures import absent
+from tests.interop.installs import one_at_a_time
 from tests.interop.kafka import HOST
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
@@ -21,6 +22,7 @@ IN_MEMORY = {"schema.history.internal": "io.debezium.relational.history.MemorySc
 LOG = ("--log-bin=log", "--binlog-format=ROW", "--binlog-row-metadata=FULL", "--server-id=1")
 
 
+@one_at_a_time()
 def debeziums_jars():
     """The folder with Debezium's connectors, which are fetched at their first use."""
     jars, pom = HOME / "libs", Path(__file__).with_name("pom.xml")
