@@ -22,9 +22,7 @@ TAILS = {
 """What a crash can leave of the unsynced end of a file."""
 
 
-@pytest.fixture(
-    params=["7db2bed1", pytest.param("c7c208be", marks=pytest.mark.release), "f1f78856"]
-)
+@pytest.fixture(params=["7db2bed1", "c7c208be", "f1f78856"])
 def stored(request, tmp_path):
     """7db2bed1 wrote version 1 of the journal, and the others version 2."""
     unpack(f"journal-{request.param}", tmp_path)
