@@ -70,9 +70,15 @@ LISTED: tuple[Listed, ...] = (
     ),
     Listed(
         "one partition twice in a Produce",
-        _in("Produce", ".*", "twice"),
+        _in("Produce", ".*", r"twice|to many partitions.*\.index 1$"),
         "Kafka drops all but one without a word",
         "topic_data.partition_data twice",
+    ),
+    Listed(
+        "a batch with an unknown magic, in a Produce to several partitions",
+        _in("Produce", ".*", "to many partitions.*records magic 3"),
+        "Kafka refuses the other partitions' valid batches too",
+        "to many partitions, topic_data.partition_data.records magic 3",
     ),
     Listed(
         "documentation in DescribeConfigs",

@@ -38,6 +38,10 @@ ONCE = {
     (ADD_PARTITIONS, "transactions empty"),
     (WRITE_MARKERS, "markers.topics twice"),
     (WRITE_MARKERS, "markers.topics.partition_indexes twice"),
+    (PRODUCE, "to many partitions, topic_data.partition_data.index 1"),
+    (PRODUCE, "some failing, topic_data.partition_data.index 1"),
+    (PRODUCE, "to many partitions, topic_data.partition_data.records magic 3"),
+    (PRODUCE, "some failing, topic_data.partition_data.records magic 3"),
     (PRODUCE, "topic_data twice"),
     (PRODUCE, "topic_data.partition_data twice"),
 }

@@ -96,7 +96,9 @@ def test_a_sample_of_requests_gets_the_same_responses_as_from_kafka(duel: Duel, 
     cases = list(broken())
     picked = set(Random(seed).sample(range(len(cases)), SHARE))
     picked |= {n for n, case in enumerate(cases) if MALFORMED in case.label}
-    duel.run([c for n, c in enumerate(cases) if n in picked or shows_a_difference(c)])
+    sample = [c for n, c in enumerate(cases) if n in picked or shows_a_difference(c)]
+    # After a Produce that only one node appends, the offsets of all later ones differ.
+    duel.run(sorted(sample, key=lambda c: c.key == plan.PRODUCE and plan.parts_the_nodes(c)))
     tell(duel)
     large_group(duel)
     judge(duel)
