@@ -11,12 +11,12 @@ from tests.support.paths import REPOSITORY
 
 
 @contextmanager
-def one_at_a_time() -> Iterator[None]:
+def one_at_a_time(name: str = "install") -> Iterator[None]:
     """Several workers may need a program at once, and must not install over each other."""
     import fcntl  # Windows lacks it, and collects tests that import this module.
 
     (REPOSITORY / ".cache").mkdir(exist_ok=True)
-    with (REPOSITORY / ".cache" / "install.lock").open("w") as lock:
+    with (REPOSITORY / ".cache" / f"{name}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
 

@@ -18,6 +18,8 @@ from pathlib import Path
 
 from tests.interop.containers import bases
 from tests.interop.fixtures import absent
+from tests.interop.installs import one_at_a_time
+from tests.support import cleanup
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import PATIENCE_S, eventually
 
@@ -81,6 +83,15 @@ class Podman:
             build.append("--build-arg=KERNELS=plain")
         self(*build, "-t", IMAGE, REPOSITORY, timeout=_BUILD_S)
 
+    @one_at_a_time("image")
+    def build_once(self, archive: Path) -> None:
+        """The build on Debian takes minutes, so the workers of a run share it through `archive`."""
+        if archive.exists():
+            self("load", "--input", archive, timeout=_BUILD_S)
+        else:
+            self.build(on_debian=True)
+            self("save", "--output", archive, IMAGE, timeout=_BUILD_S)
+
 
 @contextmanager
 def built_image(*, on_debian: bool) -> Iterator[Podman]:
@@ -91,7 +102,10 @@ def built_image(*, on_debian: bool) -> Iterator[Podman]:
     with tempfile.TemporaryDirectory(prefix="podman-", dir="/var/tmp") as folder:
         podman = Podman(Path(folder))
         try:
-            podman.build(on_debian=on_debian)
+            if on_debian and (run_folder := os.environ.get(cleanup.VARIABLE)):
+                podman.build_once(Path(run_folder, "image.tar"))
+            else:
+                podman.build(on_debian=on_debian)
             yield podman
         finally:
             podman.attempt("rm", "--all", "--force", "--time=0")
