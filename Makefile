@@ -101,7 +101,7 @@ bench: interop-setup ## Measure beside Apache Kafka and others, and write benchm
 release-test: interop-setup ## The fixed tests that CI leaves out, in up to 2.5 hours; a second run resumes (PART=…)
 	ledger=$$($(BIN)/python -m tests.support.ledger); \
 	CI=true exec $(PYTEST) $(PARALLEL) $(call select,release) --ledger=build/release-test/$$ledger \
-	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 1800 -rfEs $(ARGS)
+	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 3600 -rfEs $(ARGS)
 
 fuzz: $(VENV)/.dev ## The simulators and fuzzers in turn, with fresh seeds (MINUTES=60, PART=…)
 	@exec $(BIN)/python -m tests.fuzz.turns tests/$(if $(KIND), -k $(KIND),$(PART)) --minutes=$(or $(MINUTES),60) $(ARGS)

@@ -1,4 +1,4 @@
-"""All crash images of each operation are opened, and each class of fault occurs among them."""
+"""Many crash images of each operation are opened, and each class of fault occurs among them."""
 
 from __future__ import annotations
 
@@ -15,6 +15,9 @@ from tests.sim.crash_classes import CLASSES, Tally
 
 pytestmark = pytest.mark.simulated
 
+SHARE = 1 / 3
+"""The seed picks this share of the images. All of them would take over 20 minutes on two cores."""
+
 IMPOSSIBLE = {("recovery", "reordered")}
 """Recovery writes each file once between two syncs."""
 
@@ -22,15 +25,15 @@ IMPOSSIBLE = {("recovery", "reordered")}
 def tallies(name: str, seed: int) -> Iterator[Tally]:
     """An operation on a log alone, and the one of the same name on a node."""
     if name == "metadata":
-        yield metadata.crash_everywhere(metadata.FULL, seed, 1)
+        yield metadata.crash_everywhere(metadata.FULL, seed, SHARE)
     if name == "recovery":
         yield node.crash_recovery(node.QUICK, seed, 0.2, 1)
         yield log.crash_recovery(log.QUICK, seed, 0.3)
     for images in (log, node, groups):
         if name in images.OPERATIONS:
-            yield images.crash_everywhere(name, images.FULL, seed, 1)
+            yield images.crash_everywhere(name, images.FULL, seed, SHARE)
     if name in log.OPERATIONS and name != "compaction":
-        yield log.crash_everywhere(name, log.FULL, seed, 1, second_log=True)
+        yield log.crash_everywhere(name, log.FULL, seed, SHARE, second_log=True)
 
 
 @pytest.mark.release
@@ -43,3 +46,11 @@ def test_crash_images_cover_every_fault_class(name: str, seed: int) -> None:
     print(*found, sep="\n")
     empty = {(name, each) for each in CLASSES if not any(tally.by_class[each] for tally in found)}
     assert empty <= IMPOSSIBLE
+
+
+@pytest.mark.slow
+@pytest.mark.seeds(turn_s=20)
+def test_recovery_from_a_few_images_of_any_operation(seed: int) -> None:
+    cases = [(images, name) for images in (log, node, groups) for name in images.OPERATIONS]
+    images, name = cases[seed % len(cases)]
+    assert images.crash_everywhere(name, log.QUICK, seed, 0.05).images

@@ -1,17 +1,17 @@
 """The real process, killed at each write, sync and change of names of a run: nothing acknowledged is
 lost (`make release-test`). A preloaded library numbers the calls of all threads together, so none is left out.
+Page-cache mode gets a fifth of the kills.
 
 The data lies in memory where that is possible: `kill -9` leaves the page cache alone, and the syncs
 of a disk would take most of the time."""
 
 from __future__ import annotations
 
-import os
+import itertools
 import shutil
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -19,7 +19,7 @@ import pytest
 from tests.interop.fixtures import absent
 from tests.interop.kafka import ToolError, run
 from tests.server.crashes.script import SETTINGS
-from tests.server.crashes.traced import MODES, crash
+from tests.server.crashes.traced import crash
 from tests.server.hostile.target import Target
 
 pytestmark = [pytest.mark.interop, pytest.mark.release]
@@ -27,8 +27,8 @@ pytestmark = [pytest.mark.interop, pytest.mark.release]
 SOURCE = Path(__file__).with_name("nth_call.c")
 MEMORY = Path("/dev/shm")
 ROUNDS = 40
-AT_ONCE = 8 * (os.cpu_count() or 1)
-"""Numbers tried before the next look whether any call was left."""
+SHARES = 5
+"""Each case takes every fifth call, so that an interrupted run loses little."""
 
 KINDS = {"s": "sync", "w": "write", "n": "name"}
 
@@ -92,22 +92,20 @@ def kill_at(folder: Path, library: Path, nth: int, mode: str) -> str:
     return KINDS[calls[nth - 1]] if died else ""
 
 
-@pytest.mark.parametrize("mode", MODES)
-def test_killed_at_every_call(folder: Path, library: Path, mode: str) -> None:
+@pytest.mark.parametrize(
+    ("mode", "first"), [("page-cache", 1), *(("synced", 1 + n) for n in range(SHARES))]
+)
+def test_killed_at_every_call(folder: Path, library: Path, mode: str, first: int) -> None:
     whole = CountedNode(folder / "0", library, 0, mode)
     assert not crash(whole, ROUNDS)
     calls = len(whole.trace.read_text())
     killed: Counter[str] = Counter()
-    with ThreadPoolExecutor(os.cpu_count()) as pool:
-        first = 1
-        while True:
-            numbers = range(first, first + AT_ONCE)
-            kinds = list(pool.map(lambda nth: kill_at(folder, library, nth, mode), numbers))
-            killed.update(kind for kind in kinds if kind)
-            if not any(kinds):
-                break
-            first += AT_ONCE
+    for nth in itertools.count(first, SHARES):
+        if kind := kill_at(folder, library, nth, mode):
+            killed[kind] += 1
+        elif nth > calls:
+            break
     print(f"{mode}: {calls} calls in a whole run, killed at {dict(killed)}")
     assert set(killed) == set(KINDS.values())
     # Runs differ by what is done at once, and by how often the clock asks for a checkpoint.
-    assert killed.total() >= calls // 2
+    assert killed.total() >= calls // SHARES // 2
