@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,7 +12,7 @@ from barnabas.client.node_status import Trouble, node_status
 from barnabas.records.builder import build_batch
 from barnabas.server.log import names
 from barnabas.server.monitoring.metrics.tiers import tiered_storage
-from barnabas.server.tiers import copier, layout, reader, upload
+from barnabas.server.tiers import copier, layout, objects, reader, upload
 from barnabas.server.tiers.presence import Presence
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages import alter_replica_log_dirs_request as moving
@@ -66,7 +67,7 @@ def spoil(t, key):
     t.bucket.objects[key] = data[:100] + bytes([data[100] ^ 1]) + data[101:]
 
 
-@pytest.mark.seeds([5], release=30, turn_s=30)
+@pytest.mark.seeds([5, 664880226708], release=30, turn_s=30)
 @pytest.mark.slow
 def test_seeds(seed):
     check_seed(TierSeed, seed)
@@ -203,6 +204,55 @@ def test_a_corrupt_remote_copy_is_replaced_before_the_local_one_is_deleted(suffi
         assert await t.values() == t.acked
         assert await t.cluster.until(lambda: bad not in t.bucket.objects)
         assert (t.log(1).bases, len(t.keys())) == ([20], 4)
+
+    tiered(scenario)
+
+
+def test_a_store_that_damages_every_copy_gets_one_upload_in_each_interval(monkeypatch):
+    async def scenario(t):
+        put = t.bucket.put
+
+        def put_damaged(key, chunks):
+            put(key, chunks)
+            if key.endswith(".log"):
+                spoil(t, key)
+
+        monkeypatch.setattr(t.bucket, "put", put_damaged)
+        await t.create()
+        await t.write(8)
+        await asyncio.sleep(3)
+        assert 5 <= len(t.keys()) <= 11, "uploads are repeated without a pause"
+        assert "is damaged" in (await conditions(t))[Trouble.REMOTE_STORE]
+
+        monkeypatch.setattr(t.bucket, "put", put)
+        verify = Mock(wraps=objects.verify)
+        monkeypatch.setattr(objects, "verify", verify)
+        await t.offloaded()
+        assert await t.cluster.until(lambda: len(t.keys()) == 1)
+        assert verify.call_count <= 2, "the good copy is read once for each bad one"
+        assert await t.values() == t.acked
+
+    tiered(scenario)
+
+
+def test_a_copy_that_replaces_a_bad_one_stays_if_a_reader_distrusts_it_meanwhile(monkeypatch):
+    async def scenario(t):
+        await filled(t, 8)
+        (good,) = t.keys()
+        (remote,) = t.broker(1).tiers.logs.values()
+        verify = objects.verify
+
+        def verify_beside_a_reader(store, segment, *others):
+            remote.distrust(segment)
+            return verify(store, segment, *others)
+
+        monkeypatch.setattr(objects, "verify", verify_beside_a_reader)
+        # The remains of a failed upload, which the listing has before the good copy.
+        unfinished = f"{good.rpartition('_')[0]}_{'0' * 16}.log"
+        t.bucket.put(unfinished, [b"half"])
+        assert await t.cluster.until(lambda: unfinished not in t.keys())
+        await asyncio.sleep(2)
+        assert t.keys() == [good], "valid objects were deleted"
 
     tiered(scenario)
 

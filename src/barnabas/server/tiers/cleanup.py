@@ -164,6 +164,7 @@ class Cleanup:
         log, replica, ranges = remote.log, remote.hosted.replica, remote.ranges()
         now_ms, found = self._node.checked_clock.deletion_ms(), []
         deletes = "delete" in log.config.cleanup_policy
+        verified: dict[range, set[str]] = {}
         for each in list(remote.listing.segments.values()):
             valid = layout.valid_offsets(each, ranges)
             # Keep a segment with records that this log lacks while any replica is outside the ISR.
@@ -174,13 +175,30 @@ class Cleanup:
             if each.end <= log.earliest_offset or disputed:
                 continue
             if valid:
-                useless = not remote.is_sound(each) and await self._copier.verify(remote, valid)
+                useless = not remote.is_sound(each) and await self._copied(remote, valid, verified)
             else:
                 expired = deletes and 0 <= log.config.retention_ms < now_ms - each.newest_ms
                 useless = expired or not each.complete
             if useless:
                 found.append(each)
-        return found
+        # A reader may have distrusted a good copy in the meantime, or listed the folder again. The
+        # copies that justify these deletions stay, whatever the view says about them now.
+        needed = {stem for stems in verified.values() for stem in stems}
+        return [each for each in found if each.stem not in needed]
+
+    async def _copied(
+        self, remote: RemoteLog, offsets: range, verified: dict[range, set[str]]
+    ) -> bool:
+        """Whether `offsets` have a good copy. If so, `verified` gets the stems of its segments.
+
+        Several bad segments may have the same offsets, and their good copy is read back only once.
+        """
+        if offsets not in verified:
+            spans = layout.contiguous(remote.sound, offsets.start, offsets.stop)
+            stems = {span.segment.stem for span in spans}
+            if await self._copier.verify(remote, offsets):
+                verified[offsets] = stems
+        return offsets in verified
 
     async def _delete(self, remote: RemoteLog, segment: layout.RemoteSegment) -> None:
         remote.distrust(segment)  # even a delete that fails may have taken effect

@@ -35,6 +35,8 @@ from barnabas.wire.lineage import generation
 #: The window over which the upload and download throttles measure their rates: the number of
 #: samples, and the milliseconds of each.
 RATE_WINDOW: Final = (11, 1_000)
+#: The errors of reading back a copy that is damaged, or that lacks one of its objects.
+BAD_COPY: Final = (DamagedObject, FileNotFoundError)
 OTHER_RECORDS: Final = (
     "%s has other records at offset %d than the disk. Either the disk is damaged, or a copy of this "
     "cluster uses the same barnabas.remote.url"
@@ -178,7 +180,7 @@ class Copier:
             job = partial(objects.verify, self._store, span.segment, self._lanes.progress, own)
             try:
                 differs = await self._lanes.run(job)
-            except (DamagedObject, FileNotFoundError):
+            except BAD_COPY:
                 remote.distrust(span.segment)
                 raise
             if differs is not None:

@@ -37,7 +37,7 @@ from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.storage.ownership import Ownership
 from barnabas.server.tiers import layout, search
 from barnabas.server.tiers.cleanup import Cleanup
-from barnabas.server.tiers.copier import Copier
+from barnabas.server.tiers.copier import BAD_COPY, Copier
 from barnabas.server.tiers.disk_forecast import DiskForecast
 from barnabas.server.tiers.lanes import Lanes
 from barnabas.server.tiers.marks import Marks, StoreNotOwned
@@ -348,9 +348,11 @@ class TieredStorage:
     async def _visit(self, remote: RemoteLog) -> bool:
         """Do one step each of uploading, verifying and deleting. Returns True if more work is left.
 
-        If one of the steps fails, the others still run.
+        If one of the steps fails, the others still run. After a bad copy, the next visit waits for
+        its interval. Otherwise a store that damages objects would get the same segment again and
+        again without a pause.
         """
-        more, failure = False, ""
+        more, failure, bad_copy = False, "", False
         steps: list[tuple[str, Callable[[RemoteLog], Awaitable[bool]]]] = [
             ("remotecopyerrors", self._copier.copy),
             ("remotefetcherrors", self._offload),
@@ -367,12 +369,13 @@ class TieredStorage:
             except _FAILURES as error:
                 remote.counts[errors] += 1
                 failure = failure or str(error)
+                bad_copy |= isinstance(error, BAD_COPY)
         if failure and not remote.failure and not (self._sweep_failure or remote.hosted.gone):
             logger.warning("tiering of %s fails, and will be tried again: %s", remote.name, failure)
         remote.failure = failure
         if failure:
             remote.relist_ms = 0
-        return more
+        return more and not bad_copy
 
     async def _prepare(self, remote: RemoteLog) -> None:
         """Prepare a visit: write the leader's marker, and list the folder again if necessary.
