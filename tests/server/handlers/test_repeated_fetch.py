@@ -87,7 +87,7 @@ class History:
         return FetchRequest(
             max_wait_ms=self.draw.choice([0, 5]),
             min_bytes=1,
-            max_bytes=BIG if len(places) > len(PLACES) else self.draw.choice([BIG, 100]),
+            max_bytes=self.draw.choice([BIG, 100]),
             isolation_level=self.isolation,
             topics=topics,
         )
@@ -140,3 +140,24 @@ def test_generated_histories(steps, seed):
         assert not s.broker.sessions.kept_partitions
 
     calm(scenario, {"log.initial.task.delay.ms": "2000000000"}, authorizer=rights)
+
+
+def test_a_partition_that_is_listed_twice_is_served_at_its_first_place():
+    async def scenario(s):
+        await s.create("a", 2)
+        for index in (0, 1):
+            await s.produce("a", s.batch(b"v"), index=index)
+
+        async def fetch(*places):
+            wanted = [
+                FetchPartition(index, -1, at, partition_max_bytes=BIG) for index, at in places
+            ]
+            topics = [FetchTopic("a", s.ids["a"], wanted)]
+            answer = await s.ask(FetchRequest(max_bytes=1, topics=topics), FetchResponse, 16)
+            found = answer.responses[0].partitions
+            return [(each.partition_index, len(records(each.records))) for each in found]
+
+        assert await fetch((0, 1), (1, 1)) == [(0, 0), (1, 0)]
+        assert await fetch((0, 1), (1, 0), (0, 0)) == [(0, 1), (1, 0)]
+
+    calm(scenario)

@@ -157,6 +157,10 @@ def _put_again(
         ):
             partition.idle = None
             _update(partition, wanted)
+    if len(ordered) < len(listed):
+        # A partition that is listed twice may have become dirty only at its second place. It is
+        # served at its first, as in a new session.
+        session.dirty = {each: None for each in ordered.values() if each in session.dirty}
     if len(ordered) < len(known):
         for key in [key for key in known if key not in ordered]:
             session.forget(key)
