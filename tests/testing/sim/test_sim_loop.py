@@ -202,6 +202,28 @@ def test_steps_of_a_task_and_of_an_object_stay_in_order(seed: int) -> None:
     assert all(thing.calls == list(range(50)) for thing in things)
 
 
+def test_the_order_does_not_depend_on_which_objects_are_freed(seed: int) -> None:
+    def order(kept: list[object] | None) -> list[int]:
+        """A new object usually gets the address of the one that was freed last."""
+        loop, calls = SimLoop(seed), []
+
+        class Thing:
+            def call(self, number: int) -> None:
+                calls.append(number)
+
+        for number in range(20):
+            thing = Thing()
+            if kept is not None:
+                kept.append(thing)
+            loop.call_soon(thing.call, -1).cancel()
+            del thing
+            loop.call_soon(Thing().call, number)
+        loop.run_forever()
+        return calls
+
+    assert order(None) == order([])
+
+
 def order_of(loop: SimLoop) -> list[int]:
     """In which order ten tasks take their steps."""
     order: list[int] = []

@@ -400,8 +400,6 @@ class SimLoop(RefusingLoop):
 def lane_of(callback: Any) -> Any:
     """Return the lane of `callback`. Callbacks in the same lane keep their order.
 
-    The lane is the id of the task or object that the callback is bound to, or None if it is
-    unbound.
+    The lane is the task or object that the callback is bound to, or None if it is unbound.
     """
-    owner = getattr(callback, "__self__", None)
-    return None if owner is None else id(owner)
+    return getattr(callback, "__self__", None)

@@ -51,15 +51,17 @@ class RandomSchedule:
 
     def __init__(self, random: Random) -> None:
         self._random = random
-        self._lanes: dict[Any, deque[asyncio.Handle]] = {}
+        self._lanes: dict[int, deque[asyncio.Handle]] = {}
+        # This list keeps each lane's object alive, which a cancelled callback does not. Otherwise a
+        # new object could get the same id and join the lane, and the order would depend on memory.
         self._ready: list[Any] = []
         self._count = 0
 
     def add(self, lane: Any, handle: asyncio.Handle) -> None:
         """Put a callback at the end of its lane."""
-        queue = self._lanes.get(lane)
+        queue = self._lanes.get(id(lane))
         if queue is None:
-            self._lanes[lane] = deque((handle,))
+            self._lanes[id(lane)] = deque((handle,))
             self._ready.append(lane)
         else:
             queue.append(handle)
@@ -70,10 +72,10 @@ class RandomSchedule:
         ready = self._ready
         index = int(self._random.random() * len(ready)) if len(ready) > 1 else 0
         lane = ready[index]
-        queue = self._lanes[lane]
+        queue = self._lanes[id(lane)]
         handle = queue.popleft()
         if not queue:
-            del self._lanes[lane]
+            del self._lanes[id(lane)]
             last = ready.pop()
             if index < len(ready):
                 ready[index] = last
