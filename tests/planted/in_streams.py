@@ -169,4 +169,15 @@ BUGS = (
         (UPGRADE + "test_counts_continue_after_a_repartition_of_keys_without_defaults",),
         "left their state behind",
     ),
+    Bug(
+        "a drain overlooks records at the watermark",
+        "The application stops while sorted records still wait for another input of their task.",
+        "streams/topology/engine/executor.py",
+        "times[DUE] = 1",
+        "pass",
+        (
+            "tests/streams/test_stream_histories.py::test_the_input_is_not_drained_while_records_at_the_watermark_wait_for_another_input",
+        ),
+        "differ from DuckDB",
+    ),
 )

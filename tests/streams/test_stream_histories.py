@@ -17,6 +17,12 @@ def test_results_equal_duckdbs(seed):
     History(seed).execute()
 
 
+def test_the_input_is_not_drained_while_records_at_the_watermark_wait_for_another_input():
+    """The responses of a foreign-key join have the sort time of the last watermark."""
+    (history := History(898667858925)).execute()
+    assert "drain" in history.fired
+
+
 @pytest.mark.slow
 def test_every_kind_of_fault_fires():
     fire_every_kind_of(History)

@@ -58,7 +58,7 @@ from barnabas.streams.assignor import TaskId
 from barnabas.streams.config import Settings
 from barnabas.streams.protocol import Topics
 from barnabas.streams.topology.engine.inputs import UpstreamProgress
-from barnabas.streams.topology.engine.metadata import EXACT, SourceTimes, TaskTimes
+from barnabas.streams.topology.engine.metadata import DUE, EXACT, SourceTimes, TaskTimes
 from barnabas.streams.topology.engine.watermark import FOLLOWS_INPUT
 from barnabas.streams.topology.graph import Node, SinkNode, SourceNode, ancestors
 from barnabas.streams.topology.plan import TopologyPlan
@@ -302,6 +302,7 @@ class WatermarkSurvey:
     def is_drained(self) -> bool:
         """Whether the application will produce nothing more until new input arrives."""
         drained = [self._is_drained(name) for name in self._flow.task_of]
+        drained += [not times.get(DUE, 0) for times in self._now.times.values()]
         return all(drained) and not self._keep_timestamps and self._ceiling == FOREVER
 
     def _is_drained(self, name: TopicPartition) -> bool:

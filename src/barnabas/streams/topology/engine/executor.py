@@ -44,7 +44,13 @@ from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.expiry import connect_stores
 from barnabas.streams.topology.engine.inputs import CHUNK, InputQueue, UpstreamProgress
 from barnabas.streams.topology.engine.merge import Merge, Ordering, Turn
-from barnabas.streams.topology.engine.metadata import EXACT, SourceTimes, TaskTimes, cursor_entries
+from barnabas.streams.topology.engine.metadata import (
+    DUE,
+    EXACT,
+    SourceTimes,
+    TaskTimes,
+    cursor_entries,
+)
 from barnabas.streams.topology.engine.outlets import Outlet
 from barnabas.streams.topology.engine.task import Schedule, Task, TaskMetrics, log
 from barnabas.streams.topology.engine.watermark import FOLLOWS_INPUT
@@ -311,6 +317,8 @@ class TaskExecutor:
             held = min(held, sink.held)
         for node in marks.sources:
             times |= self._source_entries(node)
+        if any(queue.has_due() for queue in self._merge.queues.values()):
+            times[DUE] = 1
         watermark = FOREVER
         if any(node.writer for node in marks.sources):
             watermark = max((mark.time for mark in marks.all), default=FOREVER)

@@ -178,6 +178,13 @@ class InputQueue:
         """Return the sort time of the next ready row, or `FOREVER` if there is none."""
         return self.times[self.index] if self.index < len(self.rows) else FOREVER
 
+    def has_due(self) -> bool:
+        """Whether a sorted topic has unprocessed records that need not wait for its watermark."""
+        sorter = self.sorter
+        return sorter is not None and (
+            self.index < len(self.rows) or sorter.has_any_until(self._released_until())
+        )
+
     def index_of_offset(self, offset: int) -> int:
         """Return the index of the next row whose offset is at least `offset`, or `len(rows)`."""
         end = len(self.rows)
@@ -196,8 +203,11 @@ class InputQueue:
         first = min([self.sorter.least_offset(), *self._offsets[self.index :]])
         return first, self.sorter.cursor(last)
 
+    def _released_until(self) -> int:
+        return self.watermark if self._waits_for_watermark else FOREVER
+
     def _take_sorted(self, sorter: Sorter) -> None:
-        if taken := sorter.take(self.watermark if self._waits_for_watermark else FOREVER, CHUNK):
+        if taken := sorter.take(self._released_until(), CHUNK):
             places, *columns = zip(*taken, strict=True)
             self._decode(*columns)
             self.times, self._last_offset = places, max(self._offsets)

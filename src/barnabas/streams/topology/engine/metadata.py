@@ -42,6 +42,11 @@ The store's contents up to that time are final or have expired.
 """
 EXACT: Final = "="
 """The prefix of entries that the compact format must never drop or replace by its default."""
+DUE: Final = f"{EXACT}:due"
+"""An entry that is 1 while a sorted topic has unprocessed records that its watermark has reached.
+
+The task's times do not show these records if their sort time equals the watermark.
+"""
 
 
 class SinkTimes(NamedTuple):

@@ -190,6 +190,12 @@ class Sorter:
         spilled = (page.least_offset for page in self._pages)
         return min([min(map(_OFFSET, self._records), default=FOREVER), *spilled])
 
+    def has_any_until(self, watermark: int) -> bool:
+        """Whether a waiting record has a sort time up to `watermark`."""
+        self._sort()
+        firsts = [*self._records[:1], *(page.first for page in self._pages[:1])]
+        return any(first[0] <= watermark for first in firsts)
+
     def _sort(self) -> None:
         if not self._sorted:
             self._records.sort(key=itemgetter(0, 1))
