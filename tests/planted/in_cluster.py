@@ -79,4 +79,15 @@ BUGS = (
         "granted = _grants(",
         (QUORUM + "test_a_voter_that_lost_records_does_not_vote_until_it_has_them_again",),
     ),
+    Bug(
+        "an outage of ZooKeeper counts as waiting",
+        "A broker refuses to start because its dead predecessor's session could not expire.",
+        "server/metadata_store/zookeeper/store.py",
+        " and changes == self._connection_changes:",
+        ":",
+        (
+            "tests/server/metadata_store/zookeeper/test_session_lease.py::test_a_broker_on_a_new_disk_outwaits_a_session_that_an_outage_prolongs",
+        ),
+        "took its predecessor",
+    ),
 )

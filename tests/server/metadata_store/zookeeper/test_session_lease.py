@@ -1,4 +1,4 @@
-"""A broker is fenced when its session with ZooKeeper ends, so its lease must end before that."""
+"""A broker's session with ZooKeeper: its lease ends before it, and a successor waits for its end."""
 
 from __future__ import annotations
 
@@ -17,9 +17,7 @@ from tests.sim.zookeeper_run import ZooKeeperMachine
 pytestmark = pytest.mark.simulated
 
 
-@pytest.mark.parametrize("is_controller", [False, True])
-@pytest.mark.parametrize("silence", ["cut off from ZooKeeper", "paused"])
-def test_a_leader_without_a_session_acknowledges_nothing(silence, is_controller, monkeypatch):
+def on_zookeeper(monkeypatch):
     incident = Incident((BOTH,) * 3, {"broker.session.timeout.ms": "9000"})
     ensemble = Ensemble(incident.world.loop, Random(1))
     for machine in incident.machines:
@@ -30,6 +28,13 @@ def test_a_leader_without_a_session_acknowledges_nothing(silence, is_controller,
         return Client(ensemble, host.name, settings)
 
     monkeypatch.setattr(zookeeper_mode, "open_client", open_client)
+    return incident, ensemble
+
+
+@pytest.mark.parametrize("is_controller", [False, True])
+@pytest.mark.parametrize("silence", ["cut off from ZooKeeper", "paused"])
+def test_a_leader_without_a_session_acknowledges_nothing(silence, is_controller, monkeypatch):
+    incident, ensemble = on_zookeeper(monkeypatch)
 
     @incident
     async def _(c: Incident) -> None:
@@ -52,4 +57,24 @@ def test_a_leader_without_a_session_acknowledges_nothing(silence, is_controller,
         late = await c.on(old, lambda s: s.produce("t", s.batch(b"late"), acks=1))
         assert late.error_code, "a replaced leader has acknowledged a record"
         assert await c.until(lease.held)
+        expiring.cancel()
+
+
+@pytest.mark.parametrize("outage_s", [0, 1, 2.2, 2.5, 4, 5.4])
+def test_a_broker_on_a_new_disk_outwaits_a_session_that_an_outage_prolongs(outage_s, monkeypatch):
+    """It waits for 3 s at a time. Some of the outages end just before that time is up."""
+    incident, ensemble = on_zookeeper(monkeypatch)
+
+    @incident
+    async def _(c: Incident) -> None:
+        expiring = asyncio.ensure_future(ensemble.run())
+        machine = next(m for m in c.machines if m is not c.active)
+        machine.erase()
+        machine.start()
+        await asyncio.sleep(0.3)
+        ensemble.away = True
+        await asyncio.sleep(outage_s)
+        ensemble.away = False
+        await c.healthy()
+        assert not c.violations, "it took its predecessor for another process"
         expiring.cancel()

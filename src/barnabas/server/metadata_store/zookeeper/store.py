@@ -127,6 +127,7 @@ class ZooKeeperStore:
         self._changed = asyncio.Event()
         self._identity: Identity | None = None
         self._registered = self._joined = False
+        self._connection_changes = 0
         #: The latest successful request in the session that holds this broker's znode.
         self._confirmed = _Contact(-1, 0, 0)
         #: How long the session is sure to last after such a request: two thirds of its timeout, as
@@ -239,15 +240,18 @@ class ZooKeeperStore:
     async def join(self, identity: Identity) -> None:
         """Register this broker in /brokers/ids, and start taking part in elections.
 
-        Raises ZooKeeperError if another process keeps holding the broker's id.
+        Raises ZooKeeperError if another process keeps holding the broker's id. The holder may be
+        a dead predecessor, whose session does not expire while ZooKeeper is down. So the wait
+        begins again whenever the connection has changed during it.
         """
         self._identity = identity
         self._refresh(_OWN_ZNODE)
         while not self._joined:
+            changes = self._connection_changes
             with suppress(TimeoutError):
                 async with asyncio.timeout(2 * self.tree.settings.session_timeout_ms / 1000):
                     await self._until(lambda: self._joined)
-            if not (self._joined or self._stale):
+            if not (self._joined or self._stale) and changes == self._connection_changes:
                 raise ZooKeeperError(
                     f"Another process is running as broker {identity.broker_id}: stop it, or give "
                     "this one a broker.id of its own."
@@ -347,6 +351,7 @@ class ZooKeeperStore:
             path = path.removeprefix(self.tree.settings.chroot)
             self._refresh(_OWN_ZNODE if path.startswith(f"{BROKER_IDS}/") else path)
             return
+        self._connection_changes += 1
         self._refresh(*_EVERYTHING)
         if not self.tree.client.session and self._outage is None:
             grace_ms = self.tree.settings.session_timeout_ms // 3
