@@ -250,7 +250,7 @@ def test_a_copy_that_replaces_a_bad_one_stays_if_a_reader_distrusts_it_meanwhile
         # The remains of a failed upload, which the listing has before the good copy.
         unfinished = f"{good.rpartition('_')[0]}_{'0' * 16}.log"
         t.bucket.put(unfinished, [b"half"])
-        assert await t.cluster.until(lambda: unfinished not in t.keys())
+        assert await t.cluster.until(lambda: unfinished not in t.bucket.objects)
         await asyncio.sleep(2)
         assert t.keys() == [good], "valid objects were deleted"
 
