@@ -108,6 +108,21 @@ def test_clients_return_to_the_first_node_when_the_second_is_removed(end: str) -
         assert nodes(broker) == [1]
 
 
+def test_the_second_address_leads_back_to_the_first_when_the_faults_are_cleared() -> None:
+    def metadata_at(port: int):
+        return AdminClient({"bootstrap.servers": f"127.0.0.1:{port}"}).list_topics("t", timeout=30)
+
+    with Broker() as broker:
+        broker.create_topic("t")
+        first = int(broker.bootstrap_servers.rpartition(":")[2])
+        second_id = broker.faults.move_leader("t")
+        second = metadata_at(first).brokers[second_id].port
+        broker.faults.clear()
+        found = metadata_at(second)
+        assert {each.id: each.port for each in found.brokers.values()} == {1: first}
+        assert found.topics["t"].partitions[0].leader == 1
+
+
 def test_other_faults_apply_to_both_nodes() -> None:
     with Broker() as broker, Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
         broker.create_topic("t")

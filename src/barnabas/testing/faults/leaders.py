@@ -109,15 +109,20 @@ class Leaders:
 
     @property
     def image(self) -> MetadataImage:
-        """The metadata image for clients. It shows the second node only while a leader is moved."""
+        """The metadata image for clients. It shows the second node only while a leader is moved.
+
+        The second address stays open after that, and directs its clients to the first.
+        """
         real = self._node.broker.image
         if self._client_image is None or self._seen is not real:
-            self._seen, self._client_image = real, self._picture(real) if self._moved else real
+            self._seen, self._client_image = real, self._picture(real)
         return self._client_image
 
     def _picture(self, real: MetadataImage) -> MetadataImage:
         first, second = self._registrations(real.cluster.brokers[self._own])
-        brokers = {**real.cluster.brokers, first.id: first, second.id: second}
+        brokers = {**real.cluster.brokers, first.id: first}
+        if self._moved:
+            brokers[second.id] = second
         by_id, by_name = dict(real.topics.by_id), dict(real.topics.by_name)
         for (topic_id, index), (leader, epoch) in self._moved.items():
             topic = by_id.get(topic_id)
