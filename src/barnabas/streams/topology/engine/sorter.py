@@ -193,8 +193,8 @@ class Sorter:
     def has_any_until(self, watermark: int) -> bool:
         """Whether a waiting record has a sort time up to `watermark`."""
         self._sort()
-        firsts = [*self._records[:1], *(page.first for page in self._pages[:1])]
-        return any(first[0] <= watermark for first in firsts)
+        in_memory = any(record[0] <= watermark for record in self._records[:1])
+        return in_memory or any(page.first[0] <= watermark for page in self._pages[:1])
 
     def _sort(self) -> None:
         if not self._sorted:
