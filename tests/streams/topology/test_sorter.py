@@ -37,7 +37,7 @@ def test_each_record_comes_once_whenever_the_task_crashes(stragglers):
                 waiting = {(time, at) for at, time in enumerate(log[:read])}.difference(done)
                 if not stragglers:
                     due = any(time <= watermark for time, _ in waiting)
-                    assert sorter.has_any_until(watermark) == due
+                    assert sorter.has_any_until(watermark) == due, f"lost or repeated, seed {seed}"
                 taken = sorter.take(watermark, random.randint(1, 20))
                 crashes = taken and random.random() < 0.3
                 count = random.randint(0, len(taken)) if crashes else len(taken)
