@@ -76,6 +76,8 @@ def run_tests(place: Path, tests: Sequence[str], bug: Bug | None) -> Ran:
         timeout=PATIENCE_S,
         check=False,
     )
+    # Left until the end, the copies of a whole run take gigabytes, and many minutes to delete.
+    shutil.rmtree(place / "barnabas")
     output = done.stdout[-4000:] + done.stderr[-2000:]
     if not result.exists():
         return Ran(0, [], output)
