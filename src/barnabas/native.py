@@ -125,9 +125,10 @@ class Unit(NamedTuple):
         return None
 
 
-KERNELS: Final = Unit("barnabas.records.kernels", "decoding", ("barnabas.records.batch",))
+_BOTH_READ: Final = ("barnabas.records.batch", "barnabas.records.compiler_hints")
+KERNELS: Final = Unit("barnabas.records.kernels", "decoding", _BOTH_READ)
 DATA_PATH: Final = Unit(
     "barnabas.server.datapath",
     "protocol",
-    ("barnabas.records.batch", "barnabas.server.requests.limits"),
+    (*_BOTH_READ, "barnabas.server.requests.limits"),
 )

@@ -29,7 +29,7 @@ def copy(tmp_path: Path) -> Path:
     """The kernels alone, with their build if there is one."""
     folder = tmp_path / "barnabas/records/kernels"
     shutil.copytree(Path(kernels.__file__).parent, folder)
-    for name in ("native.py", "records/batch.py"):
+    for name in ("native.py", "records/batch.py", "records/compiler_hints.py"):
         shutil.copy(Path(native.__file__).parent / name, folder.parents[1] / name)
     (folder.parent / "errors.py").write_text("class CorruptRecord(Exception): ...")
     for package in folder.parents[:2]:

@@ -19,7 +19,6 @@ from barnabas.client.column import Column
 from barnabas.client.errors import BufferFull, CannotConnect, ClientError, RecordTooLarge
 from barnabas.client.fetching.fetcher import Fetcher
 from barnabas.client.fetching.offsets import LATEST, list_offsets
-from barnabas.client.producer.blocking_engine import BlockingDelivery
 from barnabas.client.producer.sender import Sender
 from barnabas.host import open_ports
 from barnabas.records.record import Record
@@ -351,8 +350,7 @@ def test_a_send_or_flush_that_reaches_a_closed_blocking_producer_fails_at_once(
     producer = sync.Producer(bootstrap_servers=broker.bootstrap_servers)
     engine = producer._running()
     producer.close()
-    late = BlockingDelivery(engine)
-    engine.inbox.put(late, "t", None, None, b"x", None, (), False)
+    late = engine.inbox.put("t", b"x", None, None, None, ())
     engine.wake()
     with pytest.raises(ClientError, match="closed"):
         late.result(timeout=30)

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import logging
 import os
 import sys
 import time
+import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from random import Random
+from threading import Event
 
 import pytest
 
@@ -22,6 +26,7 @@ from barnabas.client.producer.sender import Sender
 from barnabas.host import open_ports
 from barnabas.host.background import LoopThread
 from barnabas.host.fork_marker import fork_marker
+from barnabas.records.kernels import COMPILED
 from barnabas.records.kernels.hashing import murmur2
 from barnabas.records.record import Headers
 from tests.client import fake_node
@@ -192,3 +197,41 @@ def test_a_forked_process_does_not_see_the_fork_marker() -> None:
     if not (child := os.fork()):
         os._exit(marker[0])
     assert os.waitpid(child, 0)[1] == 0
+
+
+@pytest.mark.skipif(not COMPILED, reason="the collector tracks every plain object")
+def test_queued_records_are_no_work_for_the_garbage_collector(node: FakeNode) -> None:
+    count, stopped, go_on = 5_000, Event(), Event()
+    with producer_of() as producer:
+        producer._engine._thread.soon(lambda: (stopped.set(), go_on.wait()))
+        stopped.wait()
+        gc.disable()
+        try:
+            before = len(gc.get_objects(0))
+            for _ in range(count):
+                producer.send("t", b"v", key=b"k", headers={"source": b"web"})
+            tracked = len(gc.get_objects(0)) - before
+        finally:
+            gc.enable()
+            go_on.set()
+    assert tracked < count // 10
+    assert sum(map(node.end, range(PARTITIONS))) == count
+
+
+@pytest.mark.usefixtures("node")
+def test_the_frame_that_raised_a_delivery_error_can_be_collected() -> None:
+    def fail() -> weakref.ref:
+        local = Event()
+        with producer_of(max_request_size=LARGEST) as producer:
+            delivery = producer.send("t", bytes(2 * LARGEST))
+            with pytest.raises(RecordTooLarge):
+                delivery.result()
+        return weakref.ref(local)
+
+    logging.disable()  # a captured log record would keep the error
+    try:
+        local = fail()
+    finally:
+        logging.disable(logging.NOTSET)
+    gc.collect()
+    assert local() is None

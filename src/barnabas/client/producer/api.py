@@ -190,6 +190,24 @@ class Producer(ProducerBase[K, V]):
         at_home = self._marker[0] and thread_id() == self._owner[1] and loop and loop.is_running()
         if sender is None or not (at_home or _running_loop() is loop):
             sender = self._running()
+        delivery: Delivery | None
+        if self._encoding is None:
+            delivery = sender.intake.send(topic, value, key, partition, timestamp_ms, headers)
+            if delivery is not None:
+                return delivery
+        return self._convert_and_send(sender, topic, value, key, partition, timestamp_ms, headers)
+
+    def _convert_and_send(
+        self,
+        sender: Sender,
+        topic: str,
+        value: V | None,
+        key: K | None,
+        partition: int | None,
+        timestamp_ms: int | None,
+        headers: GivenHeaders,
+    ) -> Delivery:
+        """Do `send` for a record that the compiled code has left."""
         if type(topic) is not str:
             check_topic(topic)
         if partition is not None:

@@ -26,7 +26,6 @@ from barnabas.client.producer.blocking_engine import (
     Engine,
     SendRecords,
 )
-from barnabas.client.producer.deliveries import NO_BATCH
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.tracing import traced
 from barnabas.client.producer.validation import (
@@ -45,7 +44,6 @@ from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 
 _log = logging.getLogger("barnabas.client.producer")
-_new = object.__new__
 _engines: dict[Engine, AbstractContextManager[object]] = {}
 """The engines of all producers that have not been closed.
 
@@ -174,6 +172,30 @@ class Producer(ProducerBase[K, V]):
         engine = self._engine
         if engine is None or (not engine.marker[0] and engine.pid != process_id()):
             engine = self._running()
+        delivery: BlockingDelivery | None = None
+        if self._encoder is None:
+            delivery = engine.inbox.send(topic, value, key, partition, timestamp_ms, headers)
+        if delivery is None:
+            delivery = self._convert_and_send(
+                engine, topic, value, key, partition, timestamp_ms, headers
+            )
+        if not engine.awake or engine.stopped:
+            engine.wake()
+        if engine.exiting and not engine.in_callback:
+            engine.flush()
+        return delivery
+
+    def _convert_and_send(
+        self,
+        engine: Engine,
+        topic: str,
+        value: V | None,
+        key: K | None,
+        partition: int | None,
+        timestamp_ms: int | None,
+        headers: GivenHeaders,
+    ) -> BlockingDelivery:
+        """Queue a record that the compiled code has left."""
         if type(topic) is not str:
             check_topic(topic)
         if partition is not None:
@@ -194,17 +216,11 @@ class Producer(ProducerBase[K, V]):
             content = as_content("value", content)
         if name is not None and type(name) is not bytes:
             name = as_content("key", name)
-        # Skipping `__init__` takes a third of the time of `BlockingDelivery(engine)`.
-        delivery = _new(BlockingDelivery)
-        delivery.batch, delivery.index, delivery._engine = NO_BATCH, 0, engine
-        inbox = engine.inbox
-        if not inbox.put(delivery, topic, partition, name, content, timestamp_ms, kept, False):
+        if engine.inbox.full:
             engine.wait_for_capacity(self._settings.producer.max_block_ms)
-            inbox.put(delivery, topic, partition, name, content, timestamp_ms, kept, True)
-        if not engine.awake or engine.stopped:
-            engine.wake()
-        if engine.exiting and not engine.in_callback:
-            engine.flush()
+        delivery: BlockingDelivery = engine.inbox.put(
+            topic, content, name, partition, timestamp_ms, kept
+        )
         return delivery
 
     def send_many(

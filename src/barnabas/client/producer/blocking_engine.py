@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, Self, TypeAlias
+from typing import Any, Final, NamedTuple, Self, TypeAlias, cast
 
 from barnabas.client.background_tasks import cancel_all
 from barnabas.client.cluster import Cluster
@@ -39,8 +39,8 @@ from barnabas.host import compressing_threads, open_ports
 from barnabas.host.background import Latch, LoopThread, Thread, process_id
 from barnabas.host.fork_marker import fork_marker
 from barnabas.records.kernels import COMPILED
-from barnabas.records.kernels.sending import Inbox
-from barnabas.records.record import Headers
+from barnabas.records.kernels.decoding import decode_headers
+from barnabas.records.kernels.intake import Inbox, Page, Queued
 from barnabas.wire.errors import KafkaError
 
 _ITEMS_PER_YIELD: Final = 500
@@ -63,7 +63,7 @@ class BlockingDelivery(Delivery):
         metadata = producer.send("orders", b"value").result(timeout=10)
     """
 
-    __slots__ = ("_called", "_engine")
+    __slots__ = ("_called", "_page", "_record")
     _called: Latch
     """A latch that is set when the last callback has run.
 
@@ -71,8 +71,32 @@ class BlockingDelivery(Delivery):
     """
 
     def __init__(self, engine: Engine) -> None:
-        super().__init__(NO_BATCH, 0)
-        self._engine = engine
+        self._page = Page(engine)
+        self._record = Queued(None, "", None, None, None, None, b"", 0)
+
+    @property
+    def batch(self) -> ProducerBatch:
+        """The record's batch, or a placeholder while it has none."""
+        batch: ProducerBatch = self._page.batches.get(self._record.batch_id, NO_BATCH)
+        return batch
+
+    @batch.setter
+    def batch(self, batch: ProducerBatch) -> None:
+        self._page.batches[id(batch)] = batch
+        self._record.batch_id = id(batch)
+
+    @property
+    def index(self) -> int:
+        """The record's place in its batch."""
+        return self._record.index
+
+    @index.setter
+    def index(self, index: int) -> None:
+        self._record.index = index
+
+    @property
+    def _engine(self) -> Engine:
+        return cast(Engine, self._page.owner)
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait for up to `timeout` seconds (None: no limit), and return `done()`."""
@@ -167,15 +191,6 @@ class BlockingDeliveries(Deliveries):
         self._engine.put(_Watch(Delivery(batch, 0), listener, False))
 
 
-SendRecord: TypeAlias = tuple[
-    BlockingDelivery, str, int | None, bytes | None, bytes | None, int | None, Headers, int
-]
-"""Queue item: one call of `send`, as `Inbox.put` builds it.
-
-It is a plain tuple, because a named tuple takes five times as long to create.
-"""
-
-
 class SendRecords(NamedTuple):
     """Queue item: one call of `send_many` or `send_columns`."""
 
@@ -208,7 +223,7 @@ class AwaitCapacity(NamedTuple):
     latch: Latch
 
 
-Item: TypeAlias = SendRecord | SendRecords | _Watch | RunCall | AwaitCapacity
+Item: TypeAlias = Queued | SendRecords | _Watch | RunCall | AwaitCapacity
 
 
 class Engine:
@@ -247,7 +262,7 @@ class Engine:
             self._ports.close()
             raise
         self.sender = Sender(self.cluster, self._settings.producer, self._counters)
-        self.inbox = Inbox(self._queue, self.sender.open_batches)
+        self.inbox = Inbox(self._queue, self.sender.open_batches, BlockingDelivery, self)
         self._on_change = asyncio.Event()
         self._spawn(self._feed())
 
@@ -422,7 +437,7 @@ class Engine:
         """
         queue, count, record = self._queue, 0, False
         while queue:
-            record = type(queue[0]) is tuple
+            record = type(queue[0]) is Queued
             if record and (moved := self._move_run((_ITEMS_PER_YIELD - count) * _RECORDS_PER_ITEM)):
                 count += -(-moved // _RECORDS_PER_ITEM)
             else:
@@ -463,25 +478,23 @@ class Engine:
             while not self._move(item):
                 await self.sender.room()
 
-    def _move(self, item: SendRecord) -> bool:
+    def _move(self, item: Queued) -> bool:
         """Pass a record to the sender. Returns False if buffer memory is full."""
-        delivery, topic, partition, key, value, timestamp, headers, size = item
+        delivery, topic, headers = (
+            self.inbox.result_of(item),
+            item.topic,
+            decode_headers(item.headers),
+        )
         try:
             taken = self.sender.try_send(
-                topic,
-                value,
-                key=key,
-                partition=partition,
-                timestamp_ms=timestamp,
-                headers=headers,
-                into=delivery,
+                topic, item.value, item.key, item.partition, item.timestamp, headers, delivery
             )
         except (ClientError, KafkaError, ValueError, RuntimeError) as error:
             self.sender.refuse(delivery, topic, error)
         else:
             if taken is None:
                 return False
-        self.inbox.taken_bytes += size
+        self.inbox.taken(item)
         return True
 
     async def _work(self, item: RunCall) -> None:
@@ -512,7 +525,6 @@ class Engine:
         elif isinstance(item, SendRecords | RunCall | AwaitCapacity):
             item.latch.set(error)
         else:
-            delivery, topic, *_, size = item
             self._counters.failed += 1
-            delivery.batch = refused(topic, error)
-            self.inbox.taken_bytes += size
+            self.inbox.result_of(item).batch = refused(item.topic, error)
+            self.inbox.taken(item)

@@ -42,7 +42,7 @@ from barnabas.client.producer.transaction_core import TransactionCore, Transacti
 from barnabas.client.producer.transactions import Transactions
 from barnabas.client.producer.validation import as_partition, check_topic
 from barnabas.ports import Timer
-from barnabas.records.kernels.sending import Inbox
+from barnabas.records.kernels.intake import Inbox, Intake
 from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 
@@ -80,6 +80,11 @@ class Sender:
         self._requests = Requests(cluster, self._config, self._core, transaction, self._pump)
         self._records = self._core.records
         self.open_batches = self._records.open
+        require = (
+            None if transaction is None else partial(transaction.require, TransactionPhase.OPEN)
+        )
+        self.intake = Intake(self.open_batches, Delivery, self._clock.wall_ms, require)
+        """The compiled form of `try_send`, for the usual record."""
         self._compression = BackgroundCompression(
             cluster.ports.executor, self._clock, self._config, self._pump
         )
@@ -481,6 +486,7 @@ class Sender:
         self._abandon(self._fatal)
 
     def _abandon(self, error: Exception) -> None:
+        self.intake.closed = True
         self._core.abandon(error)
         self._awaiting_metadata.fail_all(error)
         waiting, self._capacity_waiters = self._capacity_waiters, []

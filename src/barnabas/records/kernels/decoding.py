@@ -180,6 +180,13 @@ def _wrong_length(end: i64) -> Exception:
     return CorruptRecord(f"record does not end where its length says, at {end}")
 
 
+def decode_headers(data: bytes) -> Headers:
+    """The reverse of `encoding.encode_headers`."""
+    cursor = Cursor(data, 0)
+    cursor.header_count, cursor.headers_start = _varint(data, 0)
+    return cursor.headers()
+
+
 def check_records(
     data: bytes, count: int, start: int = 0, stop: int = -1
 ) -> tuple[int, int, bool, bool]:

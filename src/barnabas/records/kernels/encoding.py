@@ -15,6 +15,7 @@ from barnabas.records.kernels.decoding import Cursor, Headers
 if TYPE_CHECKING:
     from mypy_extensions import i64, u8
 
+NO_HEADERS: Final = b"\0"
 _SHORT: Final = 1 << 60
 """Compiled code keeps integers of up to this magnitude unboxed, so it compares them quickly."""
 
@@ -100,7 +101,7 @@ class RecordWriter:
         self._first: i64 = first
         self._out = BytesWriter()
         self._headers: Headers = ()
-        self._encoded_headers = b"\0"
+        self._encoded_headers = NO_HEADERS
 
     def getvalue(self) -> bytes:
         """The records so far."""
@@ -113,7 +114,13 @@ class RecordWriter:
         if headers is not self._headers:  # consecutive records often have the same headers
             self._encoded_headers = encode_headers(headers)
             self._headers = headers
-        out, tail = self._out, self._encoded_headers
+        return self.append_encoded(key, value, timestamp, self._encoded_headers)
+
+    def append_encoded(
+        self, key: bytes | None, value: bytes | None, timestamp: int, tail: bytes
+    ) -> int:
+        """Like `append`, with the result of `encode_headers` as `tail`."""
+        out = self._out
         time = _wrapped(timestamp - self.base_timestamp)
         offset = self._first + self.count
         body = _varint_size(time) + _varint_size(offset) + _field_size(key) + _field_size(value)

@@ -7,11 +7,10 @@ on both paths.
 
 from __future__ import annotations
 
-from collections import deque
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
 from barnabas.records.kernels.decoding import Headers
-from barnabas.records.kernels.encoding import RecordWriter
+from barnabas.records.kernels.encoding import NO_HEADERS, RecordWriter, encode_headers
 from barnabas.records.kernels.hashing import murmur2
 
 if TYPE_CHECKING:
@@ -172,11 +171,17 @@ class Content:
 
     def add(self, key: bytes | None, value: bytes | None, timestamp: int, headers: Headers) -> None:
         """Encode a record. The caller adds the record's size bound to `size`."""
+        self.add_encoded(key, value, timestamp, encode_headers(headers) if headers else NO_HEADERS)
+
+    def add_encoded(
+        self, key: bytes | None, value: bytes | None, timestamp: int, headers: bytes
+    ) -> None:
+        """Like `add`, for headers that are encoded already."""
         writer = self._writer
         if writer is None:
             base = self.runs[0][1] if self.runs else timestamp
             writer = self._writer = RecordWriter(base, self.count)
-        writer.append(key, value, timestamp, headers)
+        writer.append_encoded(key, value, timestamp, headers)
         if not self.count or timestamp != self._timestamp:
             self.runs.append((self.count, timestamp))
             self._timestamp = timestamp
@@ -193,24 +198,25 @@ class Content:
 
 
 @final
-class _Open:
+class OpenBatch:
     """A batch that accepts records.
 
     `call` is the value of `OpenBatches._call` when `extend` last added to this batch. It keeps
-    `OpenBatches.touched` from listing the batch twice.
+    `OpenBatches.touched` from listing the batch twice. `listed_in` does the same for an inbox's page.
     """
 
     def __init__(self, batch: object, content: Content) -> None:
         self.batch = batch
         self.content = content
         self.call: i64 = -1
+        self.listed_in: object = None
 
 
 @final
 class _Topic:
     def __init__(self, chooser: Chooser) -> None:
         self.chooser = chooser
-        self.open: dict[int, _Open] = {}
+        self.open: dict[int, OpenBatch] = {}
         self.count: i64 = 0
         self.by_murmur2 = False
 
@@ -233,6 +239,8 @@ class OpenBatches:
         self.buffered_bytes: i64 = 0
         self._topics: dict[str, _Topic] = {}
         self._call: i64 = 0
+        self._headers: Headers = ()
+        self._encoded = NO_HEADERS
         self._touched: list[tuple[object, int]] = []
 
     def learn(self, topic: str, chooser: Chooser, by_murmur2: bool) -> None:
@@ -247,7 +255,7 @@ class OpenBatches:
 
     def open(self, topic: str, partition: int, batch: object, content: Content) -> None:
         """Send the partition's records to `batch` from now on."""
-        self._topics[topic].open[partition] = _Open(batch, content)
+        self._topics[topic].open[partition] = OpenBatch(batch, content)
 
     def shut(self, topic: str, partition: int) -> None:
         """Stop adding records to the partition's open batch."""
@@ -269,28 +277,51 @@ class OpenBatches:
         Returns False, and changes nothing, if there is no such batch or the record does not fit. An
         empty batch accepts a record of any size.
         """
+        size = record_size(key, value, headers) + (CALLER_TIMESTAMP_BYTES if own_time else 0)
+        found = self.place(topic, partition, key, value, timestamp, self._encode(headers), size)
+        if found is None:
+            return False
+        receipt.index = found.content.count - 1
+        receipt.batch = found.batch
+        return True
+
+    def _encode(self, headers: Headers) -> bytes:
+        if not headers:
+            return NO_HEADERS
+        if headers is not self._headers:  # consecutive records often have the same headers
+            self._encoded, self._headers = encode_headers(headers), headers
+        return self._encoded
+
+    def place(
+        self,
+        topic: str,
+        partition: int | None,
+        key: bytes | None,
+        value: bytes | None,
+        timestamp: int,
+        headers: bytes,
+        size: i64,
+    ) -> OpenBatch | None:
+        """Like `add`, for encoded headers and a known size. Returns the record's batch, or None."""
         known = self._topics.get(topic)
         if known is None:
-            return False
+            return None
         if partition is None:
             partition = known.bound(key)
         found = known.open.get(known.chooser.sticky if partition is None else partition)
         if found is None:
-            return False
-        size = record_size(key, value, headers) + (CALLER_TIMESTAMP_BYTES if own_time else 0)
+            return None
         content = found.content
         if content.count and content.size + size > self.batch_size:
-            return False
-        content.add(key, value, timestamp, headers)
+            return None
+        content.add_encoded(key, value, timestamp, headers)
         content.size += size
         self.buffered_bytes += size
-        receipt.index = content.count - 1
-        receipt.batch = found.batch
         if partition is not None:
             content.pinned = True
         elif known.count > 1:
             known.chooser.took(size)
-        return True
+        return found
 
     def extend(
         self, topic: str, partition: int | None, rows: RowLists, start: i64, end: i64
@@ -315,7 +346,8 @@ class OpenBatches:
             if found.call != self._call:
                 found.call = self._call
                 self._touched.append((found.batch, content.count))
-            content.add(key, value, stamps if isinstance(stamps, int) else stamps[row], own)
+            stamp = stamps if isinstance(stamps, int) else stamps[row]
+            content.add_encoded(key, value, stamp, self._encode(own) if own else NO_HEADERS)
             content.size += size
             self.buffered_bytes += size
             if place is None:
@@ -335,80 +367,3 @@ class OpenBatches:
         touched, self._touched = self._touched, []
         self._call += 1
         return touched
-
-
-@final
-class Inbox:
-    """A queue of records from any thread to the thread that owns `batches`.
-
-    Each record is a plain tuple. The queue may also hold other items, at which `move` stops.
-
-    Appending is one atomic step, so neither another thread nor Ctrl-C can leave half a record. The
-    bytes are counted without a lock, and `settle` corrects any error in that count.
-    """
-
-    def __init__(self, queue: deque[Any], batches: OpenBatches) -> None:
-        self._queue = queue
-        self._append = queue.append
-        self._batches = batches
-        self._queued_bytes: i64 = 0
-        self.taken_bytes: i64 = 0
-        """The total bytes of the records that have left the queue. Only the owning thread writes
-        it.
-        """
-
-    def put(
-        self,
-        receipt: Receipt,
-        topic: str,
-        partition: int | None,
-        key: bytes | None,
-        value: bytes | None,
-        timestamp: int | None,
-        headers: Headers,
-        even_if_full: bool,
-    ) -> bool:
-        """Queue a record. Returns False instead if the memory is used up, unless `even_if_full` is
-        set.
-        """
-        batches = self._batches
-        used: int = self._queued_bytes - self.taken_bytes + batches.buffered_bytes
-        if used >= batches.memory and not even_if_full:
-            return False
-        size = record_size(key, value, headers)
-        self._queued_bytes += size
-        self._append((receipt, topic, partition, key, value, timestamp, headers, size))
-        return True
-
-    def move(self, now: int, most: i64) -> i64:
-        """Move up to `most` records from the queue to their open batches, and return how many.
-
-        Records without a timestamp get `now`.
-        """
-        queue, batches, popleft = self._queue, self._batches, self._queue.popleft
-        count: i64 = 0
-        while count < most and len(queue) and int(batches.buffered_bytes) < batches.memory:
-            item = queue[0]
-            if type(item) is not tuple:
-                break
-            record: tuple[Any, ...] = item
-            own = record[5] is not None
-            stamp = record[5] if own else now
-            if not batches.add(
-                record[0], record[1], record[2], record[3], record[4], stamp, record[6], own
-            ):
-                break
-            popleft()
-            size: i64 = record[7]
-            self.taken_bytes += size
-            count += 1
-        return count
-
-    def settle(self) -> None:
-        """Reset the count of queued bytes to zero if the queue is empty.
-
-        Call this only while no record is being moved from the queue to a batch.
-        """
-        queued = self._queued_bytes
-        if not len(self._queue):
-            self.taken_bytes = queued
