@@ -6,7 +6,8 @@ leader is. Every module here is compiled, except this one. Begin with `decoding.
 * `decoding.py` and `encoding.py` read and write records.
 * `checking.py` decides whether a leader can append a produced batch unchanged.
 * `inflating.py` decompresses records within a size limit, with the help of `frames.py`.
-* `sending.py`, `arguments.py` and `hashing.py` do the producer's work for each record.
+* `combining.py` derives a journal frame's checksum from those of its batches.
+* `intake.py`, `sending.py`, `arguments.py` and `hashing.py` do the producer's work for each record.
 * `receiving.py` does the consumer's, and `json_values.py` checks JSON values for Streams.
 
 Compiled code must keep these rules (docs/internals.md, "Compiled code", lists their tests):
@@ -19,6 +20,7 @@ Compiled code must keep these rules (docs/internals.md, "Compiled code", lists t
   that have layouts and errors.
 * The compiler copies `Final` numbers into the build. If such a number comes from an uncompiled
   module, list that module in `also_read` in `native.py`.
+* Make no call in the bounds of a view's slice. mypyc may evaluate the bounds twice.
 * Tests cannot patch functions or methods here, because compiled code calls them directly.
 
 The same sources also run uncompiled, with the same results. This plain form is used if no build

@@ -204,7 +204,7 @@ def inflated_records_pass(
     """
     codec = data[at + layout.ATTRIBUTES_OFFSET + 1] & CODEC_MASK
     try:
-        records = decompress(codec, data[at + HEADER_SIZE : at + size], limit)
+        records = decompress(codec, memoryview(data)[at + HEADER_SIZE : at + size], limit)
     except CorruptRecord:
         return False
     return records_pass(data, at, records, 0, len(records), rules, now_ms)

@@ -23,9 +23,9 @@ LZ4_STORED: Final = 0x80000000
 LZ4_END: Final = bytes(4)
 _LZ4_FIXED_FLAGS_MASK: Final = 0xE3
 _LZ4_FIXED_FLAGS: Final = 0x60
-_LZ4_BLOCK_CHECKSUM: Final = 0x10
-_LZ4_CONTENT_SIZE: Final = 0x08
-_LZ4_CONTENT_CHECKSUM: Final = 0x04
+LZ4_BLOCK_CHECKSUM: Final = 0x10
+LZ4_CONTENT_SIZE: Final = 0x08
+LZ4_CONTENT_CHECKSUM: Final = 0x04
 
 ZSTD_MAGIC: Final = 0xFD2FB528
 ZSTD_SKIPPABLE_MAGIC: Final = 0x184D2A50
@@ -59,8 +59,8 @@ def lz4_extent(data: memoryview) -> tuple[int, int]:
             raise CorruptRecord("lz4: not a frame of independent blocks")
         if descriptor & 0x8F or descriptor < 0x40:
             raise CorruptRecord("lz4: broken block size")
-        pos = _LZ4_HEADER.size + (8 if flags & _LZ4_CONTENT_SIZE else 0) + 1
-        checksum = 4 if flags & _LZ4_BLOCK_CHECKSUM else 0
+        pos = _LZ4_HEADER.size + (8 if flags & LZ4_CONTENT_SIZE else 0) + 1
+        checksum = 4 if flags & LZ4_BLOCK_CHECKSUM else 0
         bound = blocks = 0
         while size := int(_LE32.unpack_from(data, pos)[0]):
             blocks += 1
@@ -74,7 +74,7 @@ def lz4_extent(data: memoryview) -> tuple[int, int]:
             pos += 4 + size + checksum
     except StructError:
         raise CorruptRecord("lz4: cut off") from None
-    return pos + 4 + (4 if flags & _LZ4_CONTENT_CHECKSUM else 0), bound
+    return pos + 4 + (4 if flags & LZ4_CONTENT_CHECKSUM else 0), bound
 
 
 def lz4_start(block_bytes: int) -> bytes:
@@ -191,6 +191,6 @@ def with_lz4_header_checksum(data: bytes) -> bytes:
     """Return `data` with a correct header checksum. Magic 0 producers wrote a wrong one (KIP-57)."""
     if len(data) < _LZ4_HEADER.size + 1:
         raise CorruptRecord("lz4: cut off")
-    end = _LZ4_HEADER.size + (8 if data[4] & _LZ4_CONTENT_SIZE else 0)
+    end = _LZ4_HEADER.size + (8 if data[4] & LZ4_CONTENT_SIZE else 0)
     checksum = xxh32_intdigest(data[4:end]) >> 8 & 0xFF
     return data[:end] + bytes((checksum,)) + data[end + 1 :]

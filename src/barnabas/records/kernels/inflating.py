@@ -17,10 +17,18 @@ from struct import Struct
 from typing import Final, TypeAlias, final
 
 import cramjam
+from xxhash import xxh32_intdigest
 
 from barnabas.records.errors import CorruptRecord, InflateLimit
 from barnabas.records.gil import let_other_threads_run
-from barnabas.records.kernels.frames import lz4_extent, zstd_extent
+from barnabas.records.kernels.frames import (
+    LZ4_BLOCK_CHECKSUM,
+    LZ4_CONTENT_CHECKSUM,
+    LZ4_CONTENT_SIZE,
+    LZ4_STORED,
+    lz4_extent,
+    zstd_extent,
+)
 from barnabas.wire.primitives import Buffer
 
 Inflate: TypeAlias = Callable[[Buffer, memoryview], int]
@@ -54,6 +62,18 @@ SNAPPY_MAX_RATIO: Final = 32
 GZIP_WINDOW: Final = 31
 _GZIP_MAGIC: Final[bytes] = b"\x1f\x8b\x08"
 _INT: Final = Struct(">i")
+_read_le32: Final = Struct("<I").unpack_from
+_lz4_block_into: Final = cramjam.lz4.decompress_block_into
+
+SCRATCH_BYTES: Final = 256 * 1024
+"""Output that can't exceed this size goes to a reused buffer, and is copied from there.
+
+A frame's header only bounds its content, by 64 or 128 KiB at least. Clearing a new buffer of that size
+takes longer than inflating a small batch.
+"""
+_SCRATCH: Final[list[memoryview]] = []
+"""The buffers that no thread is using. A list's `pop` and `append` are atomic."""
+_FEW_BLOCKS: Final = 16
 
 
 def decompress(codec: int, data: Buffer, limit: int) -> bytes:
@@ -73,6 +93,12 @@ def decompress(codec: int, data: Buffer, limit: int) -> bytes:
         return _snappy_decompress(view, limit)
     if codec == _LZ4:
         end, bound = lz4_extent(view)
+        if bound <= min(limit, GROWN_BYTES) and end <= len(view):
+            scratch = _take_scratch()
+            content = _lz4_by_blocks(view, scratch)
+            _SCRATCH.append(scratch)
+            if content is not None:
+                return content
         return _inflate_frames("lz4", cramjam.lz4.decompress_into, view[:end], bound, limit)
     if codec == ZSTD:
         frames, bound = zstd_extent(view, limit)
@@ -178,6 +204,62 @@ def _snappy_block(data: memoryview, limit: int) -> bytes:
         raise CorruptRecord(f"snappy: {error}") from None
 
 
+def _take_scratch() -> memoryview:
+    try:
+        return _SCRATCH.pop()
+    except IndexError:
+        return memoryview(bytearray(SCRATCH_BYTES))
+
+
+def _lz4_by_blocks(data: memoryview, scratch: memoryview) -> bytes | None:
+    """Decompress a frame that `lz4_extent` has accepted, one block at a time.
+
+    Setting up the library's frame decoder takes ten times as long as a small block. Returns None for
+    a frame that is damaged or has many or large blocks, and that decoder then decides.
+    """
+    flags: int = data[4]
+    block_max = min(1 << (8 + 2 * (data[5] >> 4)), SCRATCH_BYTES)
+    pos = 15 if flags & LZ4_CONTENT_SIZE else 7
+    if xxh32_intdigest(data[4 : pos - 1]) >> 8 & 0xFF != data[pos - 1]:
+        return None
+    parts: list[bytes] = []
+    field: int = _read_le32(data, pos)[0]
+    while field:
+        size = field & ~LZ4_STORED
+        block = data[pos + 4 : pos + 4 + size]
+        pos += 4 + size
+        if not 4 <= size <= block_max or len(parts) == _FEW_BLOCKS:
+            return None
+        if flags & LZ4_BLOCK_CHECKSUM:
+            if xxh32_intdigest(block) != _read_le32(data, pos)[0]:
+                return None
+            pos += 4
+        part = block.tobytes() if field & LZ4_STORED else _lz4_block(block, scratch[:block_max])
+        if part is None:
+            return None
+        parts.append(part)
+        field = _read_le32(data, pos)[0]
+    content = parts[0] if len(parts) == 1 else b"".join(parts)
+    if flags & LZ4_CONTENT_SIZE and int.from_bytes(data[6:14], "little") != len(content):
+        return None
+    if flags & LZ4_CONTENT_CHECKSUM and xxh32_intdigest(content) != _read_le32(data, pos + 4)[0]:
+        return None
+    return content
+
+
+def _lz4_block(block: memoryview, out: memoryview) -> bytes | None:
+    # cramjam accepts a block with or without a size in front, and Kafka only without. So a block whose
+    # start could pass for a size gets a real one. No valid block starts like that size, with a zero.
+    try:
+        if _read_le32(block)[0] <= len(out):
+            size = _lz4_block_into(len(out).to_bytes(4, "little") + block.tobytes(), out)
+        else:
+            size = _lz4_block_into(block, out, len(out))
+    except cramjam.DecompressionError:
+        return None
+    return out[:size].tobytes()
+
+
 def _inflate_frames(name: str, inflate: Inflate, data: Buffer, bound: int, limit: int) -> bytes:
     """Decompress lz4 or zstd frames whose content has at most `bound` bytes.
 
@@ -209,8 +291,15 @@ def _output_full_messages() -> list[str]:
 def _fill(inflate: Inflate, data: Buffer, capacity: int) -> bytes:
     """Run `inflate` into a buffer of `capacity` bytes, and return the output.
 
-    The output is not copied, since it may have tens of megabytes.
+    Large output is not copied, since it may have tens of megabytes.
     """
+    if capacity <= SCRATCH_BYTES:
+        scratch = _take_scratch()
+        try:
+            size = inflate(data, scratch[:capacity])
+            return scratch[:size].tobytes()
+        finally:
+            _SCRATCH.append(scratch)
     out = BytesIO(bytes(capacity))
     view = out.getbuffer()
     size = inflate(data, view)
