@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from barnabas.wire.message import Message
+from barnabas.wire.message import ALWAYS, Field, Message
 from barnabas.wire.messages.fetch_request import FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
 from barnabas.wire.messages.produce_request import ProduceRequest
 from barnabas.wire.messages.produce_response import ProduceResponse
+from barnabas.wire.private_tags import SAFE_OFFSET
 
 
 class Read(NamedTuple):
@@ -82,6 +83,14 @@ class Module(NamedTuple):
     reading: Reading
     writing: Writing
 
+
+_WITH_TAGS = (FetchRequest.FLEXIBLE, ALWAYS[1])
+PRIVATE_FIELDS = {
+    "FetchPartition": [
+        Field("safe_offset", "int64", _WITH_TAGS, default=-1, tag=SAFE_OFFSET, tagged=_WITH_TAGS)
+    ]
+}
+"""The tagged fields that Barnabas adds, by struct. The general codec has them in `unknown_tags`."""
 
 PRODUCE = Module(
     "A leader's codec of Produce: the usual requests, and the response without errors.",
@@ -179,6 +188,7 @@ FETCH = Module(
                     last_fetched_epoch={last_fetched_epoch},
                     log_start_offset={log_start_offset},
                     high_watermark={high_watermark},
+                    safe_offset={safe_offset},
                 )""",
             ),
             "ForgottenTopic": Read(
@@ -223,7 +233,7 @@ FETCH = Module(
                     "current_leader": "result.leader",
                     "aborted_transactions": "result.aborted",
                     "preferred_read_replica": "result.preferred_replica",
-                    "records": "result.records",
+                    "records": "result",
                 },
                 reused_if="result.partition.idle is result",
             ),
@@ -324,6 +334,7 @@ FOLLOWER = Module(
                     "log_start_offset": "followed.log_start",
                     "partition_max_bytes": "limits.partition_bytes",
                     "high_watermark": "followed.hosted.log.high_watermark if followed.refuses else None",
+                    "safe_offset": "followed.hosted.safe_offset if followed.ahead else None",
                 },
             ),
             "ForgottenTopic": Write(

@@ -23,7 +23,7 @@ from pathlib import Path
 from barnabas.wire.layout import SCALARS
 from barnabas.wire.message import Field, Message
 from barnabas.wire.messages.response_header import ResponseHeader
-from tools.codec_bindings import MODULES, Module, Reading, Writing
+from tools.codec_bindings import MODULES, PRIVATE_FIELDS, Module, Reading, Writing
 
 ROOT = Path(__file__).resolve().parent.parent
 DATA_PATH = ROOT / "src" / "barnabas" / "server" / "datapath"
@@ -84,9 +84,14 @@ def flexible(struct: type[Message], span: Span) -> str:
     return condition((struct.FLEXIBLE, span[1]), span)
 
 
+def all_fields(struct: type[Message]) -> list[Field]:
+    """Kafka's fields of a struct, and those that Barnabas adds."""
+    return [*struct.FIELDS, *PRIVATE_FIELDS.get(struct.NAME, ())]
+
+
 def fields(struct: type[Message], span: Span, *, tagged: bool) -> Iterator[tuple[Field, Span]]:
     """The plain or the tagged fields in wire order, each with its versions within `span`."""
-    for field in sorted(struct.FIELDS, key=lambda each: each.tag):
+    for field in sorted(all_fields(struct), key=lambda each: each.tag):
         own = overlap(field.versions, span)
         if own is None or (field.tag >= 0) != tagged:
             continue
@@ -114,7 +119,7 @@ def nullable(field: Field, span: Span) -> bool:
 def look_up(struct: type[Message], path: str) -> Field:
     """The field with a name such as `replica_state.replica_id`."""
     name, _, rest = path.partition(".")
-    field = {each.name: each for each in struct.FIELDS}[name]
+    field = {each.name: each for each in all_fields(struct)}[name]
     return look_up(field.struct, rest) if rest else field
 
 
@@ -160,7 +165,7 @@ class ReaderSource:
 
     def handed_down(self, struct: type[Message], at: str) -> Iterator[str]:
         """The fields that the bindings of inner structs use. `at` is the prefix of their paths."""
-        for field in struct.FIELDS:
+        for field in all_fields(struct):
             if self.bound(field):
                 yield from (below(at, p) for p in self.placeholders(field.struct, inherited=True))
             elif field.struct:

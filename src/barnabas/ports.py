@@ -363,6 +363,12 @@ class Transport(Protocol):
     def writelines(self, buffers: Sequence[Buffer]) -> None:
         """Queue several buffers, as if they were one."""
 
+    def write_views(self, buffers: Sequence[Buffer]) -> None:
+        """Like `writelines`, for many buffers that may be small views of large objects.
+
+        What has to be queued keeps at most three times its own size alive.
+        """
+
     def sendfile(self, span: Span) -> None:
         """Queue a span of a file. If the platform allows, it is sent without being read first."""
 
@@ -408,8 +414,8 @@ class StreamProtocol(Protocol):
     `connection_made` is called first, and `connection_lost` last. `pause_writing` and
     `resume_writing` report that the transport's write buffer is full, or has drained.
 
-    Bytes are delivered in two steps, so that a large frame is read into its final buffer without a
-    copy. `get_buffer` returns writable memory, and `buffer_updated(n)` reports that `n` bytes were
+    Bytes are delivered in two steps, so that the protocol chooses the buffer that they are read
+    into. `get_buffer` returns writable memory, and `buffer_updated(n)` reports that `n` bytes were
     written to it.
     """
 

@@ -31,8 +31,8 @@ BUGS = (
         "a small compressed batch is not checked",
         "One producer's malformed record stops every consumer of the partition.",
         "server/datapath/replicas/appending.py",
-        "        return passes\n",
-        "        return True\n",
+        "return _PASSES if passes else code",
+        "return _PASSES",
         (NODE + "test_malformed_records_behind_a_good_checksum_are_refused",),
     ),
     Bug(

@@ -6,6 +6,8 @@ from tests.planted.bug import Bug
 
 KIND = "tests/server/replicas/test_simulated_overload.py::test_each_kind_with_more_seeds"
 PACING = "tests/server/replicas/test_pacing.py::"
+READ_AHEAD = "tests/server/replicas/test_read_ahead.py::test_a_follower_reads_ahead_only_from_a_leader_that_knows_the_tag"
+ROUTES = "tests/server/log/test_routes.py::"
 REPLICA = "server/datapath/state/replica.py"
 
 BUGS = (
@@ -62,5 +64,37 @@ BUGS = (
         "stuck = False",
         (f"{KIND}[stuck_follower]",),
         "waited: ",
+    ),
+    Bug(
+        "reading ahead acknowledges",
+        "A leader counts records that a follower has fetched, but has not synced.",
+        "server/datapath/handlers/fetch.py",
+        "wanted.safe_offset if ahead else wanted.offset",
+        "wanted.offset",
+        (READ_AHEAD + "[True]",),
+    ),
+    Bug(
+        "reading ahead from any leader",
+        "Kafka and older releases take the fetch offset of such a request as an acknowledgement.",
+        "server/replicas/read_ahead.py",
+        "return self._supported",
+        "return True",
+        (READ_AHEAD + "[False]",),
+    ),
+    Bug(
+        "tails count only their batches",
+        "A small batch keeps a large request in memory, outside every limit.",
+        "server/datapath/log/held.py",
+        "SOURCE_COST + len(whole)",
+        "SOURCE_COST + batch.size",
+        (ROUTES + "test_the_tails_count_the_whole_requests_that_their_batches_keep_alive",),
+    ),
+    Bug(
+        "a full journal spills into the segments",
+        "A load pays for the journal and for syncs of all segments, when the disk is already behind.",
+        "server/datapath/log/writer.py",
+        "(held_back and not log.appender.bypasses)",
+        "False",
+        (ROUTES + "test_a_journaled_load_waits_for_room_and_never_writes_segments_on_the_loop",),
     ),
 )

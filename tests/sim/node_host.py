@@ -100,9 +100,14 @@ async def connect(
 
 @contextmanager
 def journals_for(seed: int) -> Iterator[None]:
-    """With odd seeds, journals and tails are so small that they fill up many times."""
+    """With odd seeds, journals and tails are so small that they fill up many times.
+
+    With every third seed, followers read ahead after small responses too.
+    """
     with ExitStack() as stack:
         if seed % 2:
             stack.enter_context(patch("barnabas.server.datapath.log.writer.CAPACITY", 4096))
             stack.enter_context(patch("barnabas.server.log.manager.CACHE_BYTES", 16_384))
+        if seed % 3 == 2:
+            stack.enter_context(patch("barnabas.server.replicas.read_ahead.LARGE_BYTES", 1))
         yield

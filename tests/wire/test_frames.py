@@ -8,7 +8,7 @@ import pytest
 
 from barnabas.host.system.memory import resize
 from barnabas.wire.errors import ProtocolError
-from barnabas.wire.frames import LARGE_BYTES, MIN_GROWTH_BYTES, FrameReader
+from barnabas.wire.frames import LARGE_BYTES, MIN_GROWTH_BYTES, BytesFrameReader, FrameReader
 from barnabas.wire.spares import Spares
 
 STREAM = b"\0\0\0\3abc" + b"\0\0\0\0" + b"\0\0\0\2de"
@@ -151,3 +151,19 @@ def test_preallocation_is_bounded_by_the_size_of_the_previous_frame() -> None:
     space = reader.space()
     assert space is not None
     assert 3 * MIN_GROWTH_BYTES < len(space) < 4 * MIN_GROWTH_BYTES
+
+
+def test_frames_as_bytes_do_not_depend_on_where_the_reads_end(seed: int) -> None:
+    draw, reader, found = Random(seed), BytesFrameReader(1 << 20), []
+    sent = [draw.randbytes(draw.choice([0, 1, 50, 100_000])) for _ in range(60)]
+    stream = memoryview(b"".join(len(each).to_bytes(4) + each for each in sent))
+    while stream:
+        assert reader.space() is None
+        assert reader.missing <= len(stream)
+        size = draw.choice([1, 2, 3, 60, 70_000])
+        found += reader.feed(stream[:size])
+        stream = stream[size:]
+    assert [each.obj for each in found] == sent
+    assert reader.pending == 0
+    with pytest.raises(ProtocolError):
+        reader.feed((2 << 20).to_bytes(4))

@@ -56,6 +56,7 @@ from barnabas.client.old_brokers import must_split, send_split
 from barnabas.ports import Buffer, Ports, StreamProtocol, Timer, Transport
 from barnabas.security.errors import LoginFailed, SecurityConfigError, TlsFailed
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
+from barnabas.wire.frames import BytesFrameReader
 from barnabas.wire.message import Message
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
@@ -305,6 +306,10 @@ class Connection:
     def use_spares(self, spares: Spares) -> None:
         """Make large responses reuse memory from the pool `spares`."""
         self._exchange.frames.spares = spares
+
+    def receive_bytes(self) -> None:
+        """Receive each response into a `bytes` of its own. No request may be outstanding."""
+        self._exchange.frames = BytesFrameReader(self._config.max_response_bytes)
 
     def supports(self, request: type[Message]) -> bool:
         """Whether the node supports this API."""

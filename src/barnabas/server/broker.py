@@ -100,7 +100,7 @@ class Broker:
         self.cpu_throttle = CpuThrottle(ports.clock)
         queued = config.get_int("queued.max.request.bytes")
         #: The memory budget of each traffic class. `memory` is the budget for clients.
-        self.budgets = budgets(queued, ports.machine.resize)
+        self.budgets = budgets(queued)
         self.memory = self.budgets[CLIENT]
         self.response_limiter = ResponseLimiters(node, self.allowed, self.budgets).of
         self.too_many_configs = LimitLog(ports.clock, TOO_MANY_CONFIGS)

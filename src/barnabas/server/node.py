@@ -420,6 +420,8 @@ class Node:
         broker.memory.limit_long(2 * sixteenth)
         writer.waiting_max = min(writer.waiting_max, sixteenth)
         writer.cache.limit = min(writer.cache.limit, sixteenth)
+        # A start after a crash reads both journal files into memory.
+        writer.journal_capacity = min(writer.journal_capacity, sixteenth)
         if (largest := self._max_file_bytes) is not None:
             writer.journal_capacity = min(writer.journal_capacity, largest)
             if largest < self.config.get_int("log.segment.bytes"):

@@ -118,6 +118,10 @@ class _Outgoing:
         if self._passes():
             self.transport.write(data)
 
+    def write_views(self, buffers: Sequence[Buffer]) -> None:
+        """See `ports.Transport.write_views`."""
+        self.writelines([b"".join(buffers)])
+
     def writelines(self, buffers: Sequence[Buffer]) -> None:
         if self._passes():
             self.transport.writelines(buffers)

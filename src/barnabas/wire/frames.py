@@ -9,6 +9,7 @@ The server has its own framing, because its limits depend on who is connected.
 from __future__ import annotations
 
 from collections.abc import Callable
+from io import BytesIO
 from typing import Final
 
 from barnabas.wire.errors import ProtocolError
@@ -23,6 +24,8 @@ MIN_GROWTH_BYTES: Final = 1 << 20
 The new size is the largest of this constant, twice the bytes received so far, and twice the
 previous large frame. It never exceeds the frame's own size.
 """
+TRUSTED_BYTES: Final = 16 << 20
+"""The most that `BytesFrameReader` allocates for a frame before its bytes arrive."""
 
 
 class FrameReader:
@@ -126,3 +129,48 @@ class FrameReader:
                 f"frame of {size} bytes, where at most {self._max_size} are allowed"
             )
         return size
+
+
+class BytesFrameReader(FrameReader):
+    """A `FrameReader` whose frames are each the view of a whole `bytes`, which compiled code reads.
+
+    It copies every byte exactly once. `space` always returns None.
+    """
+
+    __slots__ = ("_frame", "_lacking")
+
+    def __init__(self, max_size: int) -> None:
+        super().__init__(max_size)
+        self._frame = BytesIO()
+        self._lacking = 0
+
+    @property
+    def pending(self) -> int:
+        """How many bytes of an incomplete frame have arrived."""
+        return 4 + self._frame.tell() if self._lacking else len(self._rest)
+
+    @property
+    def missing(self) -> int:
+        """How many bytes of a large frame have yet to arrive, or 0 if no large frame is pending."""
+        return self._lacking if self._lacking and self.pending >= LARGE_BYTES else 0
+
+    def feed(self, data: Buffer) -> list[memoryview]:
+        """Like `FrameReader.feed`, but a bad size raises at once."""
+        left, frames = memoryview(data), []
+        while left:
+            if not self._lacking:
+                wanted = 4 - len(self._rest)
+                self._rest += left[:wanted]
+                left = left[wanted:]
+                if len(self._rest) < 4:
+                    break
+                self._lacking = self._size(self._rest, 0)
+                self._rest.clear()
+                self._frame = BytesIO(bytes(min(self._lacking, TRUSTED_BYTES)))
+            taken = self._frame.write(left[: self._lacking])
+            left = left[taken:]
+            self._lacking -= taken
+            if not self._lacking:
+                frames.append(memoryview(self._frame.getvalue()))
+                self._frame.close()
+        return frames

@@ -16,6 +16,10 @@ from barnabas.wire.primitives import read_uvarint, write_uvarint
 #: clock (see `server/log/checked_clock.py`).
 CLOCK: Final = 16_000
 CLOCK_READING: Final = Struct(">qq")
+#: On a partition in a follower's Fetch. It holds the offset (int64) up to which the follower's log is
+#: safe, if that is below the fetch offset (`server/replicas/read_ahead.py`). In ApiVersions it is empty,
+#: and a node that knows it sends it back.
+SAFE_OFFSET: Final = 16_004
 #: On a partition in a DescribeLogDirs response. It holds the partition's bytes in tiered storage,
 #: as a big-endian integer.
 REMOTE_SIZE: Final = 16_400

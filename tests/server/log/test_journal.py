@@ -12,7 +12,7 @@ from barnabas.cli import main
 from barnabas.cli.common.exits import Exit
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.log import Log
-from barnabas.server.datapath.log.writer import SHARED_MS
+from barnabas.server.datapath.log.route import QUIET_MS
 from barnabas.server.log import names
 from barnabas.server.log.creation import make_partitions
 from barnabas.server.log.directory import BadDirectory, LogDirectory
@@ -85,7 +85,7 @@ def test_a_round_over_several_logs_syncs_one_file(pair: Pair) -> None:
 
 
 def test_a_round_over_one_log_syncs_its_segment_file(pair: Pair) -> None:
-    pair.world.advance(SHARED_MS)
+    pair.world.advance(QUIET_MS)
     append(pair.logs[0], [b"a"])
     pair.world.settle()
     assert pair.synced == ["t-0"]
@@ -148,6 +148,7 @@ def test_a_stray_log_keeps_its_journaled_records(pair: Pair) -> None:
 def test_a_large_round_is_not_written_twice(pair: Pair) -> None:
     pair.both([bytes(200_000)])
     assert sorted(pair.synced) == ["t-0", "u-0"]
+    pair.both([b"uses up the lead of the segments"])
     pair.synced.clear()
     pair.both([b"small"])
     assert pair.synced == [names.JOURNALS[0]]

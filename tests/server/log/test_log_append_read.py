@@ -254,6 +254,7 @@ def test_a_file_span_ends_with_a_whole_batch_and_caches_the_next_position() -> N
 
 def test_a_read_at_a_known_position_ignores_a_damaged_index() -> None:
     w, log = world(index_interval_bytes=4_096)
+    w.manager.writer.cache.limit = 0
     for _ in range(5):
         append(log, values(2, 20_000))
     w.settle()

@@ -340,14 +340,20 @@ def test_a_slow_disk_makes_the_writer_apply_backpressure() -> None:
     assert log.sync.busy
     assert not other.sync.busy
     told: list[bool] = []
-    while not writer.full:
+    while writer.admits(1 << 20):
         assert log.appender.pending_bytes <= WAITING_BYTES
         append(log, [b"x" * (1 << 20)])
-    writer.when_capacity(lambda: told.append(writer.full))
+
+    def ask() -> None:
+        told.append(not writer.admits(0))
+        if told[-1]:
+            writer.when_capacity(ask)
+
+    writer.when_capacity(ask)
     w.step()
     assert told == []
     w.settle()
-    assert told == [False]
+    assert told == [True, False], "the batches count until they are written"
     assert log.appender.pending_bytes == 0
     assert log.durable_offset == log.end_offset
 

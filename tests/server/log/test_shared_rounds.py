@@ -7,6 +7,7 @@ import pytest
 
 from barnabas.records.batch import read_header
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.route import Route
 from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.log import names, syncer
 from barnabas.server.log.directory import BadDirectory, LogDirectory
@@ -38,6 +39,8 @@ class Run:
         self.writer = self.world.manager.writer
         self.writer.journal_capacity = self.draw.choice([1500, 4000, 50_000])
         self.writer.cache.limit = self.draw.choice([3000, 12_000, 1 << 20])
+        route = self.writer.routes["/logs"] = Route()
+        route.file_bytes = self.draw.choice([400, route.file_bytes])
         self.logs = [self.open(at) for at in range(LOGS)]
         for log in self.logs:
             log.update_config(self.config())
@@ -189,7 +192,7 @@ def test_generated_histories(count, seed):
         run = Run(number)
         for action in run.draw.choices(list(ACTIONS), list(ACTIONS.values()), k=200):
             action(run, run.draw.randrange(LOGS))
-            held = sum(len(chunk) for log in run.logs for chunk in log.tail.chunks)
+            held = sum(each.size for log in run.logs for each in log.tail.batches)
             assert held <= run.writer.cache.limit + LOGS * BULK
         run.crash(0)
         assert run.journal_rounds
@@ -208,18 +211,18 @@ def busy_world(partitions, rounds, size):
 
 
 def test_a_round_is_one_write_and_one_sync_and_segments_get_larger_writes():
-    _, logs, calls = busy_world(100, 10, 8000)
-    assert [log.durable_offset for log in logs] == [10] * 100
+    _, logs, calls = busy_world(20, 10, 30_000)
+    assert [log.durable_offset for log in logs] == [10] * 20
     assert [each for each in calls if each[0] == "sync"] == [("sync", "journal")] * 10
     assert calls.count(("write", "journal")) == 2 * 10, "a file that grows also notes its size"
-    assert calls.count(("write", "log")) == 100
+    assert calls.count(("write", "log")) == 20
 
 
 def test_the_log_end_is_read_from_memory_despite_a_lagging_reader():
     world, logs, _ = busy_world(2, 50, 1000)
     world.advance(2 * AGE_MS)
     assert world.manager.writer.cache.size == 0
-    assert all(log.stored_offset == 50 and not log.tail.chunks for log in logs)
+    assert all(log.stored_offset == 50 and not log.tail.batches for log in logs)
     append(logs[0], [b"new"])
     world.settle()
     assert len(read_all(logs[0])) > 50_000

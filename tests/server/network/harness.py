@@ -5,7 +5,6 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Sequence
 
-from barnabas.host.system.memory import resize
 from barnabas.ports import Buffer, Span
 from barnabas.server.authorization.principal import ANONYMOUS
 from barnabas.server.config.broker import BrokerConfig, default_properties
@@ -33,6 +32,10 @@ class FakeTransport:
 
     def write(self, data: Buffer) -> None:
         self.sent += data
+
+    def write_views(self, buffers: Sequence[Buffer]) -> None:
+        """See `ports.Transport.write_views`."""
+        self.writelines([b"".join(buffers)])
 
     def writelines(self, buffers: Sequence[Buffer]) -> None:
         for data in buffers:
@@ -121,7 +124,7 @@ class Server:
         self.exclusive: bool | None = None
         self.clock = FakeClock()
         self.recorder = RequestRecorder(self.clock.monotonic_ns, -1)
-        self.budgets = budgets(-1, resize)
+        self.budgets = budgets(-1)
         self.memory = self.budgets[CLIENT]
         self.config = BrokerConfig.from_properties(default_properties("/d") | (settings or {}))
         self.quotas = Quotas(self.config, self.clock)

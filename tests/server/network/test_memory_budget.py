@@ -7,7 +7,6 @@ from functools import partial
 
 import pytest
 
-from barnabas.host.system.memory import resize
 from barnabas.server.datapath.network.memory_budget import MemoryBudget
 from barnabas.server.log.read import SPAN_BYTES
 from barnabas.server.requests.limits import (
@@ -213,7 +212,7 @@ def test_a_slow_frame_is_not_closed_while_memory_is_available() -> None:
 
 
 def test_the_fetch_size_limit_shrinks_as_unsent_bytes_grow() -> None:
-    memory = MemoryBudget(RECEIVE_BYTES, resize)
+    memory = MemoryBudget(RECEIVE_BYTES)
     assert memory.fetch_bytes() == FETCH_RESPONSE_BYTES
     memory.unsent = UNSENT_BYTES - 200_000
     assert memory.fetch_bytes() == 100_000

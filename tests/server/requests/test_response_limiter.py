@@ -206,7 +206,7 @@ def test_an_unsent_body_shared_by_several_clients_counts_once() -> None:
     body = Body("question", 0, [bytes(UNSENT_NOTED_BYTES)])
     clients = [desk.connection, desk.connect()[0]]
     for connection in clients:
-        connection.responses.add(SharedPayload(Request(connection, bytearray(), 3, 12, 1, 0), body))
+        connection.responses.add(SharedPayload(Request(connection, b"", 3, 12, 1, 0), body))
     for left, connection in ((2, clients[0]), (1, clients[1])):
         assert desk.memory.unsent == body.size + left * CORRELATION_BYTES
         connection.responses.unblock()

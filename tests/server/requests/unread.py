@@ -16,7 +16,7 @@ def leave_answers_unread(s: Session) -> None:
     """A client has an answer from each gate, and `UNSENT_BYTES` wait in all."""
     connection = Server().connection
     for api_key in (0, *keys(*LIMITER_OF)):
-        request = Request(connection, bytearray(), api_key, 0, 1, 0)
+        request = Request(connection, b"", api_key, 0, 1, 0)
         gate = s.broker.response_limiter(request)
         assert gate.claim(request)
         connection.responses.add(b"unread")

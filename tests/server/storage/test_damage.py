@@ -11,6 +11,7 @@ import pytest
 
 from barnabas.records.builder import build_batch
 from barnabas.server.datapath.log.access import Work
+from barnabas.server.datapath.log.route import Route
 from barnabas.server.datapath.log.tail import AGE_MS
 from barnabas.server.log import names
 from barnabas.server.log.checkpoints import encode_partition_metadata, replace_file
@@ -433,7 +434,8 @@ def test_records_lost_from_a_journal_are_copied_from_other_replicas(node):
 
     async def scenario(trio):
         await trio.create()
-        trio.broker(node).writer._shared_until_ms = 2**62  # as if other logs were written too
+        route = trio.broker(node).writer.routes[trio.log(node).directory] = Route()
+        route.weigh(0, 100, 2**62)  # as if other logs were written too
         await trio.write(4, 100)
         await restart_after(trio, node, harm, clean=False)
         await trio.healed()

@@ -9,6 +9,7 @@ import logging
 import pytest
 
 from barnabas.client.node_status import Trouble
+from barnabas.server.datapath.log.appender import BULK_BYTES
 from barnabas.server.handlers.common.status import status_of
 from barnabas.server.log.shortage import INODES, RESOURCES, SPACE
 from barnabas.server.storage.ballast import BALLAST
@@ -151,7 +152,7 @@ def test_a_failed_write_names_its_file_and_not_the_metadata_log(kind: str, caplo
 def test_a_failed_read_takes_nothing_offline(caplog) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
-        await s.produce("t", s.batch(bytes(100_000)))
+        await s.produce("t", s.batch(bytes(BULK_BYTES)))
         s.node.host.disk.faults.cold_rate = 1.0  # a cached page would be sent without a read
         rules = s.node.host.disk.faults.rules
         rules.append(DiskFault("read", errno.EIO, "t-0/00000000000000000000.log", times=-1))
@@ -169,7 +170,7 @@ def test_a_failed_read_takes_nothing_offline(caplog) -> None:
 def test_a_segment_that_cannot_be_read_is_copied_from_another_replica() -> None:
     async def scenario(cluster, s: Session) -> None:
         await create_replicated(cluster, s, "t")
-        await s.produce("t", s.batch(bytes(100_000)))
+        await s.produce("t", s.batch(bytes(BULK_BYTES)))
         first, rules = log_of(cluster[1], "t").segments[0], cluster[1].host.disk.faults.rules
         cluster[1].host.disk.faults.cold_rate = 1.0
         rules.append(DiskFault("read", errno.EIO, "t-0/00000000000000000000.log", times=3))

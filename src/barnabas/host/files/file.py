@@ -226,18 +226,23 @@ class HostFile:
 
     def pwritev(self, buffers: Sequence[Buffer], position: int) -> int:
         """Write all `buffers` at `position`, retrying short writes; returns the bytes written."""
+        if len(buffers) > IOV_MAX:
+            total = 0
+            for at in range(0, len(buffers), IOV_MAX):
+                total += HostFile.pwritev(self, buffers[at : at + IOV_MAX], position + total)
+            return total
         if len(buffers) == 1:
             total = len(buffers[0])
             written = pwrite(self._fd, buffers[0], position) if total else 0
         else:
             total = sum(map(len, buffers))
-            written = pwritev(self._fd, buffers[:IOV_MAX], position) if total else 0
+            written = pwritev(self._fd, buffers, position) if total else 0
         if written < total:
             self._write_rest(buffers, position, written)
         return total
 
     def _write_rest(self, buffers: Sequence[Buffer], position: int, written: int) -> None:
-        """Write the bytes that remain after a short write, or beyond the first IOV_MAX buffers."""
+        """Write the bytes that remain after a short write."""
         views = [memoryview(b) for b in buffers]
         first, offset = 0, written
         position += written
@@ -247,7 +252,7 @@ class HostFile:
                 first += 1
             if first == len(views):
                 return
-            batch = [views[first][offset:], *views[first + 1 : first + IOV_MAX]]
+            batch = [views[first][offset:], *views[first + 1 :]]
             count = pwritev(self._fd, batch, position)
             if count == 0:
                 raise OSError(errno.EIO, "write made no progress", self._path)

@@ -42,10 +42,12 @@ from contextlib import contextmanager, suppress
 from struct import Struct
 from typing import Any, Final, cast
 
+from barnabas.host.files.file import IOV_MAX
 from barnabas.ports import Buffer, Span, StreamProtocol
 
 _IPV4_MAPPED = "::ffff:"
 _INT: Final = Struct("i")
+_VIEW_BYTES: Final = sys.getsizeof(memoryview(b""))
 _ALWAYS_FITS: Final = 4096
 """A number of bytes that fits into the receive buffer of any socket."""
 
@@ -77,6 +79,7 @@ class StreamTransport:
         "peer",
         "resume_reading",
         "write",
+        "write_views",
         "writelines",
     )
 
@@ -84,6 +87,7 @@ class StreamTransport:
         self._transport = transport
         self.write: Callable[[Buffer], None] = transport.write
         self.writelines: Callable[[Sequence[Buffer]], None] = transport.writelines
+        self.write_views: Callable[[Sequence[Buffer]], None] = self._write_views
         self.pause_reading: Callable[[], None] = transport.pause_reading
         self.resume_reading: Callable[[], None] = transport.resume_reading
         self.close: Callable[[], None] = transport.close
@@ -97,6 +101,23 @@ class StreamTransport:
         sock = transport.get_extra_info("socket")
         if sock is not None and transport.get_extra_info("sslcontext") is None:
             self._descriptor = sock.fileno()
+
+    def _write_views(self, buffers: Sequence[Buffer]) -> None:
+        """Pass the buffers straight to the kernel, and queue only what it does not take."""
+        at = sent = 0
+        # On Windows, `os.writev` does not exist.
+        direct = self._descriptor >= 0 and sys.platform != "win32"
+        if direct and not (self._transport.is_closing() or self.get_write_buffer_size()):
+            try:
+                while some := buffers[at : at + IOV_MAX]:
+                    sent = os.writev(self._descriptor, some)
+                    if sent < sum(map(len, some)):
+                        break
+                    at, sent = at + IOV_MAX, 0
+            except OSError:
+                pass  # the transport will get the same error below, and handle it
+        if at < len(buffers):
+            self.writelines(_unsent(buffers[at:], sent))
 
     def sendfile(self, span: Span) -> None:
         """Send a file region with sendfile.
@@ -168,9 +189,21 @@ class StreamTransport:
     def disarm(self) -> None:
         """Make all methods no-ops once the connection is lost, because uvloop's would raise."""
         self._descriptor = -1
-        self.write = self.writelines = _ignore
+        self.write = self.writelines = self.write_views = _ignore
         self.pause_reading = self.resume_reading = self.close = self.abort = _ignore
         self.get_write_buffer_size = _zero
+
+
+def _unsent(buffers: Sequence[Buffer], sent: int) -> list[Buffer]:
+    """What follows the first `sent` bytes. It is a copy if its views would keep too much alive."""
+    at = 0
+    while sent and sent >= len(buffers[at]):
+        sent -= len(buffers[at])
+        at += 1
+    rest = [memoryview(buffers[at])[sent:], *buffers[at + 1 :]]
+    owners: dict[int, Any] = {id(each.obj): each.obj for each in rest if type(each) is memoryview}
+    kept = sum(map(len, owners.values())) + _VIEW_BYTES * len(rest)
+    return rest if kept <= 3 * sum(map(len, rest)) else [b"".join(rest)]
 
 
 def _ignore(*_args: object) -> None:

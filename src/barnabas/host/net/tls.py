@@ -220,6 +220,10 @@ class TlsStream:
             self.abort()
         self._flush()
 
+    def write_views(self, buffers: Sequence[Buffer]) -> None:
+        """Join the buffers first. That costs far less than a TLS record for each of them."""
+        self.write(b"".join(buffers))
+
     def sendfile(self, span: Span) -> None:
         """Read a file region and `write` it, because the kernel's sendfile can't encrypt."""
         try:

@@ -25,6 +25,7 @@ Compiled code must keep these rules (docs/internals.md, "Compiled code", lists t
 * Define no coroutines. Work that has to await runs in a task of the plain half.
 * The compiler copies `Final` numbers into the build. If such a number comes from a plain module,
   list that module in `also_read` in `native.py`. Otherwise an edit there leaves the build stale.
+* Make no call in the bounds of a view's slice. mypyc may evaluate the bounds twice.
 * Tests cannot patch functions or methods here, because compiled code calls them directly. Change an
   attribute of the object instead.
 

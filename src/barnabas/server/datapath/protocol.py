@@ -158,11 +158,6 @@ class Reader:
             self.pos = self.tag_end()
 
 
-def part_of(data: bytes, start: int, stop: int) -> bytes | memoryview:
-    """The bytes from `start` up to `stop`, as a view, or as a copy where that is cheaper."""
-    return data[start:stop] if stop - start < COPIED_BYTES else memoryview(data)[start:stop]
-
-
 def write_byte(out: BytesWriter, number: int) -> None:
     """Write one byte. In compiled code, `append` is fast only for a constant or a `u8`."""
     byte: u8 = number

@@ -33,7 +33,7 @@ from barnabas.wire.messages.api_versions_response import (
     FinalizedFeatureKey,
     SupportedFeatureKey,
 )
-from barnabas.wire.private_tags import CLOCK, encode_tag, find_tag
+from barnabas.wire.private_tags import CLOCK, SAFE_OFFSET, encode_tag, find_tag
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -82,4 +82,6 @@ def handle(broker: Broker, request: Request, message: ApiVersionsRequest) -> Api
     elif find_tag(message.unknown_tags, ROLLBACKS) is not None:
         rollbacks = encode_tag(ROLLBACKS, msgspec.json.encode(broker.owned().rollbacks))
         response.unknown_tags = clock_tag(broker.checked_clock) + rollbacks
+    elif find_tag(message.unknown_tags, SAFE_OFFSET) is not None:
+        response.unknown_tags = encode_tag(SAFE_OFFSET)
     return response

@@ -38,6 +38,7 @@ from barnabas.server.scheduling.meter import Longest
 from barnabas.wire import codec
 from barnabas.wire.errors import ProtocolError
 from barnabas.wire.messages.fetch_request import FetchRequest
+from barnabas.wire.private_tags import SAFE_OFFSET, find_tag
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -105,6 +106,11 @@ def _replica_id(message: FetchRequest, version: int) -> int:
     return message.replica_state.replica_id if version >= REPLICA_STATE_FROM else message.replica_id
 
 
+def _safe_offset(tags: bytes) -> int:
+    found = find_tag(tags, SAFE_OFFSET)
+    return -1 if found is None else int.from_bytes(found[:8], "big", signed=True)
+
+
 def as_wanted(message: FetchRequest, version: int) -> WantedFetch:
     """Convert a decoded `FetchRequest` to the `WantedFetch` that `read_fetch` would return."""
     by_id = version >= IDS_FROM
@@ -118,6 +124,7 @@ def as_wanted(message: FetchRequest, version: int) -> WantedFetch:
             last_fetched_epoch=each.last_fetched_epoch,
             log_start_offset=each.log_start_offset,
             high_watermark=each.high_watermark,
+            safe_offset=_safe_offset(each.unknown_tags),
         )
         for topic in message.topics
         for each in topic.partitions

@@ -38,6 +38,8 @@ if TYPE_CHECKING:
 #: How many batches, or chunks of a topic's partitions, are handled between checks of the time
 #: slice.
 AT_ONCE: Final = 4
+#: The batches of a larger request are checked in time slices.
+AT_ONCE_BYTES: Final = 4 << 20
 
 
 def handle(broker: Broker, request: Request) -> Payload | None:
@@ -47,6 +49,9 @@ def handle(broker: Broker, request: Request) -> Payload | None:
     produced = read_produce(frame, request.body, request.api_version) if whole else None
     if produced is None:
         work = _decode(broker, request, request.decode_in_slices(ProduceRequest))
+    elif request.size > AT_ONCE_BYTES:
+        produced.ordinary = False
+        work = _prepare(broker, DelayedProduce(broker, request, produced))
     elif not (produce := DelayedProduce(broker, request, produced)).prepare():
         work = _prepare(broker, produce)
     elif left := produce.append():

@@ -24,7 +24,13 @@ logger = logging.getLogger("barnabas.server")
 
 MAX_PROPERTIES_BYTES: Final = 1 << 16
 _IGNORED_DIRS: Final = frozenset(
-    {names.METADATA_DIR, names.REMOTE_CACHE, names.JOURNAL_GUARD, "lost+found"}
+    {
+        names.METADATA_DIR,
+        names.REMOTE_CACHE,
+        names.JOURNAL_GUARD,
+        names.LARGE_JOURNAL_GUARD,
+        "lost+found",
+    }
 )
 
 

@@ -1,6 +1,6 @@
 """The file format of the journal, which makes appends to many logs durable with one sync.
 
-Syncing 100 files costs 10 times as much as syncing one. So the small batches that all logs of a
+Syncing 100 files costs 10 times as much as syncing one. So the batches that all logs of a
 directory receive in one event loop iteration are written to its journal together, as one *frame*.
 They are written to their segments later. `server/datapath/log/journaling.py` writes the journal. A
 node reads it back only at startup, in `journal_restore.py`.
@@ -47,9 +47,13 @@ from typing import Final, NamedTuple
 
 from barnabas.ports import Buffer
 from barnabas.records.checksum import crc32c
+from barnabas.records.kernels import COMPILED
+from barnabas.records.kernels.combining import crc_of_batches
 
-CAPACITY: Final = 16 << 20
+CAPACITY: Final = 64 << 20
 """The largest size of one journal file."""
+OLD_CAPACITY: Final = 16 << 20
+"""Release 0.3 reads only this much of a file (`names.LARGE_JOURNAL_GUARD`)."""
 GROWTH: Final = 256 << 10
 """A file is extended by this many zeros at a time, because a sync that also changes the file's size
 costs twice as much.
@@ -86,16 +90,31 @@ EMPTY_FRAME_BYTES: Final = HEAD_BYTES + ENTRY.size
 
 
 def encode_frame(
-    entries: list[bytes], nbytes: int, generation: int, synced_before: int, synced: int
+    entries: list[Buffer],
+    nbytes: int,
+    generation: int,
+    synced_before: int,
+    synced: int,
+    *,
+    gathered: bool = False,
 ) -> list[Buffer]:
     """Encode a frame. `nbytes` is its total size: that of `entries` plus `EMPTY_FRAME_BYTES`.
 
     `synced_before` and `synced` go into its mark. They are the bytes that are synced so far in the
     previous generation and in this one.
+
+    With `gathered`, the entries are fronts and rests (`datapath/log/held.py`). The frame's CRC is
+    then derived from those of the batches. Without compiled kernels it is faster to read them again.
     """
     mark = ENTRY.pack(0, _MARK, synced_before, synced, 0)
-    frame = b"".join([_FRAME.pack(nbytes - HEAD_BYTES, generation), mark, *entries])
-    return [crc32c(frame).to_bytes(CRC_BYTES, "big"), frame]
+    head = _FRAME.pack(nbytes - HEAD_BYTES, generation) + mark
+    crc = crc32c(head)
+    if gathered and COMPILED:
+        crc = crc_of_batches(entries, crc)
+    else:
+        for part in entries:
+            crc = crc32c(part, crc)
+    return [crc.to_bytes(CRC_BYTES, "big") + head, *entries]
 
 
 def first_frame(generation: int = VOID, synced_size: int = 0) -> list[Buffer]:
@@ -145,7 +164,7 @@ class Entry(NamedTuple):
     topic_id: bytes
     base_offset: int
     position: int
-    data: bytes
+    data: bytes | memoryview
 
 
 def read_frames(data: bytes, on_hole: Callable[[int], None] = lambda _: None) -> Iterator[Entry]:
@@ -197,11 +216,12 @@ def _next_frame(data: bytes, at: int, generation: int) -> int:
 
 
 def _entries(data: bytes, at: int, end: int) -> Iterator[Entry]:
+    view = memoryview(data)
     while at < end:
         length, topic_id, base, position, nbytes = ENTRY.unpack_from(data, at)
         at += ENTRY.size
         name = data[at : at + length].decode()
         at += length
         if name:
-            yield Entry(name, topic_id, base, position, data[at : at + nbytes])
+            yield Entry(name, topic_id, base, position, view[at : at + nbytes])
         at += nbytes

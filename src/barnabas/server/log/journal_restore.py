@@ -65,6 +65,8 @@ REFUSED: Final = (
 )
 MAX_OPEN_FILES: Final = 16
 """The most segment files that a restore has open at the same time."""
+JOINED_BYTES: Final = 1 << 20
+"""The size of a restore's writes. It bounds the memory that is needed beside the journal's own."""
 OFFSET_BYTES: Final = 8
 UNCHECKED_BYTES: Final = OVERHEAD + 4
 """The bytes of a batch's offset, length and leader epoch, which its CRC does not cover.
@@ -175,17 +177,20 @@ def remove_journal(disk: Disk, directory: str) -> None:
 
 
 def _remove_guard(disk: Disk, directory: str) -> None:
-    """Remove the guard durably. Call this before deleting any file of the journal."""
-    if disk.exists(guard := f"{directory}/{names.JOURNAL_GUARD}"):
-        disk.remove_tree(guard)
-        disk.sync_dir(directory)
+    """Remove the guards durably. Call this before deleting any file of the journal."""
+    for name in (names.JOURNAL_GUARD, names.LARGE_JOURNAL_GUARD):
+        if disk.exists(guard := f"{directory}/{name}"):
+            disk.remove_tree(guard)
+            disk.sync_dir(directory)
 
 
 def _joined(entries: list[Entry]) -> Iterator[Entry]:
-    """Merge adjacent entries."""
+    """Merge adjacent entries, up to about `JOINED_BYTES`."""
     first = 0
     for at, entry in enumerate(entries, 1):
-        if at == len(entries) or entries[at].position != entry.position + len(entry.data):
+        end = entry.position + len(entry.data)
+        full = end - entries[first].position >= JOINED_BYTES
+        if full or at == len(entries) or entries[at].position != end:
             yield entries[first]._replace(data=b"".join(each.data for each in entries[first:at]))
             first = at
 
@@ -193,7 +198,7 @@ def _joined(entries: list[Entry]) -> Iterator[Entry]:
 def _content(disk: Disk, path: str) -> bytes:
     file = disk.open(path)
     try:
-        return file.pread(CAPACITY, 0)
+        return file.pread(min(file.size(), CAPACITY), 0)
     finally:
         file.close()
 

@@ -182,7 +182,10 @@ class LogMove:
     def _pause(self) -> None:
         state = self._log.sync
         state.paused = True
-        self._when(lambda: not (state.busy or state.syncing or state.queued), self._copy_rest)
+        self._when(
+            lambda: not (state.busy or state.storing or state.syncing or state.queued),
+            self._copy_rest,
+        )
 
     def _copy_rest(self) -> None:
         log = self._log

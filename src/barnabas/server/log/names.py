@@ -47,6 +47,8 @@ ACCEPT_LOSS: Final = "accept-journal-loss"
 #: read this journal, and would miss acknowledged records. Both refuse to start if they find a
 #: directory that is not a partition, and print its name, which tells the operator what to do.
 JOURNAL_GUARD: Final = "start-and-stop-the-latest-barnabas-here-first"
+#: A second guard, for Barnabas 0.3. It exists once a journal file is larger than that release reads.
+LARGE_JOURNAL_GUARD: Final = "large-journal-" + JOURNAL_GUARD
 TIER_STATE: Final = "barnabas.tier"
 MANIFEST: Final = "barnabas-segments" + DELETED
 

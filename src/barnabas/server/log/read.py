@@ -202,7 +202,7 @@ def read(
     at = log.segment_index(offset)
     if offset >= upper_offset or offset >= log.written_offset:
         return _empty(log.bases[at], aborted)
-    if offset >= log.tail.offsets[0]:
+    if offset >= log.tail.start_offset:
         newest = _from_tail(log, offset, upper_offset, max_bytes, at_least_one)
         newest.aborted = [] if aborted else None
         return newest
@@ -236,7 +236,7 @@ def read(
 
 def _from_tail(log: Log, offset: int, upper: int, max_bytes: int, at_least_one: bool) -> ReadResult:
     tail = log.tail
-    data = tail.read(offset, upper, max(max_bytes, 0), at_least_one)
+    data = tail.copy(offset, upper, max(max_bytes, 0), at_least_one)
     base = log.bases[log.segment_index(log.written_offset - 1)]
     result = ReadResult(data, base, tail.position(offset))
     result.first_incomplete = not data and tail.position(upper) > result.position
@@ -246,7 +246,7 @@ def _from_tail(log: Log, offset: int, upper: int, max_bytes: int, at_least_one: 
 def _behind_gap(log: Log, view: _View, max_bytes: int, at_least_one: bool) -> ReadResult:
     """Read from the tail, because the files have nothing at or above the offset."""
     offset = max(view.offset, view.stored)
-    if log.access.serves and log.tail.offsets[0] <= offset < min(view.upper, log.written_offset):
+    if log.access.serves and log.tail.start_offset <= offset < min(view.upper, log.written_offset):
         return _from_tail(log, offset, view.upper, max_bytes, at_least_one)
     return _nothing(view)
 
@@ -257,7 +257,8 @@ def _add_unstored(log: Log, view: _View, result: ReadResult, max_bytes: int) -> 
     wanted = min(result.position + max_bytes, log.tail.position(view.upper))
     if result.position < end == view.segment.size < wanted:
         if result.span is None:
-            result.data += log.tail.between(end, wanted)
+            more = log.tail.copy(log.stored_offset, view.upper, wanted - end, True)
+            result.data += more[: wanted - end]
         else:
             result.withheld = wanted - end
 
@@ -273,7 +274,7 @@ def bytes_between(log: Log, offset: int, upper_offset: int) -> int | None:
     if offset >= upper_offset:
         return 0
     tail = log.tail
-    if offset >= tail.offsets[0]:
+    if offset >= tail.start_offset:
         return tail.position(upper_offset) - tail.position(offset)
     at = log.segment_index(offset)
     try:
@@ -414,7 +415,7 @@ def _view(log: Log, at: int, offset: int, upper: int, most: int = UNBOUNDED) -> 
         whole = upper >= log.stored_offset
     if whole:
         view.end = segment.size
-    elif upper > log.tail.offsets[0]:
+    elif upper > log.tail.start_offset:
         view.end = log.tail.position(upper)
     else:
         mark = log.files.marks.get(upper)

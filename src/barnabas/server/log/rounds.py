@@ -13,6 +13,9 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 
 from barnabas.ports import Disk, File
+from barnabas.server.datapath.log.held import (
+    buffers_of,
+)
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.log.pending import Pending
 from barnabas.server.log import names
@@ -83,8 +86,8 @@ def write_pieces(disk: Disk, opened: Opener, pieces: list[Pending], *, synced: b
             create_files(disk, segment)
         path = segment.path
         log_file = opened(path + names.LOG)
-        if piece.buffers:
-            log_file.pwritev(piece.buffers, piece.position)
+        if piece.batches:
+            log_file.pwritev(buffers_of(piece.batches), piece.position)
         if piece.offset_entries:
             index = opened(path + names.OFFSET_INDEX)
             index.pwritev([piece.offset_entries], segment.offset_bytes)
@@ -150,8 +153,8 @@ def salvage_log(disk: Disk, piece: Pending, segments: list[Segment]) -> None:
     for segment in segments:
         # The segment may never have been created, or its log may have been moved since.
         with suppress(FileNotFoundError), closing(disk.open(segment.path + names.LOG)) as file:
-            if segment is piece.segment and piece.buffers and not piece.new:
-                file.pwritev(piece.buffers, piece.position)
+            if segment is piece.segment and piece.batches and not piece.new:
+                file.pwritev(buffers_of(piece.batches), piece.position)
             file.sync()
             disk.sync_dir(segment.path.rpartition("/")[0])
 

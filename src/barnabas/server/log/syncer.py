@@ -50,7 +50,7 @@ from barnabas.server.log.files import FilePool
 from barnabas.server.log.rounds import SyncPlan, sync_round
 
 BACKGROUND_SYNC_BYTES: Final = 256 << 10
-"""Roughly how much `sync_all` syncs in one round while it is not urgent. A log is never split."""
+"""Roughly how much `sync_all` syncs in one round while it is not behind. A log is never split."""
 FILE_COST_BYTES: Final = 32 << 10
 """The fixed cost of syncing one file, expressed in bytes so that it counts in `BACKGROUND_SYNC_BYTES`."""
 SLOW_NS: Final = 100_000_000
@@ -70,6 +70,8 @@ class Syncer:
         self._queue: list[Log] = []
         self._max_files = max(1, pool.limit // 2)
         self.running = False
+        #: The number of rounds that have begun.
+        self.rounds = 0
         #: The writes and syncs that are on an executor, oldest first.
         self.jobs: dict[object, None] = {}
         #: How many files have been synced since the start, including journal files.
@@ -91,7 +93,7 @@ class Syncer:
         for piece in pieces:
             state.new_names |= piece.new
             state.unsynced_bytes += (nbytes := piece.end_position - piece.position)
-            if piece.fresh != b"" and _sets_pace(log):
+            if not piece.journaled and _sets_pace(log):
                 self.pace.backlog += nbytes
             if piece.last:
                 state.rolled.append(piece)
@@ -99,7 +101,7 @@ class Syncer:
                 state.unsynced.append(piece.segment)
         if state.rolled or state.flushes:
             self.want(log)
-        if pieces[-1].fresh == b"":  # all of these batches are already in the journal
+        if pieces[-1].journaled:
             return
         state.gaps += 1
         if log.syncs or log.written_offset - log.durable_offset >= config.flush_messages:
@@ -107,14 +109,15 @@ class Syncer:
         elif config.flush_ms < MAX_LONG and state.timer is None:
             state.timer = self._clock.call_later(config.flush_ms, partial(self._flush_due, log))
 
-    def sync_all(self, ends: Ends, hurry: Callable[[], bool], done: Callable[[], None]) -> None:
+    def sync_all(self, ends: Ends, due: Callable[[], float], done: Callable[[], None]) -> None:
         """Sync each log up to its offset in `ends`, and call `done` once all are synced or offline.
 
         The batches must already be in the segments. No producer waits for these syncs, but
         producers do wait for the journal's syncs, which queue behind these at the device. So only a
-        few logs are synced at a time, until `hurry()` returns true.
+        few logs are synced at a time. `due()` returns the share of the logs that should be synced by
+        now, and a round takes as many more as that needs.
         """
-        _SyncAll(self, ends, hurry, done).go_on()
+        _SyncAll(self, ends, due, done).go_on()
 
     def want(self, log: Log) -> None:
         """Queue a log for the next round."""
@@ -127,6 +130,7 @@ class Syncer:
         if self.running or not self._queue or not (plans := self._plans()):
             return
         self.running = True
+        self.rounds += 1
         files: dict[str, File] = {}
         for plan in plans:
             try:
@@ -296,18 +300,19 @@ class _SyncAll:
     """One call of `Syncer.sync_all`. As closures, its two steps would form a reference cycle."""
 
     def __init__(
-        self, syncer: Syncer, ends: Ends, hurry: Callable[[], bool], done: Callable[[], None]
+        self, syncer: Syncer, ends: Ends, due: Callable[[], float], done: Callable[[], None]
     ) -> None:
         self._syncer = syncer
         self._left = list(ends.items())
-        self._hurry = hurry
+        self._count = len(ends)
+        self._due = due
         self._done = done
         self._waiting = 0
 
     def go_on(self) -> None:
         """Sync the next few logs, or finish."""
-        budget = MAX_LONG if self._hurry() else BACKGROUND_SYNC_BYTES
-        while self._left and budget > 0:
+        budget, may_stay = BACKGROUND_SYNC_BYTES, self._count * (1 - self._due())
+        while self._left and (budget > 0 or len(self._left) > may_stay):
             log, offset = self._left.pop()
             if log.offline is None and log.synced_offset < offset:
                 self._waiting += 1

@@ -131,7 +131,7 @@ class ListenerContext:
             return self._unsupported_api_versions
         raise ProtocolError(f"API {api_key} version {api_version} is not served on {self.name}")
 
-    def parse_header(self, connection: Connection, frame: bytes | bytearray) -> int:
+    def parse_header(self, connection: Connection, frame: bytes) -> int:
         """Read the client id of a request header and remember it; returns where the body starts."""
         header = parse_request_header(memoryview(frame)[4:])
         connection.client_id = header.client_id

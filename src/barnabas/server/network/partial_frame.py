@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import logging
+from io import BytesIO
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
@@ -19,8 +19,7 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.memory_budget import MemoryBudget
     from barnabas.server.network.transfers import Progress
 
-log = logging.getLogger("barnabas.server")
-
+_HEAD_BYTES: Final = 6
 _SIZE: Final = Struct(">i")
 NO_MEMORY: Final = "the node is out of memory for a request buffer of %d bytes"
 
@@ -31,16 +30,21 @@ class PartialFrame:
     The buffer doubles as bytes arrive, within the node's memory budget. So a large declared size
     alone costs nothing. The frame is `starved` while its buffer is full and the budget allows no
     more, and its connection is then paused. It is a `memory_budget.FrameReader`.
+
+    The buffer is a `BytesIO`, which hands over its content as `bytes` without a copy. It does not do
+    that while the event loop holds a view of it, so the socket is read into the listener's buffer.
     """
 
     __slots__ = (
-        "_capacity",
         "_connection",
-        "data",
+        "_data",
+        "capacity",
         "expected",
         "filled",
+        "head",
         "memory",
         "progress",
+        "size",
         "starved",
     )
 
@@ -54,8 +58,11 @@ class PartialFrame:
         self._connection = connection
         #: The budget in which the buffer counts.
         self.memory = memory
-        self.data = bytearray()
-        self.filled = have = len(start)
+        self.filled, have = 0, len(start)
+        #: The first bytes, up to the API key.
+        self.head = b""
+        #: The size that the frame declares, without the size prefix. -1 until that has arrived.
+        self.size = -1
         self.starved = False
         #: The bytes that must arrive before the connection is read again (`Transport.expect`).
         self.expected = 1
@@ -67,39 +74,42 @@ class PartialFrame:
             capacity = 4 + min(size, max(trusted, 2 * have))
         if capacity > 4 + FRAME_FIRST_BYTES and not memory.may_grow(self, capacity):
             capacity = max(have, FRAME_FIRST_BYTES)
-        self._capacity = 0
+        self.capacity = 0
         self._grow(capacity)
         try:
-            self._resize()
+            self._data = BytesIO(bytes(capacity))
         except MemoryError:
             # Release the memory here, because the connection has no reference to this frame yet.
             self.release()
-            raise ProtocolError(NO_MEMORY % self._capacity) from None
-        memoryview(self.data)[:have] = start
+            raise ProtocolError(NO_MEMORY % self.capacity) from None
+        self.add(start)
         self.starved = have == capacity
 
-    @property
-    def size(self) -> int:
-        """The size that the frame declares, without the size prefix. -1 until that has arrived."""
-        return int(_SIZE.unpack_from(self.data)[0]) if self.filled >= 4 else -1
+    def add(self, data: Buffer) -> None:
+        """Append received bytes. Raises `ProtocolError` if there is no memory for them."""
+        if self.filled < _HEAD_BYTES:
+            self.head += data[: _HEAD_BYTES - self.filled]
+            if len(self.head) >= 4:
+                (self.size,) = _SIZE.unpack_from(self.head)
+        try:
+            self.filled += self._data.write(data)
+        except MemoryError:
+            raise ProtocolError(NO_MEMORY % self.capacity) from None
 
-    def space(self) -> memoryview:
-        """The part of the buffer that the next read should fill."""
-        if self.filled == self._capacity:
+    def content(self) -> bytes:
+        """The bytes that have arrived."""
+        self._data.truncate()
+        return self._data.getvalue()
+
+    def space(self) -> int:
+        """The most bytes that the next read may bring."""
+        if self.filled == self.capacity:
             self._grow(self.wanted)  # starved, but the event loop delivers data anyway
-        if self._capacity > len(self.data):
-            try:
-                self._resize()
-            except MemoryError:
-                # Log the reason here, because uvloop closes the connection without logging one.
-                peer = self._connection.peer[:2]
-                log.error("closing connection from %s:%s: %s", *peer, NO_MEMORY % self._capacity)
-                raise
-        return memoryview(self.data)[self.filled : self.filled + READ_BYTES]
+        return min(self.capacity - self.filled, READ_BYTES)
 
     def extend(self) -> None:
         """Grow the full buffer, or become `starved` if the memory budget does not allow that."""
-        if self._capacity + self.wanted > LONG_TRANSFER_BYTES:
+        if self.capacity + self.wanted > LONG_TRANSFER_BYTES:
             self.set_aside()
         if self.memory.may_grow(self, self.wanted):
             self._grow(self.wanted)
@@ -109,7 +119,7 @@ class PartialFrame:
     @property
     def wanted(self) -> int:
         """The number of bytes by which the buffer should grow next."""
-        return 4 + min(self.size, 2 * self.filled) - self._capacity
+        return 4 + min(self.size, 2 * self.filled) - self.capacity
 
     @property
     def lacking(self) -> int:
@@ -119,7 +129,7 @@ class PartialFrame:
     def granted(self) -> None:
         """Grow the buffer and resume reading, because the budget has granted the memory."""
         self.starved = False
-        if self.filled == self._capacity:
+        if self.filled == self.capacity:
             self._grow(self.wanted)
         self._connection.update_reading()
 
@@ -138,24 +148,15 @@ class PartialFrame:
         if long is not None:
             self.release()
             self.memory = long
-            long.used += self._capacity
+            long.used += self.capacity
             self.go_on()
 
     def release(self) -> None:
         """Return the frame's memory to the budget, because the frame is complete or abandoned."""
-        self.memory.used -= self._capacity
+        self.memory.used -= self.capacity
         self.memory.give_up(self)
 
     def _grow(self, more: int) -> None:
-        """Reserve `more` bytes. The resize waits for the next read, as the buffer is still in use."""
-        self._capacity += more
+        """Reserve `more` bytes. The buffer itself grows as they arrive."""
+        self.capacity += more
         self.memory.used += more
-
-    def _resize(self) -> None:
-        try:
-            self.memory.resize(self.data, self._capacity)
-        except BufferError:  # the event loop still holds a view of the buffer
-            data = bytearray()
-            self.memory.resize(data, self._capacity)
-            memoryview(data)[: self.filled] = memoryview(self.data)[: self.filled]
-            self.data = data

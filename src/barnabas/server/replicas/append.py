@@ -12,8 +12,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from barnabas.records.batch import (
     HEADER_SIZE,
     BatchHeader,
-    assign,
     read_header,
+)
+from barnabas.server.datapath.log.held import (
+    Source,
 )
 from barnabas.server.datapath.replicas.leading import OWN, OWN_UNLIMITED, append_as_leader
 from barnabas.server.datapath.replicas.partition import HostedPartition
@@ -55,9 +57,8 @@ def append_own(hosted: HostedPartition, batch: bytearray, *, limited: bool = Tru
     if error:
         return Appended(error)
     base_offset, source = hosted.log.end_offset, OWN if limited else OWN_UNLIMITED
-    assign(batch, 0, base_offset, hosted.replica.leader_epoch)
     try:
-        append_as_leader(hosted, source, bytes(batch[:HEADER_SIZE]), 0, len(batch), b"", batch)
+        append_as_leader(hosted, source, bytes(batch[:HEADER_SIZE]), 0, len(batch), Source(batch))
     except KafkaError as refused:  # includes `StorageError`
         return Appended(refused.code, message=refused.message)
     return Appended(ErrorCode.NONE, base_offset, end_offset=hosted.log.end_offset)
@@ -71,7 +72,7 @@ def append_one(hosted: HostedPartition, record: OneRecord, value: bytes, now_ms:
     base_offset = hosted.log.end_offset
     batch, _ = record.batch(value, now_ms, base_offset, hosted.replica.leader_epoch)
     try:
-        append_as_leader(hosted, OWN, batch, 0, record.size, b"", batch)
+        append_as_leader(hosted, OWN, batch, 0, record.size, Source(batch))
     except KafkaError:  # includes `StorageError`
         return -1
     return base_offset

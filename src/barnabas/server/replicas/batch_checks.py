@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.appending import Appending
     from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
 
-#: The largest batch that may be decompressed or walked on the event loop.
+#: The largest batch that plain Python may walk on the event loop.
 WALK_INLINE_BYTES: Final = 16 * 1024
 TOO_LARGE_TO_CHECK: Final = (
     "The batch is too large to check (%s), and the topic's settings, the batch's timestamps or "
@@ -51,15 +51,21 @@ def check_on_loop(
     version: int,
     now_ms: int,
     sliced: bool,
+    header_valid: bool,
 ) -> bool:
     """Validate a batch on the event loop. Returns False if it needs `check_off_loop` instead.
 
     `version` is that of the Produce request. Walks may normally take only a share of the event
     loop's time. That limit does not apply if the argument `sliced` is true, which means that the
-    caller already runs in time slices.
+    caller already runs in time slices. `header_valid` means that the header and the CRC have passed,
+    and that the records must be walked.
     """
     view, rules = batch.view(), hosted.rules
-    code, header, must_walk = check_produce(view, rules, now_ms, version)
+    code, header, must_walk = (
+        (0, read_header(view), True)
+        if header_valid
+        else check_produce(view, rules, now_ms, version)
+    )
     if header is None:
         batch.refusal = _unreadable(ErrorCode(code), view)
         return True

@@ -3,7 +3,7 @@
 The leader takes the fetch offset as proof of what this replica has stored. So the next request is
 sent only when the records of the last response are synced. If the topic's acknowledgement mode is
 "page-cache", they need only be written. A request names only the partitions that changed, so idle
-ones cost nothing.
+ones cost nothing. Under load, a fetch can overlap that wait (`read_ahead.py`).
 
 `datapath/replicas/following.py` writes the requests and appends the records. This module handles
 every other outcome. Each partition is a `Followed`, which lasts for one leader epoch and is either
@@ -36,7 +36,7 @@ import logging
 import weakref
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from barnabas.client.errors import BrokeProtocol, ClientError
 from barnabas.records.errors import CorruptRecord
@@ -58,6 +58,7 @@ from barnabas.server.log.errors import StorageError
 from barnabas.server.log.retention import raise_log_start
 from barnabas.server.replicas.flipped_epoch import find_flipped_epoch
 from barnabas.server.replicas.outdated import MISSED_DELETES, WRONG_START, may_lack_deletes
+from barnabas.server.replicas.read_ahead import ReadAhead
 from barnabas.wire.backoff import backoff_ms
 from barnabas.wire.errors import ErrorCode, KafkaError, ProtocolError
 from barnabas.wire.message import Encoded
@@ -81,6 +82,7 @@ from barnabas.wire.messages.offset_for_leader_epoch_request import (
 from barnabas.wire.messages.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
 
 if TYPE_CHECKING:
+    from barnabas.client.connection import Connection
     from barnabas.server.context import NodeContext
     from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.internode import Peer
@@ -163,6 +165,7 @@ class ReplicaFetcher:
         self._rate_limit = throttle
         self._manager = manager
         self._peer: Peer | None = None
+        self._read_ahead: ReadAhead | None = None
         self._work = asyncio.Event()
         self._closed = False
         #: Why fetches from the leader fail. It is set once the backoff has reached its maximum, and
@@ -211,7 +214,7 @@ class ReplicaFetcher:
         """Drop the connection; the next one goes to the address in the metadata."""
         if self._peer is not None:
             self._peer.close()
-            self._peer = None
+            self._peer = self._read_ahead = None
 
     def _current(self, followed: Followed) -> bool:
         return self.partitions.get(followed.key) is followed and not followed.hosted.gone
@@ -301,17 +304,52 @@ class ReplicaFetcher:
         return self._peer
 
     async def _fetch(self) -> None:
-        connection = await self._connect().connect()
+        """Fetch once, and again for as long as reading ahead pays.
+
+        Everything is safe when this ends, also after a failure. The next connection may be to a
+        leader that takes every fetch offset as an acknowledgement.
+        """
+        connection, now_ns = await self._connect().connect(), self._node.clock.monotonic_ns
+        if (plan := self._read_ahead) is None or plan.connection is not connection:
+            plan = self._read_ahead = ReadAhead(connection, now_ns)
+            connection.receive_bytes()
+        unsafe: list[asyncio.Future[None]] = []
+        try:
+            while True:
+                began_ns, appends = now_ns(), Appends()
+                nbytes, partitions = await self._request(connection, ahead=bool(unsafe))
+                starts = self._session.take(partitions, appends)
+                del partitions
+                unsafe.append(appends.safe())
+                plan.measure(nbytes, began_ns, unsafe[-1])
+                if len(unsafe) > 1:
+                    await unsafe.pop(0)
+                usual = self._session.id != NO_SESSION and not starts and appends.left
+                if not (usual and await plan.pays()):
+                    break
+        except Exception:
+            await asyncio.gather(*unsafe)
+            raise
+        await unsafe[0]
+        if starts:
+            self._raise_log_starts(starts)
+        if self._session.id == NO_SESSION:
+            self._restart_session()
+
+    async def _request(self, connection: Connection, *, ahead: bool) -> tuple[int, list[Fetched]]:
+        """Send the session's next Fetch. Returns the size of its response, and the partitions."""
         version = connection.version(FetchRequest)
         if version < IDS_FROM:
             text = "the leader is older than Apache Kafka 3.1; upgrade it first"
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, text)
-        body = self._session.request(version, self._node.node_id, self._node.broker_epoch)
+        body = self._session.request(version, self._node.node_id, self._node.broker_epoch, ahead)
         response = await connection.request(
             _EncodedFetch(body), Encoded, timeout_ms=self._timeout_ms, version=version
         )
+        frame = cast(bytes, memoryview(response.body).obj)
         try:
-            error_code, session_id, partitions = read_response(bytes(response.body), version)
+            start = len(frame) - len(response.body)
+            error_code, session_id, partitions = read_response(frame, version, start)
         except ProtocolError as error:
             self.disconnect()
             raise BrokeProtocol(str(error)) from error
@@ -321,13 +359,7 @@ class ReplicaFetcher:
         self.unreachable = None
         self._session.id = session_id
         self._session.epoch = next_epoch(self._session.epoch)
-        appends = Appends()
-        starts = self._session.take(partitions, appends)
-        await appends.safe()
-        if starts:
-            self._raise_log_starts(starts)
-        if self._session.id == NO_SESSION:
-            self._restart_session()
+        return len(frame), partitions
 
     def holds_back(self, followed: Followed) -> bool:
         """Pause a throttled replica if the rate is exceeded. Returns whether it was paused.

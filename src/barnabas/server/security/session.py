@@ -107,7 +107,7 @@ class Session:
         else:
             self._admit(user)
 
-    def intercept(self, frame: bytes | bytearray) -> bool:
+    def intercept(self, frame: bytes) -> bool:
         """Inspect a frame that arrives before the first login is complete.
 
         Returns True if the frame was consumed here, and False if it should be handled as a request.

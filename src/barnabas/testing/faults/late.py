@@ -27,7 +27,7 @@ def answer_later(entry: ApiRoute, later: Later, request: Request) -> Payload | N
         else:
             later(partial(request.respond, payload))
 
-    whole = request.frame if len(request.frame) == request.size else bytearray(request.view)
+    whole = request.frame if len(request.frame) == request.size else bytes(request.view)
     stand_in = Request(
         request.connection,
         whole,

@@ -142,6 +142,10 @@ class StreamEnd:
         """Queue bytes; ignored after `close`."""
         self.writelines((data,))
 
+    def write_views(self, buffers: Sequence[Buffer]) -> None:
+        """See `ports.Transport.write_views`."""
+        self.writelines([b"".join(buffers)])
+
     def writelines(self, buffers: Sequence[Buffer]) -> None:
         """Queue several buffers as one."""
         if self._closing or self._lost or self._half_closed:

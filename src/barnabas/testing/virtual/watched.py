@@ -124,6 +124,7 @@ class _Stream:
             resume()
 
         transport.write, transport.writelines = counted, all_counted
+        transport.write_views = lambda buffers: counted(b"".join(buffers))
         transport.pause_reading, transport.resume_reading = paused, resumed
 
     def get_buffer(self, sizehint: int) -> memoryview:

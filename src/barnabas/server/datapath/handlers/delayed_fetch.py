@@ -509,8 +509,11 @@ class DelayedFetch:
         if budget < most:
             most = max(0, budget)
         if _in_tail(log, partition.offset):
-            result.records = records = log.tail.read(partition.offset, upper, most, first)
-            look.taken += len(records)
+            batches, size = log.tail.read(partition.offset, upper, most, first)
+            # A first batch may exceed the limits. It then has to wait for memory, as one from a file.
+            if size <= most or self.request.connection.memory.may_send(size):
+                result.records, result.size = batches, size
+                look.taken += size
             return result
         return read_stored(self, look, hosted, result, upper, most, first)
 
@@ -592,7 +595,7 @@ class DelayedFetch:
         session, follower = self.session, self._follower
         included: list[FetchResult] = []
         for result in results:
-            partition, nbytes = result.partition, len(result.records)
+            partition, nbytes = result.partition, result.size
             hosted = partition.hosted
             if hosted is not None and follower is None:
                 counters = hosted.counters
@@ -619,7 +622,7 @@ class DelayedFetch:
 
 
 def _in_tail(log: Log, offset: int) -> bool:
-    return log.tail.offsets[0] <= offset < log.written_offset and log.access.serves
+    return log.tail.start_offset <= offset < log.written_offset and log.access.serves
 
 
 def _bytes_waiting(log: Log, offset: int, upper: int) -> int | None:
@@ -630,7 +633,7 @@ def _bytes_waiting(log: Log, offset: int, upper: int) -> int | None:
     if log.log_start_offset <= offset <= log.written_offset and log.access.serves:
         if offset == upper:
             return 0
-        if offset >= log.tail.offsets[0]:
+        if offset >= log.tail.start_offset:
             return log.tail.position(upper) - log.tail.position(offset)
     return bytes_between(log, offset, upper)
 

@@ -195,8 +195,9 @@ class DelayedProduce:
         Kafka gets the same backpressure from handler threads that block in the write.
         """
         for batch in self.batches:
-            if batch.hosted is not None and batch.hosted.log.sync.busy:
-                return bool(self.broker.writer.full)
+            hosted = batch.hosted
+            if hosted is not None and (hosted.log.sync.busy or hosted.log.sync.waits):
+                return not self.broker.writer.admits(self.request.size)
         return False
 
     def waits_for_replicas(self) -> bool:

@@ -178,6 +178,8 @@ def _update(partition: FetchPartition, wanted: WantedPartition) -> None:
         # The client may have ignored the last response, so send it the high watermark again.
         partition.high_watermark = -1
     partition.leader_epoch = epoch if epoch >= 0 else NO_LEADER_EPOCH
+    ahead = 0 <= wanted.safe_offset < wanted.offset
+    partition.follower_safe = wanted.safe_offset if ahead else wanted.offset
     partition.follower_log_start = wanted.log_start_offset
     partition.follower_committed = wanted.high_watermark
     partition.last_fetched_epoch = wanted.last_fetched_epoch

@@ -132,6 +132,7 @@ def _read_fetch_partition(
     last_fetched_epoch: int = -1
     log_start_offset: int = -1
     high_watermark: int = 9223372036854775807
+    safe_offset: int = -1
     pos = reader.pos
     partition = int(read_i32_be(data, pos))
     pos += 4
@@ -158,6 +159,9 @@ def _read_fetch_partition(
         elif tag == 1 and version >= 18:
             high_watermark = int(read_i64_be(data, reader.pos))
             reader.pos += 8
+        elif tag == 16004 and version >= 12:
+            safe_offset = int(read_i64_be(data, reader.pos))
+            reader.pos += 8
         else:
             raise Declined("an unknown tagged field")
         reader.expect(end)
@@ -170,6 +174,7 @@ def _read_fetch_partition(
         last_fetched_epoch=last_fetched_epoch,
         log_start_offset=log_start_offset,
         high_watermark=high_watermark,
+        safe_offset=safe_offset,
     )
 
 
@@ -264,7 +269,7 @@ def _write_partition_data(
             _write_aborted_transaction(out, version, aborted)
     if version >= 11:
         write_i32_be(out, result.preferred_replica)
-    write_records(out, buffers, result.records, version >= 12)
+    write_records(out, buffers, result, version >= 12)
     if version >= 12:
         diverging_epoch = result.diverging
         current_leader = result.leader

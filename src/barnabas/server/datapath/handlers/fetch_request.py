@@ -28,6 +28,7 @@ class WantedPartition:
         "log_start_offset",
         "max_bytes",
         "offset",
+        "safe_offset",
         "topic",
     )
 
@@ -42,6 +43,7 @@ class WantedPartition:
         last_fetched_epoch: int,
         log_start_offset: int,
         high_watermark: int,
+        safe_offset: int,
     ) -> None:
         #: The topic's name, or its id in the versions that have ids.
         self.topic = topic
@@ -52,6 +54,8 @@ class WantedPartition:
         self.last_fetched_epoch = last_fetched_epoch
         self.log_start_offset = log_start_offset
         self.high_watermark = high_watermark
+        #: The tag `SAFE_OFFSET` of a follower that reads ahead, or -1.
+        self.safe_offset = safe_offset
 
 
 @final

@@ -9,6 +9,9 @@ from __future__ import annotations
 from typing import Final, final
 
 from barnabas.records.batch import HEADER_SIZE
+from barnabas.server.datapath.log.held import (
+    Source,
+)
 from barnabas.server.datapath.protocol import Declined
 from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
 from barnabas.wire.messages.produce_request import ProduceRequest, TopicProduceData
@@ -69,5 +72,9 @@ def ordinary(produced: Produced) -> Produced:
         raise Declined("no partitions, or too many")
     if len(topics) > 1 and len({each.key for each in topics}) < len(topics):
         raise Declined("a topic that is listed twice")
+    source = Source(topics[0].batches[0].data)
+    for topic in topics:
+        for batch in topic.batches:
+            batch.source = source
     produced.ordinary = True
     return produced

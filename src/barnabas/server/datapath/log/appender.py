@@ -16,8 +16,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, final
 
-from barnabas.ports import Buffer
 from barnabas.server.config.log_config import LogConfig
+from barnabas.server.datapath.log.held import (
+    HeldBatch,
+    held_bytes,
+)
 from barnabas.server.datapath.log.indexer import Indexer
 from barnabas.server.datapath.log.pending import Pending
 from barnabas.server.log import offset_index
@@ -25,10 +28,11 @@ from barnabas.server.log.segment import Segment
 
 NEVER: Final = -1
 """A value for the roll thresholds that sends every append through the slow path."""
-BULK_BYTES: Final = 64 << 10
-"""From this size on, a log's bytes are worth a separate write to its segment.
+BULK_BYTES: Final = 256 << 10
+"""From this size on, the fixed cost of a call to the disk does not matter.
 
-Smaller amounts go through the journal, and stay in the tail.
+Journaled batches are written to their segment when a log has this many. A write of this many new
+bytes to a segment is not kept in the tail, because readers get it more cheaply with `sendfile`.
 """
 _NO_SEGMENT: Final = Segment("", 0)
 
@@ -55,6 +59,7 @@ class Appender:
         "roll_position",
         "roll_timestamp",
         "segment",
+        "unweighed",
     )
 
     def __init__(
@@ -78,7 +83,7 @@ class Appender:
         #: offset is above these thresholds.
         self.roll_position = self.roll_timestamp = self.roll_offset = NEVER
         #: The batches that are not written anywhere yet.
-        self._fresh: list[Buffer] = []
+        self._fresh: list[HeldBatch] = []
         #: The position of the first of them.
         self.fresh_position = 0
         #: The active segment's piece.
@@ -89,6 +94,8 @@ class Appender:
         self._rolled_bytes = 0
         #: Whether there is an append or a roll that the writer has not handled yet.
         self.dirty = False
+        #: The appended bytes that the writer has not counted for its choice of route yet.
+        self.unweighed = 0
         #: `BULK_BYTES`, unless a test has changed it.
         self.bulk_bytes = BULK_BYTES
         self._indexer.configure(config)
@@ -114,12 +121,9 @@ class Appender:
 
     # -- appending -------------------------------------------------------------------------------
 
-    def add(self, front: bytes, rest: Buffer, size: int, last: int, timestamp: int) -> bool:
-        """Add the batch whose bytes are `front` and `rest`. Returns True if it makes the log dirty.
-
-        `last` is its last offset, and `timestamp` its largest timestamp.
-        """
-        segment, position = self.segment, self.position
+    def add(self, batch: HeldBatch, timestamp: int) -> bool:
+        """Add a batch with this largest timestamp. Returns True if it makes the log dirty."""
+        segment, position, last = self.segment, self.position, batch.end_offset - 1
         if timestamp > segment.max_timestamp:
             segment.max_timestamp = timestamp
             segment.max_timestamp_offset = last
@@ -127,10 +131,9 @@ class Appender:
             self._indexer.add(self._piece, last, position)
             if self._indexer.full:
                 self.roll_position = NEVER
-        if front:
-            self._fresh.append(front)
-        self._fresh.append(rest)
-        self.position = position + size
+        self._fresh.append(batch)
+        self.unweighed += batch.size
+        self.position = position + batch.size
         was_clean, self.dirty = not self.dirty, True
         return was_clean
 
@@ -169,7 +172,7 @@ class Appender:
         piece.time_entries += self.closing_time_entry()
         piece.end_offset = end_offset
         piece.end_position = self.position
-        piece.buffers += self._fresh
+        piece.batches += self._fresh
         piece.last = True
         piece.next_base = segment.base_offset
         piece.snapshot = snapshot
@@ -248,12 +251,9 @@ class Appender:
         piece = self._piece
         piece.end_offset = end_offset
         piece.end_position = self.position
-        if piece.direct or self.position - self.fresh_position >= self.bulk_bytes:
-            piece.buffers += self._fresh
-        else:
-            piece.fresh = fresh = b"".join(self._fresh)
-            if fresh:
-                piece.buffers.append(fresh)
+        piece.batches += self._fresh
+        if not piece.direct and self.position - self.fresh_position < self.bulk_bytes:
+            piece.fresh = self._fresh
         pieces = [*self._rolled, piece] if self._rolled else [piece]
         self._rolled = []
         self._rolled_bytes = 0
@@ -261,19 +261,39 @@ class Appender:
         self.dirty = False
         return pieces
 
-    def for_journal(self) -> bytes | None:
-        """The fresh batches, or None if they have to bypass the journal."""
-        if self.position - self.fresh_position >= self.bulk_bytes or self._piece.direct:
-            return None
-        return b"".join(self._fresh)
+    @property
+    def bypasses(self) -> bool:
+        """Whether the next write has to go straight to the segments."""
+        return self._piece.direct
 
-    def journaled(self, chunk: bytes) -> bool:
+    def take_journaled(self) -> Pending:
+        """Hand over the journaled batches, and keep the fresh ones. The log must not be bypassing."""
+        piece, self._piece = self._piece, Pending(self.segment, self.fresh_position, new=False)
+        piece.end_offset, piece.end_position = piece.batches[-1].end_offset, self.fresh_position
+        piece.journaled = True
+        if self._fresh:
+            self._indexer.move_fresh(piece, self._piece)
+        return piece
+
+    def held_bytes(self, count: object) -> int:
+        """The memory that the unwritten batches keep alive (`held.held_bytes`)."""
+        total = held_bytes(self._fresh, count)
+        for piece in self._rolled:
+            total += held_bytes(piece.batches, count)
+        return total
+
+    def for_journal(self) -> list[HeldBatch] | None:
+        """The fresh batches, or None if they have to bypass the journal."""
+        return None if self._piece.direct or not self._fresh else self._fresh
+
+    def journaled(self) -> bool:
         """Record that the batches from `for_journal` are in the journal.
 
         Returns True if enough bytes have accumulated for a write to the segment.
         """
-        self._piece.buffers.append(chunk)
-        self._fresh.clear()
+        self._piece.batches.extend(self._fresh)
+        self._fresh = []
+        self._indexer.fresh_offsets = self._indexer.fresh_times = 0
         self.fresh_position = self.position
         self.dirty = False
         return self.position - self._piece.position >= self.bulk_bytes
@@ -288,4 +308,5 @@ class Appender:
     def _begin_piece(self, *, new: bool) -> None:
         self._piece = Pending(self.segment, self.position, new=new)
         self._fresh = []
+        self._indexer.fresh_offsets = self._indexer.fresh_times = 0
         self.fresh_position = self.position

@@ -13,8 +13,10 @@ from barnabas.records.batch import (
 )
 from barnabas.records.checksum import crc32c
 from barnabas.records.errors import CorruptRecord
+from barnabas.server.datapath.log.held import (
+    Source,
+)
 from barnabas.server.datapath.log.log import Log
-from barnabas.server.datapath.protocol import part_of
 from barnabas.server.datapath.state.epochs import NO_EPOCH, LeaderEpochs
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.producer_log import end_marker
@@ -31,12 +33,20 @@ class Overlap(Exception):
         self.base_offset = base_offset
 
 
-def append_fetched(log: Log, data: bytes, leader_epoch: int, start: int = 0, stop: int = -1) -> int:
+def append_fetched(
+    log: Log,
+    data: bytes,
+    leader_epoch: int,
+    start: int = 0,
+    stop: int = -1,
+    source: Source | None = None,
+) -> int:
     """Append the complete batches in `data[start:stop]`, and return the number of bytes appended.
 
     `data` is the response to a fetch that was sent in `leader_epoch`. A `stop` of -1 means the end
     of `data`. Batches of a later epoch are left out, because the leader's log may have been
-    truncated and rewritten while the response was being sent.
+    truncated and rewritten while the response was being sent. All partitions of a response should
+    pass the same `source` of `data`, so that its memory counts once.
 
     Each batch is charged to the free space as it is appended, so those in front of an invalid one
     count too.
@@ -45,6 +55,7 @@ def append_fetched(log: Log, data: bytes, leader_epoch: int, start: int = 0, sto
     in front of an invalid one, and `StorageError`.
     """
     at, stop = start, len(data) if stop < 0 else stop
+    source = source or Source(data)
     while size := _whole_batch(data, at, stop):
         base = int(read_i64_be(data, at))
         epoch = int(read_i32_be(data, at + layout.LEADER_EPOCH_OFFSET))
@@ -54,7 +65,7 @@ def append_fetched(log: Log, data: bytes, leader_epoch: int, start: int = 0, sto
         jumps = base > log.end_offset or epoch > log.latest_epoch
         if jumps and not _confirms(data, end, stop, last, epoch):
             raise CorruptRecord(f"the batch at offset {base} is out of order")
-        crc: int = _crc32c(part_of(data, at + layout.ATTRIBUTES_OFFSET, end))
+        crc: int = _crc32c(source.view[at + layout.ATTRIBUTES_OFFSET : end])
         if crc != int(read_i32_be(data, at + layout.CRC_OFFSET)) & 0xFFFFFFFF:
             raise CorruptRecord(f"the batch at offset {base} has a wrong checksum")
         if not 0 <= base <= last <= MAX_OFFSET:
@@ -63,12 +74,11 @@ def append_fetched(log: Log, data: bytes, leader_epoch: int, start: int = 0, sto
             if at > start or last < log.end_offset:
                 raise CorruptRecord(f"the batch at offset {base} is out of order")
             raise Overlap(base)
-        batch = part_of(data, at, end)
         if data[at + layout.ATTRIBUTES_OFFSET + 1] & layout.CONTROL_BIT:
-            _check_marker(batch)
+            _check_marker(data[at:end])
         if base > log.end_offset:
             log.producers.gap_end = base
-        log.append_from(data, at, base, epoch, b"", batch)
+        log.append_from(data, at, base, epoch, source)
         log.volume.charge(size)
         at = end
     return at - start

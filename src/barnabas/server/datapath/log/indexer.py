@@ -26,11 +26,15 @@ class Indexer:
         "_offsets",
         "_times",
         "due",
+        "fresh_offsets",
+        "fresh_times",
     )
 
     def __init__(self) -> None:
         #: The first batch that begins after this position of the segment gets an entry.
         self.due = 0
+        #: How many of the last entries in each index belong to batches that are not written yet.
+        self.fresh_offsets = self.fresh_times = 0
         #: The topic's `index.interval.bytes`.
         self._interval = 0
         #: The number of entries in the offset index, and in the time index.
@@ -62,10 +66,20 @@ class Indexer:
         """Add to `piece` the entries for the batch at `position`, whose last offset is `last`."""
         piece.offset_entries += offset_index.ENTRY.pack(last - piece.segment.base_offset, position)
         self._offsets += 1
+        self.fresh_offsets += 1
         if entry := self.time_entry(piece.segment):
             piece.time_entries += entry
             self._times += 1
+            self.fresh_times += 1
         self.due = position + self._interval
+
+    def move_fresh(self, piece: Pending, later: Pending) -> None:
+        """Move the entries of the unwritten batches from `piece` to the empty piece `later`."""
+        offsets = len(piece.offset_entries) - self.fresh_offsets * offset_index.WIDTH
+        times = len(piece.time_entries) - self.fresh_times * time_index.WIDTH
+        later.offset_entries += piece.offset_entries[offsets:]
+        later.time_entries += piece.time_entries[times:]
+        del piece.offset_entries[offsets:], piece.time_entries[times:]
 
     def time_entry(self, segment: Segment) -> bytes:
         """The entry for the segment's largest timestamp, or empty if it was returned before."""

@@ -1,6 +1,6 @@
 """`Journal`: writes, syncs and reuses the journal of one log directory.
 
-Syncing 100 files costs 10 times as much as syncing one. So the writer puts the small batches of all
+Syncing 100 files costs 10 times as much as syncing one. So the writer puts the batches of all
 logs in a directory into one journal frame, which needs one write and one sync. The segments get the
 same bytes later. After a crash, the journal is copied into the segments before any log is opened.
 `server/log/journal.py` defines the format.
@@ -22,7 +22,7 @@ are not synced (page-cache mode), it is free as soon as the segments have them.
 Invariants:
 
 * A file is overwritten only when no log depends on it any more. If one file is full and the other
-  is not free yet, `append` refuses, and the writer writes to the segments instead.
+  is not free yet, new batches wait.
 * A journal sync raises a log's `durable_offset` only if the log has no unsynced write that bypassed
   the journal (`SyncState.gaps`). Otherwise a power cut could leave a hole below that offset.
 * Entries name positions in segment files. So the journal is emptied (`clear`) before a log is
@@ -42,15 +42,32 @@ from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from errno import EDQUOT, ENOSPC
 from functools import partial
-from typing import final
+from typing import Final, final
 
 from barnabas.ports import Buffer, Disk, Executor, File
 from barnabas.server.datapath.log.tail import Ends, Store
 from barnabas.server.log import names
 from barnabas.server.log.errors import Exhausted
 from barnabas.server.log.files import FilePool
-from barnabas.server.log.journal import EMPTY_FRAME_BYTES, GROWTH, VOID, encode_frame, first_frame
+from barnabas.server.log.journal import (
+    EMPTY_FRAME_BYTES,
+    GROWTH,
+    OLD_CAPACITY,
+    VOID,
+    encode_frame,
+    first_frame,
+)
 from barnabas.server.log.syncer import Syncer
+
+FILL_NS: Final = 1_000_000_000
+"""A file of `OLD_CAPACITY` is full once it is this old, so only a fast load makes it larger.
+
+Each reuse of a file costs a sync of every log, which should not happen many times a second. But what a
+file holds must be quick to sync on a slow disk, and quick to restore after a crash.
+"""
+_OLD_CAPACITY: Final[int] = OLD_CAPACITY
+RETIRED_AT: Final = 0.7
+"""A retiring file should be free when this share of the other file is filled."""
 
 Cleared = Callable[[OSError | None], None]
 
@@ -114,7 +131,8 @@ class _JournalFile:
 class Journal:
     """The journal of one log directory. Each of its two files holds up to `capacity` bytes.
 
-    The syncs run on `executor`, which must have no other jobs that could delay them.
+    The syncs run on `executor`, which must have no other jobs that could delay them. `on_free`
+    is called when a file can be reused.
     """
 
     def __init__(
@@ -126,6 +144,8 @@ class Journal:
         executor: Executor,
         syncer: Syncer,
         store: Store,
+        on_free: Callable[[], None],
+        now_ns: Callable[[], int],
     ) -> None:
         self._directory = directory
         self._capacity = capacity
@@ -133,12 +153,18 @@ class Journal:
         self._executor = executor
         self._syncer = syncer
         self._store = store
+        self._on_free = on_free
+        self._now_ns = now_ns
+        #: When the file that is being filled got its first frame.
+        self._began_ns = 0
         #: The first of the two files is the one that is being filled.
         self._files = [_JournalFile(f"{directory}/{name}") for name in names.JOURNALS]
         self._generation = generation
         self._unsynced: Ends = {}
         self._unsynced_files: dict[_JournalFile, None] = {}
         self._busy = False
+        #: The number of syncs that have begun.
+        self.syncs = 0
         self._to_void: _JournalFile | None = None
         self._to_clear: list[Cleared] = []
         self._empty = True
@@ -147,19 +173,32 @@ class Journal:
         self._holds = 0
         self._after_holds: list[Callable[[], None]] = []
 
-    def append(self, entries: bytes, written: Ends, durable: Ends) -> bool:
+    @property
+    def retiring(self) -> bool:
+        """Whether the other file is on its way to be free, so that `on_free` will be called."""
+        return self._files[1].retiring and not self._to_clear and self._error is None
+
+    def fits(self, size: int) -> bool:
+        """Whether the file that is being filled takes a frame whose entries have `size` bytes."""
+        file = self._files[0]
+        end: int = file.end + EMPTY_FRAME_BYTES + size
+        if end <= _OLD_CAPACITY or not file.end:
+            return end <= self._capacity
+        return end <= self._capacity and self._now_ns() - self._began_ns < FILL_NS
+
+    def append(self, entries: list[Buffer], size: int, written: Ends, durable: Ends) -> bool:
         """Write one frame. Returns False if the journal is full or being cleared. Raises `OSError`.
 
-        Afterwards the logs are written up to the offsets in `written`. After the next `sync` they
-        are durable up to the offsets in `durable`.
+        `entries` has `size` bytes. Afterwards the logs are written up to the offsets in `written`.
+        After the next `sync` they are durable up to the offsets in `durable`.
         """
         if self._to_clear:
             return False
         file, other = self._files
-        nbytes = EMPTY_FRAME_BYTES + len(entries)
+        nbytes = EMPTY_FRAME_BYTES + size
         if EMPTY_FRAME_BYTES + nbytes > self._capacity:
             return False
-        if file.end + nbytes > self._capacity:
+        if not self.fits(size):
             if other.written:
                 return False
             self._retire(file)
@@ -169,10 +208,12 @@ class Journal:
         if not file.size:
             make_files(self._pool.disk, self._directory)
             self._pool.disk.make_dirs(f"{self._directory}/{names.JOURNAL_GUARD}")
-        buffers = encode_frame([entries], nbytes, self._generation, other.synced, file.synced)
+        buffers = encode_frame(
+            entries, nbytes, self._generation, other.synced, file.synced, gathered=True
+        )
         end = file.end + nbytes
         if not file.end:
-            file.generation = self._generation
+            file.generation, self._began_ns = self._generation, self._now_ns()
             buffers[:0] = first_frame(file.generation, file.synced_size)
             end += EMPTY_FRAME_BYTES
         self._empty = False
@@ -195,6 +236,11 @@ class Journal:
         """
         opened = self._pool.get(file.path)
         size = min(end + file.growth, self._capacity)
+        if end <= _OLD_CAPACITY:
+            size = min(size, _OLD_CAPACITY)
+        if file.size <= _OLD_CAPACITY < size:
+            self._pool.disk.make_dirs(f"{self._directory}/{names.LARGE_JOURNAL_GUARD}")
+            file.named = False
         # Even if the write fails, the file may hold this frame, so `clear` has to erase it.
         file.size = max(file.size, EMPTY_FRAME_BYTES)
         try:
@@ -210,6 +256,7 @@ class Journal:
     def sync(self) -> None:
         """Start a sync of the new frames. If a job is running, the sync starts when that job ends."""
         if self._unsynced and not self._busy and self._error is None:
+            self.syncs += 1
             ends, self._unsynced = self._unsynced, {}
             files, self._unsynced_files = (
                 {file: (file.end, file.size) for file in self._unsynced_files},
@@ -234,6 +281,7 @@ class Journal:
         """Start no more work. The files are left as they are, since they may hold the only copy."""
         self._error = error
         self._answer_clears()
+        self._on_free()
 
     @property
     def abandoned(self) -> bool:
@@ -274,7 +322,7 @@ class Journal:
             file.retiring = True
             retired = partial(self._retired, file)
             self._store(
-                file.written, partial(self._syncer.sync_all, file.durable, self._is_urgent, retired)
+                file.written, partial(self._syncer.sync_all, file.durable, self._share_due, retired)
             )
 
     def _retired(self, file: _JournalFile) -> None:
@@ -287,19 +335,30 @@ class Journal:
             # is partly overwritten.
             self._to_void = file
         else:
-            file.free()
+            self._free(file)
         self._go_on()
 
-    def _is_urgent(self) -> bool:
-        """Whether the retiring file is needed soon: `clear` waits, or the other is half full."""
-        return bool(self._to_clear) or 2 * self._files[0].end > self._capacity
+    def _free(self, file: _JournalFile) -> None:
+        file.free()
+        self._on_free()
+
+    def _share_due(self) -> float:
+        """How much of a retiring file's syncs should be done, so that it is free in good time."""
+        return 1.0 if self._to_clear else self._filled() / RETIRED_AT
+
+    def _filled(self) -> float:
+        """How full the file that is being filled is, where 1 is full."""
+        end, age_ns = self._files[0].end, self._now_ns() - self._began_ns
+        return max(end / self._capacity, min(end / _OLD_CAPACITY, age_ns / FILL_NS))
 
     def _go_on(self) -> None:
         """Start the next job, if none is running: void a retired file, sync, or finish a `clear`."""
         if self._to_void is not None and not self._busy and self._error is None:
             file, self._to_void = self._to_void, None
             file.generation = VOID
-            self._run([file], file.free, lambda each: each.pwritev(first_frame(), 0))
+            self._run(
+                [file], partial(self._free, file), lambda each: each.pwritev(first_frame(), 0)
+            )
         self.sync()
         if self._to_clear and not (self._busy or any(file.written for file in self._files)):
             used = [file for file in self._files if file.size]

@@ -15,12 +15,13 @@ A log has one part for each of its jobs:
 The methods here are the steps that involve several parts. Only they assign the log's fields.
 
 `append` touches no file, so it never blocks. It decides everything else: rolls, index entries,
-producer state and leader epochs. The `LogWriter` then takes the new batches on one of two routes:
+producer state and leader epochs. The `LogWriter` then takes the new batches on one of two routes,
+which `route.py` chooses between:
 
-* Small batches usually go to the directory's journal (`journaling.py`). `write_entry` and
+* They go to the directory's journal (`journaling.py`). `write_entry` and
   `wrote_entry` make them written, and the journal's sync makes them durable. They are stored and
   synced later, in larger writes.
-* Other batches go straight to the segment. `Appender.take` and `wrote` make them written and stored
+* Or they go straight to the segment. `Appender.take` and `wrote` make them written and stored
   in one step, and a sync of the segment makes them durable.
 
 Invariant: batches that are written but not stored are in `tail`. So reads (`server/log/read.py`) see
@@ -59,6 +60,12 @@ from barnabas.server.config.log_config import MAX_LONG, LogConfig
 from barnabas.server.datapath.log.access import LogAccess, Work
 from barnabas.server.datapath.log.appender import Appender
 from barnabas.server.datapath.log.bookkeeping import Integrity, LogFiles
+from barnabas.server.datapath.log.held import (
+    HeldBatch,
+    Source,
+    buffers_of,
+    gather,
+)
 from barnabas.server.datapath.log.offsets import LogOffsets
 from barnabas.server.datapath.log.pending import Pending, SyncState
 from barnabas.server.datapath.log.tail import Tail
@@ -68,11 +75,13 @@ from barnabas.server.datapath.state.producers import ProducerStates
 from barnabas.server.log.damage import MISSING, Damage
 from barnabas.server.log.errors import BrokenInvariant, StorageError
 from barnabas.server.log.files import FilePool
+from barnabas.server.log.journal import ENTRY
 from barnabas.server.log.producer_log import track_batch
 from barnabas.server.log.segment import Segment
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 OVERHEAD: Final = 12
+_ENTRY_BYTES: Final[int] = ENTRY.size
 _UNMEASURED: Final = Volume()
 
 
@@ -274,18 +283,16 @@ class Log(LogOffsets):
         """
         base = header.base_offset if base_offset is None else base_offset
         epoch = header.leader_epoch if leader_epoch is None else leader_epoch
-        self.append_from(bytes(batch[:HEADER_SIZE]), 0, base, epoch, b"", batch)
+        self.append_from(bytes(batch[:HEADER_SIZE]), 0, base, epoch, Source(batch))
 
-    def append_from(
-        self, data: bytes, at: int, base: int, epoch: int, front: bytes, rest: Buffer
-    ) -> None:
+    def append_from(self, data: bytes, at: int, base: int, epoch: int, source: Source) -> None:
         """Like `append`, but for a batch whose header has not been parsed.
 
         The header begins at position `at` of `data`. The arguments `base` and `epoch` replace its
         base offset and leader epoch.
 
-        The stored bytes are `front` followed by `rest`, so that a leader need not copy a batch to
-        give it its offset. A control batch must be entirely in `rest`.
+        The whole batch is at the same position of `source`, and is not copied (`held.py`). Its CRC
+        must be correct, because the journal derives its own checksums from it.
         """
         size = int(read_i32_be(data, at + layout.LENGTH_OFFSET)) + OVERHEAD
         delta = int(read_i32_be(data, at + layout.LAST_DELTA_OFFSET))
@@ -301,7 +308,9 @@ class Log(LogOffsets):
             self._prepare(base, last, size, timestamp)
         if not self.mark_appended(last + 1):
             raise self._offline_error()
-        if appender.add(front, rest, size, last, timestamp):
+        crc = int(read_i32_be(data, at + layout.CRC_OFFSET))
+        batch = HeldBatch(source, at, size, crc, base, last + 1, epoch, appender.position)
+        if appender.add(batch, timestamp):
             self._mark_dirty(self)
         if epoch > self.latest_epoch:
             self.begin_epoch(epoch, base)
@@ -309,7 +318,7 @@ class Log(LogOffsets):
         if producer_id >= 0:
             attributes = data[at + layout.ATTRIBUTES_OFFSET + 1]
             if attributes & CONTROL_BIT:
-                self._track_marker(rest, base)
+                self._track_marker(b"".join(buffers_of([batch])), base)
             else:
                 self.producers.add(
                     producer_id,
@@ -382,42 +391,49 @@ class Log(LogOffsets):
 
     # -- writing ---------------------------------------------------------------------------------
 
-    def write_entry(self, frame: BytesWriter) -> bytes | None:
+    def write_entry(self, head: BytesWriter, frame: list[Buffer]) -> list[HeldBatch] | None:
         """Add the new batches to a journal frame as one entry (`journal.ENTRY`), and return them.
 
-        Returns None, and adds nothing, if the batches have to bypass the journal.
+        `head` is empty scratch space. Returns None, and adds nothing,
+        if the batches have to bypass the journal.
         """
         topic_id = self.files.topic_id
         if topic_id is None or not (self._journals and self.access.journals):
             return None
-        chunk = self.appender.for_journal()
-        if chunk is None:
+        batches = self.appender.for_journal()
+        if batches is None:
             return None
-        write_i16_be(frame, len(self._name))
-        frame.write(topic_id)
-        write_i64_be(frame, self.bases[-1])
-        write_i32_be(frame, self.appender.fresh_position)
-        write_i32_be(frame, len(chunk))
-        frame.write(self._name)
-        frame.write(chunk)
-        return chunk
+        write_i16_be(head, len(self._name))
+        head.write(topic_id)
+        write_i64_be(head, self.bases[-1])
+        write_i32_be(head, self.appender.fresh_position)
+        write_i32_be(head, self.appender.position - self.appender.fresh_position)
+        head.write(self._name)
+        gather(head, frame, batches)
+        return batches
 
-    def wrote_entry(self, chunk: bytes) -> bool:
+    @property
+    def entry_bytes(self) -> int:
+        """The size of the entry that `write_entry` would add."""
+        return (
+            _ENTRY_BYTES + len(self._name) + self.appender.position - self.appender.fresh_position
+        )
+
+    def wrote_entry(self, batches: list[HeldBatch]) -> bool:
         """Record that the batches from `write_entry` are in the journal, and add them to the tail.
 
         Returns True if enough bytes have accumulated for a write to the segment.
         """
-        due = self.appender.journaled(chunk)
+        due = self.appender.journaled()
         if not self.mark_written(self.end_offset):
             return False
-        self.tail.add(chunk, self.end_offset, self.appender.position)
+        self.tail.add(batches, self.appender.position)
         return due
 
-    def wrote(self, pieces: list[Pending], *, keep: bool) -> int:
+    def wrote(self, pieces: list[Pending], *, keep: bool) -> list[HeldBatch] | None:
         """Record that the pieces from `Appender.take` are in the segment files.
 
-        If `keep` is set, small new batches are also added to the tail. Returns the number of bytes
-        that were added.
+        If `keep` is set, small new batches are also added to the tail. They are then returned.
         """
         for piece in pieces:
             segment = piece.segment
@@ -426,15 +442,16 @@ class Log(LogOffsets):
             segment.time_bytes += len(piece.time_entries)
             if piece.txn_entries:
                 segment.has_txns = True
-        if not self.mark_stored(piece.end_offset):
-            return 0
+        end = piece.end_offset
+        if not (self.mark_copied(end) if piece.journaled else self.mark_stored(end)):
+            return None
         self.files.mark(piece.end_offset, segment.base_offset, segment.size)
         if piece.fresh and keep:
-            self.tail.add(piece.fresh, piece.end_offset, segment.size)
-            return len(piece.fresh)
-        if piece.fresh != b"":
+            self.tail.add(piece.fresh, segment.size)
+            return piece.fresh
+        if not piece.journaled:
             self.tail = Tail(piece.end_offset, segment.size)
-        return 0
+        return None
 
     # -- queries ---------------------------------------------------------------------------------
 
@@ -477,7 +494,7 @@ class Log(LogOffsets):
         """The written batches that are in no segment yet. They continue where the last file ends."""
         if self.offline is not None or self.stored_offset >= self.written_offset:
             return b""
-        return self.tail.between(self.tail.position(self.stored_offset), self.tail.positions[-1])
+        return self.tail.copy(self.stored_offset, self.written_offset, MAX_LONG, True)
 
     def segment_index(self, offset: int) -> int:
         """The index of the segment that holds `offset`, or -1 if it is below the first segment."""

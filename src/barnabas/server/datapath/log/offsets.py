@@ -111,6 +111,13 @@ class LogOffsets:
         self.written_offset = self.stored_offset = offset
         return True
 
+    def mark_copied(self, offset: int) -> bool:
+        """Like `mark_stored`, for batches that were in the journal. Later ones may be there too."""
+        if not self.stored_offset <= offset <= self.written_offset:
+            return self._refuse("stored <= new stored <= written", offset)
+        self.stored_offset = offset
+        return True
+
     def mark_journaled(self, offset: int, gaps: int) -> bool:
         """Record a sync of the journal. Returns True if the durable offset has risen.
 

@@ -1,6 +1,6 @@
 """The parts of a log that are not yet written or synced.
 
-Small batches are first written to the journal, which all logs of a directory share
+Batches are often first written to the journal, which all logs of a directory share
 (`journaling.py`), and to their segment later. A log's `Tail` keeps its newest batches in memory
 (`tail.py`).
 """
@@ -10,7 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import final
 
-from barnabas.ports import Buffer, Timer
+from barnabas.ports import Timer
+from barnabas.server.datapath.log.held import (
+    HeldBatch,
+)
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.segment import Segment
 
@@ -20,11 +23,12 @@ class Pending:
     """A piece of a log: bytes of one segment that are not in its file yet, and their index entries."""
 
     __slots__ = (
-        "buffers",
+        "batches",
         "direct",
         "end_offset",
         "end_position",
         "fresh",
+        "journaled",
         "last",
         "new",
         "next_base",
@@ -43,17 +47,19 @@ class Pending:
         """Whether the segment's files have to be created first."""
         self.direct = new
         """Whether the next batches must bypass the journal. The log then begins a new `Tail`."""
-        self.fresh: bytes | None = None
+        self.fresh: list[HeldBatch] | None = None
         """The batches that were not in the journal yet when the writer took this piece.
 
         They are added to the log's `Tail`. None if they are too large for that, or if `direct` is
         set or the segment was rolled.
         """
+        self.journaled = False
+        """Whether the journal had all of its batches when the writer took it."""
         self.last = False
         """Whether the segment was rolled, so that this is its last piece."""
         self.next_base = -1
         """If the segment was rolled, the base offset of the next one."""
-        self.buffers: list[Buffer] = []
+        self.batches: list[HeldBatch] = []
         self.offset_entries = bytearray()
         self.time_entries = bytearray()
         self.txn_entries = bytearray()
@@ -78,18 +84,27 @@ class SyncState:
         "held",
         "new_names",
         "paused",
+        "period",
         "queued",
         "released",
         "rolled",
+        "storing",
         "syncing",
         "timer",
         "unsynced",
         "unsynced_bytes",
+        "waits",
     )
 
     def __init__(self) -> None:
         self.busy = False
-        """Whether a write round that includes the log is running on the executor."""
+        """Whether the executor is writing new batches to the log's segments."""
+        self.storing = False
+        """Whether it is writing journaled batches there. The journal takes new ones meanwhile."""
+        self.waits = False
+        """Whether the last round had to leave the log's new batches unwritten."""
+        self.period = -1
+        """The last period of its directory's `Route` in which the log had new batches."""
         self.paused = False
         """Whether write rounds must skip the log until `LogWriter.resume`."""
         self.syncing = False
@@ -97,8 +112,7 @@ class SyncState:
         self.held = 0
         """The number of other jobs on the executor that work on the log's files."""
         self.released: list[Callable[[], None]] = []
-        """Callbacks to run once `busy`, `syncing` and `held` are clear (see `LogWriter.release`).
-        """
+        """Callbacks to run once no job uses the log's files (see `LogWriter.release`)."""
         self.queued = False
         """Whether the log waits for the next sync round."""
         self.unsynced: list[Segment] = []
@@ -123,5 +137,5 @@ class SyncState:
 
     def call_released(self) -> None:
         """Run the release callbacks, unless a job still uses the log's files."""
-        while self.released and not (self.busy or self.syncing or self.held):
+        while self.released and not (self.busy or self.storing or self.syncing or self.held):
             self.released.pop(0)()

@@ -1,6 +1,6 @@
 """Tails: the newest written batches of each log, kept in memory within one limit for the node.
 
-Readers at the end of a log are served from its tail, without reading a file. Small batches are
+Readers at the end of a log are served from its tail, without reading a file. Batches may be
 written to the log directory's journal first (`journaling.py`), and can be read only from the tail
 until they are in their segment. So `TailCache` has the writer store such batches in their segments
 before it evicts them.
@@ -12,25 +12,24 @@ aborted transactions to filter out.
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
-from librt.strings import read_i32_be, read_i64_be
-
 from barnabas.ports import Clock
-from barnabas.records.batch import LAST_DELTA_OFFSET, LENGTH_OFFSET, LOG_OVERHEAD
+from barnabas.server.datapath.log.held import (
+    HeldBatch,
+    buffers_of,
+    held_bytes,
+)
 
 if TYPE_CHECKING:
     from barnabas.server.datapath.log.log import Log
 
-CACHE_BYTES: Final = 32 << 20
+CACHE_BYTES: Final = 64 << 20
 """The memory limit of all tails together. Only the write that crosses the limit may exceed it."""
-CHUNK_COST: Final = 160
-"""Python's memory overhead for each chunk of a tail, in bytes."""
 AGE_MS: Final = 1_000
-"""A chunk is evicted after one to two times this interval, once it is stored in its segment."""
+"""A batch is evicted after one to two times this interval, once it is stored in its segment."""
 GENERATIONS: Final = 8
 
 Ends = dict["Log", int]
@@ -40,97 +39,84 @@ Store = Callable[[Ends, Callable[[], None]], None]
 
 @final
 class Tail:
-    """The newest batches of one log, as a list of chunks. A chunk holds the batches of one write.
+    """The newest batches of one log.
 
-    Chunk `n` begins at the offset `offsets[n]`, and at the position `positions[n]` of the segment.
-    Both lists have one more entry than `chunks`, for the end of what is written.
+    It has all written batches from `start_offset` on. They end at `end_position` in their segment.
     """
 
-    __slots__ = ("chunks", "offsets", "positions")
+    __slots__ = ("batches", "end_position", "start_offset")
 
     def __init__(self, offset: int, position: int) -> None:
-        self.chunks: list[bytes] = []
-        self.offsets = [offset]
-        self.positions = [position]
+        self.batches: list[HeldBatch] = []
+        self.start_offset = offset
+        self.end_position = position
 
-    def add(self, chunk: bytes, end_offset: int, end_position: int) -> None:
+    def add(self, batches: list[HeldBatch], end_position: int) -> None:
         """Append newly written batches."""
-        self.chunks.append(chunk)
-        self.offsets.append(end_offset)
-        self.positions.append(end_position)
+        self.batches.extend(batches)
+        self.end_position = end_position
 
     def drop_below(self, offset: int) -> None:
-        """Forget the chunks that end at `offset` or before."""
-        count = bisect_right(self.offsets, offset) - 1
-        if count > 0:
-            del self.chunks[:count], self.offsets[:count], self.positions[:count]
+        """Forget the batches that lie wholly below `offset`."""
+        if count := self._index(offset):
+            self.start_offset = self.batches[count - 1].end_offset
+            del self.batches[:count]
 
     def position(self, offset: int) -> int:
         """The segment position of the first batch that ends at or after `offset`.
 
         `offset` must not be below the start of the tail.
         """
-        at = self._chunk_of(offset)
-        within = 0
-        if self.offsets[at] < offset and at < len(self.chunks):
-            chunk = self.chunks[at]
-            while _last_offset(chunk, within) < offset:
-                within += _size(chunk, within)
-        return self.positions[at] + within
+        at = self._index(offset)
+        return self.batches[at].position if at < len(self.batches) else self.end_position
 
-    def read(self, offset: int, upper: int, max_bytes: int, at_least_one: bool) -> bytes:
-        """Return the same bytes that `server/log/read.py` would read from the segment.
+    def read(
+        self, offset: int, upper: int, max_bytes: int, at_least_one: bool
+    ) -> tuple[list[HeldBatch], int]:
+        """Find what `server/log/read.py` would read from the segment: its batches, and its size.
 
-        `offset` must be in the tail, and below `upper`.
+        The size may end within the last batch. `offset` must be in the tail.
         """
-        offsets, positions = self.offsets, self.positions
-        at, behind = self._chunk_of(offset), self._chunk_of(upper)
-        chunk = self.chunks[at]
-        whole_chunks = offsets[at] == offset and offsets[behind] == upper
-        if whole_chunks and positions[behind] - positions[at] <= max_bytes:
-            return chunk if behind == at + 1 else b"".join(self.chunks[at:behind])
-        start, end = self.position(offset), self.position(upper)
-        if end - start > max_bytes:
-            first = _size(chunk, start - positions[at])
-            if first > max_bytes and not at_least_one:
-                return b""
-            end = start + max(first, max_bytes)
-        return self.between(start, end)
+        batches, size = self.batches, 0
+        first = at = self._index(offset)
+        while at < len(batches) and batches[at].end_offset <= upper:
+            size += batches[at].size
+            at += 1
+            if size >= max_bytes:
+                if size == max_bytes or at > first + 1:
+                    size = max_bytes
+                elif not at_least_one:
+                    return [], 0
+                break
+        return batches[first:at], size
 
-    def between(self, start: int, end: int) -> bytes:
-        """The bytes between two segment positions. `start` must be in the tail."""
-        positions = self.positions
-        at = bisect_right(positions, start) - 1
-        data = b"".join(self.chunks[at : bisect_left(positions, end)])
-        return data[start - positions[at] : end - positions[at]]
+    def copy(self, offset: int, upper: int, max_bytes: int, at_least_one: bool) -> bytes:
+        """Like `read`, but returns a copy of the bytes."""
+        batches, size = self.read(offset, upper, max_bytes, at_least_one)
+        return b"".join(buffers_of(batches))[:size]
 
-    def _chunk_of(self, offset: int) -> int:
-        """The index of the last entry of `offsets` that is at most `offset`.
+    def _index(self, offset: int) -> int:
+        """The index of the first batch that ends at or after `offset`.
 
-        The last two entries are tried first, because most readers are at the end.
+        The search begins at the end, with steps that double, because most readers are near it.
         """
-        offsets = self.offsets
-        last = len(offsets) - 1
-        if offsets[last] <= offset:
-            return last
-        if last and offsets[last - 1] <= offset:
-            return last - 1
-        return bisect_right(offsets, offset) - 1
-
-
-def _last_offset(chunk: bytes, at: int) -> int:
-    return int(read_i64_be(chunk, at)) + int(read_i32_be(chunk, at + LAST_DELTA_OFFSET))
-
-
-def _size(chunk: bytes, at: int) -> int:
-    return LOG_OVERHEAD + int(read_i32_be(chunk, at + LENGTH_OFFSET))
+        batches, step = self.batches, 1
+        low, high = 0, len(batches)
+        while low < high:
+            at = max(high - step, (low + high) >> 1)
+            step += step
+            if batches[at].end_offset > offset:
+                high = at
+            else:
+                low = at + 1
+        return low
 
 
 @final
 class TailCache:
-    """Counts the memory of all tails, and evicts the oldest chunks by age or by size.
+    """Counts the memory of all tails, and evicts the oldest batches by age or by size.
 
-    Chunks are evicted in generations. A generation has the chunks that were added in one interval
+    Batches are evicted in generations. A generation has the batches that were added in one interval
     of `AGE_MS` (a tick), and ends early when it reaches `1 / GENERATIONS` of the limit.
     """
 
@@ -141,15 +127,17 @@ class TailCache:
         self._store = store
         self._young: Ends = {}
         self._young_size = 0
+        #: Identifies the sum in `_young_size`, for `held_bytes`.
+        self._count = object()
         #: The closed generations, oldest first. Each has its logs' end offsets, its size, and the
         #: tick in which it was written.
         self._generations: deque[tuple[Ends, int, int]] = deque()
         self._tick = 0
         self._ticking = self._evicting = False
 
-    def add(self, ends: Ends, nbytes: int) -> None:
-        """Count `nbytes` of new chunks, one for each log in `ends`."""
-        nbytes += CHUNK_COST * len(ends)
+    def add(self, ends: Ends, batches: list[HeldBatch]) -> None:
+        """Count new batches, with which the tails reach the offsets in `ends`."""
+        nbytes = held_bytes(batches, self._count)
         self.size += nbytes
         self._young_size += nbytes
         self._young.update(ends)
@@ -170,13 +158,13 @@ class TailCache:
     def _close_generation(self) -> None:
         if self._young:
             self._generations.append((self._young, self._young_size, self._tick))
-            self._young, self._young_size = {}, 0
+            self._young, self._young_size, self._count = {}, 0, object()
             self._evict()
 
     def _evict(self) -> None:
         """Evict the oldest generation if it is too old, or if the tails use over half the limit.
 
-        Eviction begins that early because the chunks may have to be written to their segments
+        Eviction begins that early because the batches may have to be written to their segments
         first.
         """
         if self._generations and not self._evicting:

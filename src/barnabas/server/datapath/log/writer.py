@@ -3,27 +3,28 @@
 An append only marks its log as dirty. Once in an iteration of the event loop, a round (`_drain`)
 writes all dirty logs together and starts their syncs. `offsets.py` defines what this moves.
 
-A round takes one of three routes for each log:
+A round writes each log in one of three ways:
 
-| route                      | when                                                           |
+| where                      | when                                                           |
 |----------------------------|----------------------------------------------------------------|
-| journal, on the event loop | the batches are small, and several logs are using the disk     |
+| journal, on the event loop | that is the cheaper route for the directory (`route.py`)       |
 | segment, on the event loop | the journal is not used, and the round has few bytes and logs  |
 | segment, on the executor   | the round is large, files must be created, or the disk is slow |
 
 The journal (`journaling.py`) takes the batches of all logs in a directory in one write and one
-sync. Large batches, rolls and abort markers bypass it. So does a log that has the disk to itself.
-Small writes are made on the event loop, because that costs less than the switch to another thread.
+sync. Rolls and abort markers bypass it. Small writes are made on the event loop,
+because that costs less than the switch to another thread.
 
 Journaled batches stay in memory, in their log's tail (`tail.py`). The log becomes due (`_due`) for
 a write to its segment when enough bytes have accumulated, when its tail is to be evicted, when a
-journal file is to be reused, or on `flush`. Each round writes a limited share of the due logs.
+journal file is to be reused, or on `flush`. No producer waits for these writes, so they run on the
+executor, one job at a time for each directory.
 
 Invariants:
 
-* A log is in at most one write round at a time, so its bytes reach the files in order. While
-  `sync.busy` is set, its new batches wait in memory. `full` tells producers to wait when too many
-  do.
+* At most one job writes a log's segments (`sync.busy` or `sync.storing`), so its bytes reach the
+  files in order. New batches that can't be written meanwhile wait in memory. `admits` tells
+  producers to wait when too many do.
 * A log's `on_progress` is called after each write and each sync. That call completes
   acknowledgements and wakes readers.
 * A failed write or sync takes the log directory offline. Nothing is retried or rolled back, because
@@ -38,16 +39,20 @@ ran on the event loop, it is repeated on the executor, which can wait for the re
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Final, final
 
 from librt.strings import BytesWriter
 
-from barnabas.ports import Clock, Executor, File
+from barnabas.ports import Buffer, Clock, Executor, File
+from barnabas.server.datapath.log.held import (
+    HeldBatch,
+    held_bytes,
+)
 from barnabas.server.datapath.log.journaling import Cleared, Journal
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.log.pending import Pending
+from barnabas.server.datapath.log.route import Route
 from barnabas.server.datapath.log.tail import Ends, TailCache
 from barnabas.server.log import names
 from barnabas.server.log.errors import Exhausted, StorageError
@@ -65,15 +70,13 @@ LITTLE_BYTES: Final = 4 * 1024
 
 A single record then does not wait for the megabytes that other logs have appended.
 """
-DUE_BYTES: Final = 16 * 1024
-"""The bytes of due logs that a round writes from their tails to their segments.
+DUE_LOGS: Final = 32
+FEW_DUE_LOGS: Final = 2
+"""The most due logs in one job, and the most while nothing is in a hurry for them.
 
-The round may also write twice as many bytes as it has just added to the tails. The limit keeps
-rounds short. That matters because all logs fall due at the same time, and a record that is produced
-meanwhile has to wait for several rounds.
+All logs fall due at about the same time. A job competes with the event loop for the GIL, so a long one
+delays the records that are produced meanwhile.
 """
-SHARED_MS: Final = 1000
-"""For this long after several logs used the disk together, even a single log uses the journal."""
 SLOW_WRITE_MS: Final = 5
 SLOW_BYTES_PER_MS: Final = 32 * 1024
 """The expected speed of writes on the event loop.
@@ -123,10 +126,15 @@ class LogWriter:
         self._dirty: list[Log] = []
         self._scheduled = False
         self._not_inline_before = -1
+        #: The memory of the batches that the executor is writing.
         self._writing_bytes = 0
+        #: An upper bound on the memory of those that wait behind them (`admits`).
+        self._admitted_bytes = 0
         #: The bytes that may wait in memory for a slow disk.
         self.waiting_max = WAITING_BYTES
         self._capacity_waiters: list[Callable[[], None]] = []
+        #: Whether a write has ended since the last round, which may have made room for them.
+        self._freed = False
         #: The logs whose journaled batches are due to be written to their segments. `_awaited` has
         #: the callbacks that wait for such writes.
         self._due: dict[Log, None] = {}
@@ -134,7 +142,8 @@ class LogWriter:
         self._journals: dict[str, Journal] = {}
         #: The size of each journal file. A change affects only journals that are started later.
         self.journal_capacity = CAPACITY
-        self._shared_until_ms = -1
+        #: The route of each log directory.
+        self.routes: dict[str, Route] = {}
         self._was_slow = False
         #: How much longer this round's writes on the event loop took than their size explains.
         self._overdue_ms = 0
@@ -243,26 +252,27 @@ class LogWriter:
 
     def resume(self, log: Log) -> None:
         """Resume the writes of a log whose `sync.paused` was set."""
-        log.sync.paused = False
+        log.sync.paused, self._freed = False, True
         log.sync.call_released()
         self._drain_soon()
-        waiting, self._capacity_waiters = self._capacity_waiters, []
-        for then in waiting:
-            then()
 
-    @property
-    def full(self) -> bool:
-        """Whether too many bytes wait in memory because the executor's writes have fallen behind.
+    def admits(self, nbytes: int) -> bool:
+        """Whether a request of `nbytes` may append to logs whose earlier writes have not ended.
 
-        If so, appends to a log whose `sync.busy` is set should wait (`when_capacity`).
+        If not, too much waits in memory, and the request should wait (`when_capacity`). The waiting
+        batches are counted only when the admitted requests could have reached the limit.
         """
-        behind = sum(log.appender.pending_bytes for log in self._dirty if log.sync.busy)
-        return self._writing_bytes + behind > self.waiting_max
+        if self._writing_bytes + self._admitted_bytes > self.waiting_max:
+            count = object()
+            behind = [log for log in self._dirty if log.sync.busy or log.sync.waits]
+            self._admitted_bytes = sum(log.appender.held_bytes(count) for log in behind)
+            if self._writing_bytes + self._admitted_bytes > self.waiting_max:
+                return False
+        self._admitted_bytes += nbytes
+        return True
 
     def when_capacity(self, then: Callable[[], None]) -> None:
-        """Call `then` when the next round on the executor has ended, so that it can check `full`
-        again.
-        """
+        """Call `then` when `admits` may give another answer."""
         self._capacity_waiters.append(then)
 
     @property
@@ -275,6 +285,12 @@ class LogWriter:
         """An object that identifies the oldest write or sync job on an executor, or None."""
         return next(iter(self.syncer.jobs), None)
 
+    def _wake(self) -> None:
+        """Give the batches and the requests that wait another chance."""
+        self._freed = True
+        if self._dirty or self._due or self._capacity_waiters:
+            self._drain_soon()
+
     def _drain_soon(self) -> None:
         if not self._scheduled:
             self._scheduled = True
@@ -286,86 +302,139 @@ class LogWriter:
         """
         self._scheduled = False
         dirty, self._dirty = self._dirty, []
-        logs: list[Log] = []
-        for log in dirty:
-            if log.sync.busy or log.sync.paused:
-                # `_wrote` schedules a round when the log's write ends.
-                self._dirty.append(log)
-            elif log.offline is None:
-                logs.append(log)
-        now_ms, cached = self._now_ns() // _MS, self.cache.size
+        logs = [log for log in dirty if log.offline is None]
+        now_ms = self._now_ns() // _MS
         inline = now_ms >= self._not_inline_before
-        if len(logs) > 1 or (logs and self.syncer.running and not logs[0].sync.syncing):
-            self._shared_until_ms = now_ms + SHARED_MS
-        direct = logs
-        if inline and now_ms < self._shared_until_ms and cached < self.cache.limit:
-            direct = self._write_to_journals(logs)
-        if direct:
-            self._write_to_segments(direct, inline=inline)
         if self._due:
-            self._write_due(DUE_BYTES + 2 * (self.cache.size - cached), inline=inline)
+            self._write_due()
+        left = logs
+        while left:
+            directory = left[0].directory
+            here = [log for log in left if log.directory == directory]
+            left = (
+                [log for log in left if log.directory != directory] if len(here) < len(left) else []
+            )
+            self._write(here, self._choose_route(here, now_ms), inline=inline)
+        if self._due:
+            self._write_due()
         if self._overdue_ms or self._was_slow:
             self._note_time()
         self.syncer.start()
         for log in logs:
-            if log.on_progress is not None and not log.sync.busy:
+            if log.on_progress is not None and not (log.sync.busy or log.sync.waits):
                 log.on_progress()
         if self._awaited:
             self._tell_stored()
+        if self._capacity_waiters and self._freed:
+            waiting, self._capacity_waiters = self._capacity_waiters, []
+            for then in waiting:
+                then()
+        self._freed = False
         # This comes last, because the thread that it wakes cannot begin until it gets the GIL.
         for journal in self._journals.values():
             journal.sync()
 
-    def _write_to_journals(self, logs: list[Log]) -> list[Log]:
-        """Write one journal frame for each directory. Returns the logs that could not be journaled."""
+    def _choose_route(self, logs: list[Log], now_ms: int) -> Route:
+        """Have the route of one directory's logs weigh their new batches."""
+        first = logs[0]
+        route, journal = self.routes.get(first.directory), self._journals.get(first.directory)
+        if route is None:
+            route = self.routes[first.directory] = Route()
+        if not first.syncs:
+            syncs = self.inline_rounds + self.executor_rounds + self.journal_rounds
+        elif route.journal and journal is not None:
+            syncs = journal.syncs
+        else:
+            syncs = self.syncer.rounds
+        route.note_syncs(syncs)
+        nbytes = files = 0
+        for log in logs:
+            if log.appender.unweighed:
+                nbytes += log.appender.unweighed
+                log.appender.unweighed = 0
+                if log.sync.period != route.period:
+                    log.sync.period = route.period
+                    files += 1
+        if files == 1 and not route.journal and self.syncer.running and not first.sync.syncing:
+            files += 1  # this log has to wait for another's sync too
+        route.weigh(nbytes, files, now_ms)
+        return route
+
+    def _write(self, dirty: list[Log], route: Route, *, inline: bool) -> None:
+        """Write the new batches of one directory, as far as running jobs allow."""
+        journal, room = route.journal and inline, self.cache.size < self.cache.limit
+        # Full tails or a full journal are about to be freed by work that is under way. To write to the
+        # segments instead would add a sync of every log, just when the disk is behind.
+        held_back = journal and ((not room and route.storing) or self._journal_is_behind(dirty))
+        logs: list[Log] = []
+        for log in dirty:
+            sync = log.sync
+            sync.waits = sync.busy or sync.paused or (held_back and not log.appender.bypasses)
+            # `_wake` schedules a round for those that wait.
+            (self._dirty if log.sync.waits else logs).append(log)
+        if logs and journal and room:
+            logs = self._write_to_journal(logs)
+        if logs:
+            self._write_to_segments(logs, inline=inline)
+
+    def _journal_is_behind(self, logs: list[Log]) -> bool:
+        journal = self._journals.get(logs[0].directory)
+        if journal is None or not journal.retiring:
+            return False
+        nbytes = 0
+        for log in logs:
+            nbytes += log.entry_bytes
+        return not journal.fits(nbytes)
+
+    def _write_to_journal(self, logs: list[Log]) -> list[Log]:
+        """Write one frame for logs of one directory. Returns those that could not be journaled."""
         left: list[Log] = []
-        while logs:
-            directory = logs[0].directory
-            elsewhere: list[Log] = []
-            entries = BytesWriter()
-            chunks: list[bytes] = []
-            written: Ends = {}
-            durable: Ends = {}
-            for log in logs:
-                if log.directory != directory:
-                    elsewhere.append(log)
-                elif (chunk := log.write_entry(entries)) is None:
-                    left.append(log)
-                else:
-                    chunks.append(chunk)
-                    written[log] = log.end_offset
-                    if log.syncs:
-                        durable[log] = log.end_offset
-            if written and not self._write_frame(
-                logs[0], entries.getvalue(), chunks, written, durable
-            ):
-                left += written
-            logs = elsewhere
+        head = BytesWriter()
+        entries: list[Buffer] = []
+        chunks: list[list[HeldBatch]] = []
+        written: Ends = {}
+        durable: Ends = {}
+        for log in logs:
+            if (chunk := log.write_entry(head, entries)) is None:
+                left.append(log)
+            else:
+                chunks.append(chunk)
+                written[log] = log.end_offset
+                if log.syncs:
+                    durable[log] = log.end_offset
+        if written and not self._write_frame(logs[0], entries, chunks, written, durable):
+            left += written
         return left
 
     def _write_frame(
-        self, first: Log, entries: bytes, chunks: list[bytes], written: Ends, durable: Ends
+        self,
+        first: Log,
+        entries: list[Buffer],
+        chunks: list[list[HeldBatch]],
+        written: Ends,
+        durable: Ends,
     ) -> bool:
         """Write one frame. Returns False if the journal is full, or lacks a resource."""
         journal = self._journals.get(first.directory) or self._start_journal(first)
-        began_ms = self._now_ns() // _MS
+        began_ms, size = self._now_ns() // _MS, 0
+        for log in written:
+            size += log.entry_bytes
         try:
-            if not journal.append(entries, written, durable):
+            if not journal.append(entries, size, written, durable):
                 return False
         except Exhausted:
             return False
         except OSError as error:
             self._fail(first.directory, error)
             return True
-        self._overdue_ms += self._now_ns() // _MS - began_ms - len(entries) // SLOW_BYTES_PER_MS
+        self._overdue_ms += self._now_ns() // _MS - began_ms - size // SLOW_BYTES_PER_MS
         self.journal_rounds += 1
-        nbytes = 0
+        batches: list[HeldBatch] = []
         for at, log in enumerate(list(written)):
-            chunk = chunks[at]
-            nbytes += len(chunk)
-            if log.wrote_entry(chunk):
+            batches.extend(chunks[at])
+            if log.wrote_entry(chunks[at]):
                 self._due[log] = None
-        self.cache.add(written, nbytes)
+        self.cache.add(written, batches)
         return True
 
     def _start_journal(self, log: Log) -> Journal:
@@ -374,7 +443,15 @@ class LogWriter:
         executor = self._executor.dedicated()
         generation = RANDOM_GENERATIONS + self._random_below(RANDOM_GENERATIONS)
         journal = Journal(
-            log.directory, capacity, generation, self._pool, executor, self.syncer, self._store
+            log.directory,
+            capacity,
+            generation,
+            self._pool,
+            executor,
+            self.syncer,
+            self._store,
+            self._wake,
+            self._now_ns,
         )
         self._journals[log.directory] = journal
         return journal
@@ -399,27 +476,48 @@ class LogWriter:
             else:
                 then()
 
-    def _write_due(self, budget: int, *, inline: bool) -> None:
-        """Write about `budget` bytes from the tails to the segments, and the rest in later rounds."""
-        logs: list[Log] = []
+    def _write_due(self) -> None:
+        """Start a job for each directory that has due logs, unless it has one running."""
+        for directory, route in list(self.routes.items()):
+            if not route.storing and (work := self._take_due(directory)):
+                route.storing = True
+                self._submit(work, route)
+
+    def _take_due(self, directory: str) -> list[tuple[Log, list[Pending], bool]]:
+        work: list[tuple[Log, list[Pending], bool]] = []
+        done: list[Log] = []
+        journal = self._journals.get(directory)
+        urgent = 4 * self.cache.size > self.cache.limit or (
+            journal is not None and journal.retiring
+        )
         for log in self._due:
-            if budget <= 0 and inline:
-                self._drain_soon()
+            appender = log.appender
+            if log.offline is not None or not appender.pending_bytes:
+                done.append(log)
+            elif log.directory != directory or not appender.oldest_piece.batches:
+                continue  # if it has only fresh batches, a flush waits for them to be journaled
+            elif not appender.bypasses:
+                work.append((log, [appender.take_journaled()], False))
+                if not (appender.dirty and log.sync.flushes):
+                    done.append(log)
+            elif not appender.dirty:
+                work.append((log, appender.take(log.end_offset), _in_order(log)))
+                done.append(log)
+            if len(work) >= (DUE_LOGS if urgent or log.sync.flushes else FEW_DUE_LOGS):
                 break
-            if log.offline is not None or not (log.appender.dirty or log.sync.busy):
-                budget -= log.appender.pending_bytes + LITTLE_BYTES
-                logs.append(log)
-        for log in logs:
+        for log in done:
             del self._due[log]
-        if logs := [log for log in logs if log.appender.pending_bytes]:
-            (self._write_inline if inline else self._write_on_executor)(logs)
+        return work
 
     def _write_to_segments(self, logs: list[Log], *, inline: bool) -> None:
         small: list[Log] = []
         heavy: list[Log] = []
         total = 0
         for log in logs:
-            if inline and not log.appender.makes_files:
+            if log.sync.storing:
+                log.sync.waits = True
+                self._dirty.append(log)
+            elif inline and not log.appender.makes_files:
                 total += log.appender.pending_bytes
                 small.append(log)
             else:
@@ -472,20 +570,23 @@ class LogWriter:
         online = [log for log in logs if log.offline is None]
         self._submit([(log, log.appender.take(log.end_offset), _in_order(log)) for log in online])
 
-    def _submit(self, work: list[tuple[Log, list[Pending], bool]]) -> None:
+    def _submit(
+        self, work: list[tuple[Log, list[Pending], bool]], due: Route | None = None
+    ) -> None:
+        """Write pieces on the executor. If their logs were due, `due` is their directory's route."""
         self.executor_rounds += 1
         files: dict[str, File] = {}
+        count = object()
         total = 0
         for log, pieces, _ in work:
-            log.sync.busy = True
-            for piece in pieces:
-                total += piece.end_position - piece.position
-            path = pieces[0].segment.path + names.LOG
+            if pieces[-1].journaled:
+                log.sync.storing = True
+            else:
+                log.sync.busy = True
+                for piece in pieces:
+                    total += held_bytes(piece.batches, count)
             if not pieces[0].new and len(files) < self._max_pinned:
-                # If the file cannot be opened here, the job tries again. It can wait for a file
-                # descriptor, and reports any other error.
-                with suppress(OSError):
-                    files[path] = self._pool.pin(path)
+                self._pin(pieces[0], files)
         self._writing_bytes += total
         job = object()
         self.syncer.jobs[job] = None
@@ -493,9 +594,24 @@ class LogWriter:
         def wrote(failed: dict[Log, OSError] | None, error: BaseException | None) -> None:
             del self.syncer.jobs[job]
             self._pool.unpin(files)
+            if due is not None:
+                due.storing = False
             self._wrote(work, total, failed, error)
 
         self._executor.submit(lambda: write_round(self._disk, work, files), wrote)
+
+    def _pin(self, piece: Pending, files: dict[str, File]) -> None:
+        """Add the files that a piece is written to, and keep them open."""
+        suffixes = [names.LOG]
+        if piece.offset_entries:
+            suffixes += names.OFFSET_INDEX, names.TIME_INDEX
+        try:
+            for suffix in suffixes:
+                path = piece.segment.path + suffix
+                files[path] = self._pool.pin(path)
+        except OSError:
+            # The job tries again. It can wait for a file descriptor, and reports any other error.
+            return
 
     def _wrote(
         self,
@@ -511,19 +627,17 @@ class LogWriter:
         for log, os_error in (failed or {}).items():
             self._fail(log.directory, os_error)
         for log, pieces, _ in work:
-            log.sync.busy = False
+            log.sync.busy = log.sync.storing = False
             if log.offline is None:
                 self._written(log, pieces)
             log.sync.call_released()
         self.syncer.start()
-        if self._dirty or self._due or self._awaited:
-            self._drain_soon()
+        if self._awaited:
+            self._tell_stored()
+        self._wake()
         for log, _, _ in work:
             if log.on_progress is not None:
                 log.on_progress()
-        waiting, self._capacity_waiters = self._capacity_waiters, []
-        for then in waiting:
-            then()
 
     def _written(self, log: Log, pieces: list[Pending]) -> None:
         cache = self.cache

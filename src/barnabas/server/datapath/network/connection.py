@@ -49,7 +49,7 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, final
+from typing import TYPE_CHECKING, Any, Final, final
 
 from librt.strings import read_i16_be, read_i32_be
 
@@ -58,11 +58,9 @@ from barnabas.security.errors import TlsFailed
 from barnabas.server.datapath.network.request import (
     AWAITS_MEMBERS,
     OVERLAP,
-    WHOLE_FRAME_BYTES,
     ApiRoute,
     Parked,
     Request,
-    start_of,
 )
 from barnabas.server.datapath.network.response_queue import ResponseQueue
 from barnabas.server.network.mute import Mute
@@ -109,10 +107,6 @@ DROPPED_ON_CLOSE: Final = {
     *(api.key for api in API.values() if api.read_only),
     *AWAITS_MEMBERS,
 }
-
-
-Frame: TypeAlias = bytes | bytearray
-"""A request with its size in front. Only a very large frame stays in its receive `bytearray`."""
 
 
 @final
@@ -176,7 +170,7 @@ class Connection:
         self.pending: deque[Request] = deque()
         self._pending_bytes = 0
         self._pending_other = False
-        self.backlog: deque[tuple[Frame, int]] = deque()
+        self.backlog: deque[tuple[bytes, int]] = deque()
         self._backlog_bytes = 0
         self._draining = False
         self.paused = False
@@ -385,16 +379,17 @@ class Connection:
     # -- frames ----------------------------------------------------------------------------------
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """The buffer for the next read: the rest of a partial frame, or the listener's shared
-        buffer.
-        """
+        """The listener's shared buffer, or as much of it as this connection may fill."""
         del sizehint
         frame = self.frame
+        tight = self.memory.used > self.memory.limit
         if frame is None:
-            if self.memory.used > self.memory.limit:
-                return self._scratch[:SCRATCH_TIGHT_BYTES]
+            return self._scratch[:SCRATCH_TIGHT_BYTES] if tight else self._scratch
+        # If the whole frame has its memory, the read may go on into the next frames.
+        if frame.capacity == 4 + frame.size and not tight:
             return self._scratch
-        return frame.space()
+        space = frame.space()
+        return self._scratch[:space]
 
     def buffer_updated(self, nbytes: int, scratch: memoryview | None = None) -> None:
         """Process `nbytes` that arrived in the buffer from `get_buffer`, or in `scratch` if given."""
@@ -494,17 +489,18 @@ class Connection:
 
     def _continue(self, frame: PartialFrame, nbytes: int) -> None:
         """Handle more bytes of the partial frame, and pass the frame on once it is complete."""
-        frame.filled = filled = frame.filled + nbytes
+        own: int = min(nbytes, frame.capacity - frame.filled)
+        frame.add(self._scratch[:own])
+        filled = frame.filled
         if filled < 4:
             self._expect(frame, 4 - filled)
             return
         size = frame.size
         self._check_size(size)
-        data = frame.data
         if filled < 4 + size:
             trickles = nbytes < TRICKLE_BYTES
             self._expect(frame, min(4 + size - filled, EXPECTED_BYTES) if trickles else 1)
-            if filled == len(data):
+            if filled == frame.capacity:
                 if size > PLAIN_REQUEST_BYTES:
                     self._check_kind(frame)
                 frame.extend()
@@ -513,20 +509,22 @@ class Connection:
             return
         self._expect(frame, 1)
         self._frame_done()
-        self._trusted = min(max(self._trusted, size), FRAME_TRUSTED_BYTES)
-        if filled == 4 + size == len(data):
-            self._receive(bytes(data) if filled <= WHOLE_FRAME_BYTES else data)
+        self._trusted = min(max(self._trusted, 2 * size), FRAME_TRUSTED_BYTES)
+        if filled == 4 + size:
+            self._receive(frame.content())
+            if own < nbytes and not self._closed:
+                self._split(self._scratch[own:], nbytes - own)
         else:
             # The buffer was allocated before the frame's size was known, so it may hold later
             # frames too.
-            self._split(memoryview(data), filled)
+            self._split(memoryview(frame.content()), filled)
 
     def _check_kind(self, frame: PartialFrame) -> None:
         """Refuse a frame above `PLAIN_REQUEST_BYTES` unless it is a Produce.
 
         The check runs when a frame's buffer has to grow, which happens to every frame of that size.
         """
-        (key,) = _KEY.unpack_from(frame.data, 4)
+        (key,) = _KEY.unpack_from(frame.head, 4)
         if key != ProduceRequest.API_KEY:
             raise ProtocolError(
                 f"request of {frame.size} bytes without records (API key {key}); "
@@ -543,7 +541,7 @@ class Connection:
 
     # -- requests --------------------------------------------------------------------------------
 
-    def _receive(self, frame: Frame) -> None:
+    def _receive(self, frame: bytes) -> None:
         if self._logging_in and self.session is not None and self.session.intercept(frame):
             return
         pending = self.pending
@@ -553,23 +551,21 @@ class Connection:
             return
         self._start(frame, None)
 
-    def _add_to_backlog(self, frame: Frame) -> None:
+    def _add_to_backlog(self, frame: bytes) -> None:
         self.backlog.append((frame, self._now_ns()))
         self._backlog_bytes += len(frame)
         self.memory.used += len(frame)
 
-    def _must_wait(self, frame: Frame) -> bool:
+    def _must_wait(self, frame: bytes) -> bool:
         """Whether a request has to stay in the backlog because earlier ones are still unanswered."""
         pending = self.pending
-        head = frame if isinstance(frame, bytes) else start_of(frame)
-        if self._pending_other or head[4] or OVERLAP[head[5]] != OVERLAP[pending[-1].api_key]:
+        if self._pending_other or frame[4] or OVERLAP[frame[5]] != OVERLAP[pending[-1].api_key]:
             return True
         return len(pending) >= PENDING_REQUESTS or self._pending_bytes >= PENDING_BYTES
 
-    def _start(self, frame: Frame, arrived_ns: int | None) -> None:
+    def _start(self, frame: bytes, arrived_ns: int | None) -> None:
         """Parse a request's header, call its handler, and queue the response or park the request."""
-        head = frame if isinstance(frame, bytes) else start_of(frame)
-        api_key, api_version = int(read_i16_be(head, 4)), int(read_i16_be(head, 6))
+        api_key, api_version = int(read_i16_be(frame, 4)), int(read_i16_be(frame, 6))
         context = self._context
         entry = self._table.get((api_key, api_version))
         if entry is None:
@@ -580,14 +576,14 @@ class Connection:
         body = 12 + len(tail)
         # The client id rarely changes between requests, so compare its bytes instead of decoding
         # it.
-        if not tail or head[12:body] != tail:
+        if not tail or frame[12:body] != tail:
             body = context.parse_header(self, frame)
         elif entry.flexible:
-            if body < len(head) and not head[body]:
+            if body < len(frame) and not frame[body]:
                 body += 1
             else:
                 body = context.parse_header(self, frame)
-        request = Request(self, frame, api_key, api_version, int(read_i32_be(head, 8)), body)
+        request = Request(self, frame, api_key, api_version, int(read_i32_be(frame, 8)), body)
         request.entry = entry
         request.began_ns = began = self._now_ns()
         request.arrived_ns = began if arrived_ns is None else arrived_ns
@@ -808,7 +804,7 @@ class Connection:
         return (
             self._backlog_bytes
             + len(self._uncut)
-            + (0 if self.frame is None else len(self.frame.data))
+            + (0 if self.frame is None else self.frame.capacity)
         )
 
     @property

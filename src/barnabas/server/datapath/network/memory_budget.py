@@ -31,7 +31,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable
 from typing import Final, Protocol, final
 
 from barnabas.server.requests.limits import (
@@ -85,7 +84,6 @@ class MemoryBudget:
         "muted_too_much",
         "parked",
         "parked_limit",
-        "resize",
         "unsent",
         "used",
     )
@@ -93,7 +91,6 @@ class MemoryBudget:
     def __init__(
         self,
         limit: int,
-        resize: Callable[[bytearray, int], object],
         unsent_limit: int = UNSENT_BYTES,
         long: MemoryBudget | None = None,
     ) -> None:
@@ -101,8 +98,6 @@ class MemoryBudget:
         self.long = long
         self._unsent_limit = unsent_limit
         self.limit = self._own_limit = limit
-        #: The function that grows a frame's buffer (`ports.Machine.resize`).
-        self.resize = resize
         #: Whether throttled connections exceed their separate allowance while other frames wait.
         self.muted_too_much = False
         #: Bytes of frames that are incomplete, wait to be started, or are being decoded.
@@ -258,9 +253,7 @@ class MemoryBudget:
         return self.unsent + (0 if self.long is None else self.long.unsent)
 
 
-def budgets(
-    queued_bytes: int, resize: Callable[[bytearray, int], object]
-) -> dict[int, MemoryBudget]:
+def budgets(queued_bytes: int) -> dict[int, MemoryBudget]:
     """One budget for each traffic class, so that clients cannot use up what other nodes need.
 
     `queued_bytes` is `queued.max.request.bytes`. If it is positive, it limits all frames of
@@ -268,8 +261,8 @@ def budgets(
     """
 
     def budget(frames: int, unsent: int, long_frames: int = LONG_BUDGET_BYTES) -> MemoryBudget:
-        long = MemoryBudget(long_frames, resize, LONG_BUDGET_BYTES)
-        return MemoryBudget(frames, resize, unsent, long)
+        long = MemoryBudget(long_frames, LONG_BUDGET_BYTES)
+        return MemoryBudget(frames, unsent, long)
 
     return {
         CONTROLLER: budget(RECEIVE_BYTES, UNSENT_BYTES),

@@ -30,10 +30,6 @@ AWAITS_MEMBERS: Final = frozenset({11, 14})
 API_VERSIONS: Final = 18
 
 M = TypeVar("M", bound=Message)
-#: Frames up to this size are copied into `bytes`, the only type that compiled code reads. Of a
-#: larger frame, only the start is copied.
-WHOLE_FRAME_BYTES: Final = 4 << 20
-_FRAME_START_BYTES: Final = 64 << 10
 
 
 class Origin(NamedTuple):
@@ -95,16 +91,14 @@ class Request:
     def __init__(
         self,
         connection: Connection,
-        frame: bytes | bytearray,
+        frame: bytes,
         api_key: int,
         api_version: int,
         correlation_id: int,
         body: int,
     ) -> None:
         self.connection = connection
-        #: The frame's bytes. For a very large frame this is only the start, and `view` has all of
-        #: it.
-        self.frame = frame if isinstance(frame, bytes) else start_of(frame)
+        self.frame = frame
         self._whole: Buffer = frame
         #: The size of the frame, which stays valid after `forget_frame`.
         self.size = len(frame)
@@ -190,11 +184,6 @@ class Request:
     def close(self, reason: str) -> None:
         """Close the connection instead of responding, and log `reason`."""
         self.connection.fail(reason)
-
-
-def start_of(frame: bytearray) -> bytes:
-    """Copy the start of a frame: enough for its header, and all of a small frame."""
-    return bytes(memoryview(frame)[:_FRAME_START_BYTES])
 
 
 class Parked(Protocol):

@@ -12,6 +12,7 @@ The queue also protects the node from clients that do not read their responses:
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, final
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from barnabas.server.scheduling.meter import Meter
 
 _encode_size: Final = Struct(">i").pack
+_VIEW: Final = memoryview
 _IN_MEMORY: Final = (bytes, bytearray, memoryview)
 
 
@@ -47,15 +49,17 @@ class ResponseQueue:
     """Responses that are not yet written, and the count of bytes that the peer has not read."""
 
     __slots__ = (
+        "_bulky",
         "_context",
+        "_files",
         "_memory",
         "_out",
         "_promoted",
         "_queued",
         "_scheduled",
         "_shared",
-        "_spans",
         "_spared",
+        "_views",
         "_watched",
         "blocked",
         "capacity",
@@ -72,10 +76,12 @@ class ResponseQueue:
     def __init__(self, context: ListenerContext) -> None:
         self._context = context
         self._memory: MemoryBudget = context.budgets[CLIENT]
-        #: What the next flush writes: buffers, and possibly file ranges (`Span`) if `_spans` is
-        #: set.
+        #: What the next flush writes: buffers and file ranges (`Span`). `_bulky` is set if it is large.
         self._out: list[Any] = []
-        self._spans = False
+        self._bulky = False
+        #: Whether `_out` has views, which may keep whole requests alive (`log/held.py`), and
+        #: whether it has file ranges.
+        self._views = self._files = False
         self._scheduled = self._queued = self._watched = self._promoted = False
         #: The bytes that count as unread, and the budget in which they count: `_memory`, or its
         #: budget for long transfers.
@@ -114,9 +120,14 @@ class ResponseQueue:
         """Queue a response for the next flush."""
         out = self._out
         if isinstance(payload, list):
-            size = 0
+            # A shared body counts once for all its readers, so no part of it may be copied.
+            size, shared = 0, type(payload) is SharedPayload
             for piece in payload:
                 size += len(piece)
+                if type(piece) is _VIEW:
+                    self._views |= not shared
+                elif not isinstance(piece, (bytes, bytearray)):
+                    self._files = True
             out.append(_encode_size(size))
             out.extend(payload)
             if size > UNSENT_NOTED_BYTES:
@@ -125,7 +136,7 @@ class ResponseQueue:
                     self._share(payload.body)
                 if size > LONG_TRANSFER_BYTES:
                     self.set_aside()
-            self._spans |= size >= SPAN_BYTES
+            self._bulky |= size >= SPAN_BYTES
             if size * FETCH_GROWTH > FETCH_LEAST_BYTES:
                 self.large = max(self.large, size)
         else:
@@ -176,7 +187,7 @@ class ResponseQueue:
         Large ones wait for the scheduler, unless `at_once` is set, the peer is a node, or
         `_goes_first` allows them.
         """
-        if self._spans and not (at_once or self._promoted or self._goes_first()):
+        if self._bulky and not (at_once or self._promoted or self._goes_first()):
             if not self._queued:
                 self._queued = True
                 send = partial(self.flush, at_once=True)
@@ -192,10 +203,13 @@ class ResponseQueue:
         self.done = []
         if out and transport is not None:
             self._out = []
-            if self._spans:
-                self._spans = False
-                _send(transport, out)
-            elif len(out) == 2:
+            bulky, views, files = self._bulky, self._views, self._files
+            self._bulky = self._views = self._files = False
+            if files:
+                _send(transport, transport.write_views if views else transport.writelines, out)
+            elif views:
+                transport.write_views(out)
+            elif len(out) == 2 and not bulky:
                 transport.write(b"".join(out))
             else:
                 transport.writelines(out)
@@ -211,9 +225,7 @@ class ResponseQueue:
         """
         if not self._spared or self.large > FETCH_AT_ONCE_BYTES:
             return False
-        return self._context.scheduler.try_acquire() or all(
-            isinstance(piece, _IN_MEMORY) for piece in self._out
-        )
+        return self._context.scheduler.try_acquire() or not self._files
 
     def expect_disk_read(self) -> None:
         """Make the next large response wait for the scheduler, since it waits for the disk anyway."""
@@ -289,7 +301,9 @@ class ResponseQueue:
             self._settle(0)
 
 
-def _send(transport: Transport, out: list[Buffer | Span]) -> None:
+def _send(
+    transport: Transport, write: Callable[[list[Buffer]], None], out: list[Buffer | Span]
+) -> None:
     """Write adjacent buffers together, and file spans with `sendfile`."""
     buffers: list[Buffer] = []
     for piece in out:
@@ -297,8 +311,8 @@ def _send(transport: Transport, out: list[Buffer | Span]) -> None:
             buffers.append(piece)
             continue
         if buffers:
-            transport.writelines(buffers)
+            write(buffers)
             buffers = []
         transport.sendfile(piece)
     if buffers:
-        transport.writelines(buffers)
+        write(buffers)

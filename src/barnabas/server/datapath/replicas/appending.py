@@ -11,13 +11,12 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
-from librt.strings import BytesWriter, read_i32_be, write_i32_be, write_i64_be
-
-from barnabas.ports import Buffer
 from barnabas.records import batch as layout
 from barnabas.records.batch import set_append_time
 from barnabas.records.kernels import checking
-from barnabas.server.datapath.protocol import part_of
+from barnabas.server.datapath.log.held import (
+    Source,
+)
 from barnabas.server.datapath.replicas.leading import CLIENT, append_as_leader
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
@@ -26,7 +25,6 @@ from barnabas.server.replicas.append import NO_LEASE, Appended, judge_sequence
 from barnabas.server.replicas.batch_checks import (
     INFLATED_LITTLE_BYTES,
     STORED_UNCHECKED,
-    WALK_INLINE_BYTES,
     check_on_loop,
 )
 from barnabas.server.replicas.refused_batches import RefusedBatches
@@ -41,6 +39,8 @@ ACKS_ALL: Final = -1
 #: The largest uncompressed batch that is checked on the event loop. With compiled kernels that
 #: takes 3 ms at worst.
 CHECK_INLINE_BYTES: Final = 2 * 1024 * 1024
+#: The largest compressed batch that is checked there. It may inflate to `INFLATED_LITTLE_BYTES`.
+INFLATE_INLINE_BYTES: Final = 64 * 1024
 #: Limits on slow checks, which decompress a batch or examine its records one by one. The event loop
 #: spends at most `SLOW_CHECK_BURST_NS` on them in a row. Over time it spends at most
 #: `SLOW_CHECK_SHARE` times as long on them as on everything else. Requests that already yield to
@@ -48,8 +48,8 @@ CHECK_INLINE_BYTES: Final = 2 * 1024 * 1024
 SLOW_CHECK_BURST_NS: Final = 5_000_000
 SLOW_CHECK_SHARE: Final = 4
 
-_MAGIC: Final = bytes([layout.MAGIC])
 _PASSES: Final[int] = checking.PASSES
+_UNCHECKED: Final[int] = checking.NOT_ONE_BATCH
 _MUST_WALK: Final[int] = checking.MUST_WALK
 
 
@@ -74,7 +74,6 @@ class Appending:
         )
         self._now_ns: Callable[[], int] = node.clock.monotonic_ns
         self._spent_ns = self._spent_at_ns = 0
-        self._front = BytesWriter()
 
     def begin_slow_check(self) -> bool:
         """Whether the event loop has time for a slow check. If so, call `end_slow_check` after it."""
@@ -108,13 +107,14 @@ class Appending:
         """
         if self.refuses_for_replicas(hosted, batch, acks):
             return True
+        code = _UNCHECKED
         if layout.HEADER_SIZE <= batch.size <= CHECK_INLINE_BYTES:
             batch.bring_together()
-            covered = _covered(batch)
-            if self._passes(hosted, batch, covered, version, now_ms, sliced):
-                batch.refusal = self._append(hosted, batch, covered, now_ms)
+            code = self._check_fast(hosted, batch, version, now_ms, sliced)
+            if code == _PASSES:
+                batch.refusal = self._append(hosted, batch, now_ms)
                 return True
-        if not check_on_loop(self, hosted, batch, version, now_ms, sliced):
+        if not check_on_loop(self, hosted, batch, version, now_ms, sliced, code == _MUST_WALK):
             return False
         self.append_checked(hosted, batch, now_ms)
         return True
@@ -131,40 +131,39 @@ class Appending:
     def append_checked(self, hosted: HostedPartition, batch: ProducedBatch, now_ms: int) -> None:
         """Append a batch that `batch_checks.py` has checked, unless the check refused it."""
         if batch.refusal is None:
-            batch.refusal = self._append(hosted, batch, _covered(batch), now_ms)
+            batch.refusal = self._append(hosted, batch, now_ms)
 
-    def _passes(
+    def _check_fast(
         self,
         hosted: HostedPartition,
         batch: ProducedBatch,
-        covered: Buffer,
         version: int,
         now_ms: int,
         sliced: bool,
-    ) -> bool:
-        """Whether the fast checks accept the batch unchanged. False leaves it to the full check."""
+    ) -> int:
+        """Run the fast checks. Any result but `PASSES` leaves the batch to the full check."""
         data, start, size, rules = batch.data, batch.start, batch.size, hosted.rules
+        view = memoryview(data) if batch.source is None else batch.source.view
+        covered = view[start + layout.ATTRIBUTES_OFFSET : start + size]
         code = self._check(data, start, size, covered, rules, now_ms, version)
         if code != _MUST_WALK:
-            return code == _PASSES
+            return code
         compressed = data[start + layout.ATTRIBUTES_OFFSET + 1] & layout.CODEC_MASK
-        if not (compressed and self._reads_records and size <= WALK_INLINE_BYTES):
-            return False
+        if not (compressed and self._reads_records and size <= INFLATE_INLINE_BYTES):
+            return code
         if not (sliced or self.begin_slow_check()):
-            return False
+            return code
         passes: bool = checking.inflated_records_pass(
             data, start, size, rules, now_ms, INFLATED_LITTLE_BYTES
         )
         if not sliced:
             self.end_slow_check()
-        return passes
+        return _PASSES if passes else code
 
     def _append(
-        self, hosted: HostedPartition, batch: ProducedBatch, covered: Buffer, now_ms: int
+        self, hosted: HostedPartition, batch: ProducedBatch, now_ms: int
     ) -> Appended | None:
-        """Append a valid batch, or return why it is refused. `covered` is the part that its CRC
-        covers.
-        """
+        """Append a valid batch, or return why it is refused."""
         log, size = hosted.log, batch.size
         transactional, producer_id = batch.transactional, batch.producer_id
         if transactional and not batch.authorized:
@@ -178,18 +177,11 @@ class Appending:
             if refusal is not None or batch.end_offset >= 0:
                 return refusal
         if hosted.stamps:
-            covered = _stamp(batch, now_ms)
+            _stamp(batch, now_ms)
         data, start = batch.data, batch.start
-        base_offset, epoch = log.end_offset, hosted.replica.leader_epoch
-        front = self._front
-        front.truncate(0)
-        write_i64_be(front, base_offset)
-        write_i32_be(front, size - layout.LOG_OVERHEAD)
-        write_i32_be(front, epoch)
-        front.write(_MAGIC)
-        write_i32_be(front, int(read_i32_be(data, start + layout.CRC_OFFSET)))
+        base_offset, source = log.end_offset, batch.source or Source(batch.apart or data)
         try:
-            append_as_leader(hosted, CLIENT, data, start, size, front.getvalue(), covered)
+            append_as_leader(hosted, CLIENT, data, start, size, source)
         except KafkaError as refused:
             message = None if isinstance(refused, StorageError) else refused.message
             return Appended(refused.code, message=message)
@@ -201,17 +193,9 @@ class Appending:
         return None
 
 
-def _covered(batch: ProducedBatch) -> Buffer:
-    """The part of a batch that its CRC covers, which a leader stores unchanged."""
-    if batch.apart is not None:
-        return batch.apart[layout.ATTRIBUTES_OFFSET :]
-    return part_of(batch.data, batch.start + layout.ATTRIBUTES_OFFSET, batch.start + batch.size)
-
-
-def _stamp(batch: ProducedBatch, now_ms: int) -> Buffer:
-    """Set a batch's timestamp to now (LogAppendTime). Returns the part that its new CRC covers."""
+def _stamp(batch: ProducedBatch, now_ms: int) -> None:
+    """Set a batch's timestamp to now (LogAppendTime)."""
     stamped = bytearray(batch.view())
     set_append_time(stamped, 0, now_ms)
     batch.replace(stamped)
     batch.append_time = now_ms
-    return _covered(batch)

@@ -11,6 +11,11 @@ from typing import Final, NamedTuple, final
 from librt.strings import BytesWriter
 
 from barnabas.ports import Buffer, Span
+from barnabas.server.datapath.log.held import (
+    HeldBatch,
+    cut_off,
+    gather,
+)
 from barnabas.server.datapath.protocol import COPIED_BYTES, write_length
 from barnabas.server.datapath.replicas.fetch_sessions import FetchPartition
 from barnabas.server.log.read import ColdRead, ReadResult
@@ -46,6 +51,7 @@ class FetchResult:
         "partition",
         "preferred_replica",
         "records",
+        "size",
         "unread",
     )
 
@@ -66,7 +72,9 @@ class FetchResult:
         self.high_watermark = high_watermark
         self.last_stable_offset = last_stable_offset
         self.log_start_offset = log_start_offset
-        self.records = records
+        #: The records, which are a list if they come from a tail, and their size.
+        self.records: Buffer | Span | list[HeldBatch] = records
+        self.size = len(records)
         #: (producer id, first offset) of aborted transactions; None for read_uncommitted.
         self.aborted = aborted
         #: (epoch, end offset) where the client's log diverges from ours (KIP-595).
@@ -82,7 +90,8 @@ class FetchResult:
 
     def fill(self, found: ReadResult) -> None:
         """Set the records, and the aborted transactions that the reader must filter out."""
-        self.records = found.data if found.span is None else found.span
+        records = found.data if found.span is None else found.span
+        self.records, self.size = records, len(records)
         if found.aborted is not None:
             self.aborted = [(txn.producer_id, txn.first_offset) for txn in found.aborted]
 
@@ -122,7 +131,7 @@ def about_size(results: list[FetchResult]) -> int:
     """The approximate size of the encoded response."""
     size = _HEAD_BYTES
     for result in results:
-        size += _PARTITION_BYTES + len(result.records)
+        size += _PARTITION_BYTES + result.size
     return size
 
 
@@ -143,13 +152,23 @@ def by_topic(results: list[FetchResult], version: int) -> list[list[FetchResult]
 
 
 def write_records(
-    out: BytesWriter, buffers: list[Buffer | Span], records: Buffer | Span, flexible: bool
+    out: BytesWriter, buffers: list[Buffer | Span], result: FetchResult, flexible: bool
 ) -> None:
-    """Write a partition's records. Large ones are added to `buffers`, after what `out` has so far."""
-    size = len(records)
+    """Write a partition's records. They are added to `buffers`, after what `out` has so far.
+
+    Only a few bytes that were read from a file are copied into `out` instead.
+    """
+    records, size = result.records, result.size
     write_length(out, size, flexible)
-    if size < COPIED_BYTES and isinstance(records, bytes):
+    if not size:
+        return
+    if isinstance(records, list):
+        batches: list[HeldBatch] = records
+        gather(out, buffers, batches)
+        if excess := batches[-1].position + batches[-1].size - batches[0].position - size:
+            cut_off(buffers, excess)
+    elif size < COPIED_BYTES and isinstance(records, bytes):
         out.write(records)
-    elif size:
+    else:
         buffers += out.getvalue(), records
         out.truncate(0)

@@ -55,6 +55,7 @@ class FetchPartition:
         "changed_in",
         "follower_committed",
         "follower_log_start",
+        "follower_safe",
         "high_watermark",
         "hosted",
         "idle",
@@ -83,6 +84,8 @@ class FetchPartition:
         self.leader_epoch = -1
         self.last_fetched_epoch = -1
         self.follower_log_start = -1
+        #: The end of what the follower holds safely. It is `offset`, unless the follower reads ahead.
+        self.follower_safe = 0
         #: The follower's high watermark. It is reported only if the follower refuses to truncate.
         self.follower_committed = NOT_REPORTED
         self.high_watermark = -1

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import final
 
+from barnabas.server.datapath.log.held import (
+    Source,
+)
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire.partitions import TopicIdPartition
 
@@ -28,6 +31,7 @@ class Followed:
     """A partition that this node follows. A new leader epoch gets a new object."""
 
     __slots__ = (
+        "ahead",
         "epoch",
         "failure",
         "failures",
@@ -49,6 +53,8 @@ class Followed:
         #: Whether the partition has been sent to the leader in this epoch. Until then, responses
         #: for it are ignored.
         self.sent = False
+        #: Whether the last request fetched from beyond what was safe.
+        self.ahead = False
         self.failures = 0
         #: Why the partition makes no progress, if an operator has to act. It is logged once.
         self.failure: str | None = None
@@ -69,6 +75,7 @@ class Fetched:
         "high_watermark",
         "index",
         "log_start_offset",
+        "source",
         "start",
         "stop",
         "topic_id",
@@ -97,6 +104,8 @@ class Fetched:
         self.diverging_epoch = diverging_epoch
         self.diverging_end = diverging_end
         self.body = body
+        #: `body` as the logs hold it. `read_response` gives all partitions the same one.
+        self.source: Source | None = None
         self.start = start
         self.stop = stop
 

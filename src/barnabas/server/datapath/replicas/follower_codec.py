@@ -165,10 +165,19 @@ def _write_fetch_partition(
     write_i64_be(out, followed.log_start)
     write_i32_be(out, limits.partition_bytes)
     high_watermark = followed.hosted.log.high_watermark if followed.refuses else None
-    write_byte(out, (1 if version >= 18 and high_watermark is not None else 0))
+    safe_offset = followed.hosted.safe_offset if followed.ahead else None
+    write_byte(
+        out,
+        (1 if version >= 18 and high_watermark is not None else 0)
+        + (1 if safe_offset is not None else 0),
+    )
     if version >= 18 and high_watermark is not None:
         start = begin_tag(out, 1)
         write_i64_be(out, high_watermark)
+        end_tag(out, start)
+    if safe_offset is not None:
+        start = begin_tag(out, 16004)
+        write_i64_be(out, safe_offset)
         end_tag(out, start)
 
 

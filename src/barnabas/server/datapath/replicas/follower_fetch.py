@@ -1,7 +1,8 @@
 """The leader's side of a follower's Fetch: record its offsets, propose it for the ISR, throttle it.
 
 A follower fetches from the end of what it holds safely (`following.py`). So its fetch offset is
-also its acknowledgement, and can move the high watermark.
+also its acknowledgement, and can move the high watermark. A follower that reads ahead states that end
+separately.
 """
 
 from __future__ import annotations
@@ -79,15 +80,15 @@ class FollowerFetch:
         self._eligible = known is not None and known.active and epoch in (-1, known.epoch)
 
     def record(self, hosted: HostedPartition, wanted: FetchPartition) -> None:
-        """Record that the follower holds everything below its fetch offset.
+        """Record that the follower holds everything below `follower_safe`.
 
         This can move the high watermark, and can propose the follower for the ISR.
         """
         replica = hosted.replica
         follower = replica.followers[self.id]
-        moved = wanted.offset > follower.end_offset
-        follower.count_backlog(self._pace, wanted.offset, hosted.log.end_offset)
-        follower.fetched(wanted.offset, hosted.log.written_offset, self._now_ms)
+        moved = wanted.follower_safe > follower.end_offset
+        follower.count_backlog(self._pace, wanted.follower_safe, hosted.log.end_offset)
+        follower.fetched(wanted.follower_safe, hosted.log.written_offset, self._now_ms)
         follower.broker_epoch = self.broker_epoch
         replication = self._replication
         if follower.log_start_offset != wanted.follower_log_start:

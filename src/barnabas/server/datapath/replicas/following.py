@@ -9,7 +9,8 @@
    the topic's `barnabas.ack.mode` is page-cache mode.
 
 The last step matters because the leader takes the next fetch offset as an acknowledgement. A
-follower must therefore not fetch beyond records that it could still lose.
+follower must therefore not fetch beyond records that it could still lose, unless the request says how
+far its log is safe (`server/replicas/read_ahead.py`).
 
 The fetcher also handles every partition that needs more than an append: errors, truncations and
 throttling.
@@ -22,6 +23,9 @@ from typing import Final, Protocol, final
 
 from barnabas.records.errors import CorruptRecord
 from barnabas.server.datapath.log.follower import Overlap, append_fetched
+from barnabas.server.datapath.log.held import (
+    Source,
+)
 from barnabas.server.datapath.replicas.fetch_sessions import INITIAL_EPOCH, NO_SESSION
 from barnabas.server.datapath.replicas.followed import Fetched, FetchLimits, Followed
 from barnabas.server.datapath.replicas.follower_codec import read_fetched, write_fetch
@@ -37,14 +41,17 @@ class NoSpace(Exception):
     """A partition's disk is too full for a follower's append."""
 
 
-def read_response(body: bytes, version: int) -> tuple[int, int, list[Fetched]]:
+def read_response(body: bytes, version: int, start: int = 0) -> tuple[int, int, list[Fetched]]:
     """Parse a Fetch response with topic ids. Returns its error code, session id and partitions.
 
-    Raises `ProtocolError`.
+    The response begins at position `start` of `body`. Raises `ProtocolError`.
     """
-    response = read_fetched(body, 0, version)
+    response = read_fetched(body, start, version)
     if response is None:
         raise ProtocolError("its Fetch response is malformed")
+    source = Source(body)
+    for fetched in response[2]:
+        fetched.source = source
     return response
 
 
@@ -124,6 +131,7 @@ class FollowerSession:
     ) -> None:
         self._fetcher = fetcher
         self._limits = FetchLimits(max_wait_ms, min_bytes, max_bytes, partition_bytes)
+        self._limits_ahead = FetchLimits(0, min_bytes, max_bytes, partition_bytes)
         self.id = NO_SESSION
         self.epoch = INITIAL_EPOCH
         self.partitions: dict[TopicIdPartition, Followed] = {}
@@ -133,28 +141,38 @@ class FollowerSession:
         #: The partitions that are in the session on the leader.
         self.listed: set[TopicIdPartition] = set()
 
-    def request(self, version: int, node_id: int, broker_epoch: int) -> bytes:
-        """Encode the body of the next Fetch, with only the partitions that changed."""
-        topics = self._take_changed()  # this can pause partitions, which are then forgotten
+    def request(self, version: int, node_id: int, broker_epoch: int, ahead: bool = False) -> bytes:
+        """Encode the body of the next Fetch, with only the partitions that changed.
+
+        With `ahead`, their records need not be safe yet, and the Fetch does not wait for more.
+        """
+        topics = self._take_changed(ahead)  # this can pause partitions, which are then forgotten
         forgotten = self._take_forgotten() if self.forgotten else []
+        limits = self._limits_ahead if self.changed else self._limits
         return write_fetch(
-            version, node_id, broker_epoch, self._limits, self.id, self.epoch, topics, forgotten
+            version, node_id, broker_epoch, limits, self.id, self.epoch, topics, forgotten
         )
 
-    def _take_changed(self) -> list[list[Followed]]:
-        """Take the partitions for the next request, grouped into runs of the same topic."""
+    def _take_changed(self, ahead: bool) -> list[list[Followed]]:
+        """Take the partitions for the next request, grouped into runs of the same topic.
+
+        Those that read ahead stay in `changed`, because they have yet to be acknowledged.
+        """
         topics: list[list[Followed]] = []
-        for followed in list(self.changed):
+        changed, self.changed = self.changed, {}
+        for followed in changed:
             hosted = followed.hosted
             if hosted.follower_throttled and self._fetcher.holds_back(followed):
                 continue
             followed.sent = True
+            followed.ahead = ahead and hosted.safe_offset < hosted.log.end_offset
+            if followed.ahead:
+                self.changed[followed] = None
             self.listed.add(followed.key)
             if topics and topics[-1][0].hosted.topic_id == hosted.topic_id:
                 topics[-1].append(followed)
             else:
                 topics.append([followed])
-        self.changed.clear()
         return topics
 
     def _take_forgotten(self) -> list[tuple[bytes, list[int]]]:
@@ -217,7 +235,9 @@ class FollowerSession:
         own = hosted.log
         if not own.volume.can_replicate(hosted.topic, fetched.stop - fetched.start):
             raise NoSpace
-        nbytes = append_fetched(own, fetched.body, followed.epoch, fetched.start, fetched.stop)
+        nbytes = append_fetched(
+            own, fetched.body, followed.epoch, fetched.start, fetched.stop, fetched.source
+        )
         hosted.counters.replication_bytes_in += nbytes
         if nbytes and hosted.follower_throttled:
             self._fetcher.count_throttled(nbytes)

@@ -17,7 +17,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from barnabas.ports import Buffer
+from barnabas.server.datapath.log.held import (
+    Source,
+)
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 
@@ -30,18 +32,11 @@ OUT_OF: Final = "Broker %d is out of %s. Writes resume when that is over."
 
 
 def append_as_leader(
-    hosted: HostedPartition,
-    source: int,
-    data: bytes,
-    start: int,
-    size: int,
-    front: bytes,
-    rest: Buffer,
+    hosted: HostedPartition, source: int, data: bytes, start: int, size: int, whole: Source
 ) -> None:
     """Append a valid batch of `size` bytes at the log end. Raises `KafkaError` if it is refused.
 
-    Its header begins at position `start` of `data`. The stored bytes are `front` followed by `rest`,
-    and must already hold the log's end offset and this leader's epoch.
+    Its header begins at position `start` of `data`. The batch is at the same position of `whole`.
     """
     log, volume = hosted.log, hosted.log.volume
     if source == CLIENT:
@@ -59,7 +54,7 @@ def append_as_leader(
         raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS)
     volume.charge(size)
     base_offset = log.end_offset
-    log.append_from(data, start, base_offset, hosted.replica.leader_epoch, front, rest)
+    log.append_from(data, start, base_offset, hosted.replica.leader_epoch, whole)
     counters = hosted.counters
     counters.bytes_in += size
     counters.events_in += log.end_offset - base_offset

@@ -10,6 +10,9 @@ from librt.strings import read_i16_be, read_i32_be, read_i64_be
 
 from barnabas.ports import Buffer
 from barnabas.records import batch as layout
+from barnabas.server.datapath.log.held import (
+    Source,
+)
 
 if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.partition import HostedPartition
@@ -39,6 +42,7 @@ class ProducedBatch:
         "log_start",
         "refusal",
         "size",
+        "source",
         "start",
         "verified",
     )
@@ -49,6 +53,8 @@ class ProducedBatch:
         self.start = start
         self.size = size
         self.apart: memoryview | None = None
+        #: The buffer that a log holds for this batch. All batches in a request share one.
+        self.source: Source | None = None
         #: The partition to append to. None until it is found, and again once the batch is refused.
         self.hosted: HostedPartition | None = None
         self.refusal: Appended | None = None
@@ -74,7 +80,7 @@ class ProducedBatch:
 
     def replace(self, batch: Buffer) -> None:
         """Replace the batch with other bytes. Only their header is copied."""
-        self.apart = memoryview(batch)
+        self.apart, self.source = memoryview(batch), None
         self.data, self.start, self.size = bytes(batch[: layout.HEADER_SIZE]), 0, len(batch)
 
     def bring_together(self) -> None:

@@ -83,7 +83,7 @@ def read_stored(
     if first and not fetch.request.connection.memory.may_send(len(found.span or found.data)):
         return result  # a later fetch gets this batch, when other long transfers have ended
     result.fill(found)
-    look.taken += len(result.records) + found.withheld
+    look.taken += result.size + found.withheld
     return result
 
 

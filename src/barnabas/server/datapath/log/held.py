@@ -1,0 +1,122 @@
+"""How batches are held in memory, between their request and the disk or a reader.
+
+A received byte is copied once, into the `bytes` of its request. A `HeldBatch` only says where a batch
+is in that request. Whenever the batch is written or sent, it becomes two buffers, which the kernel
+gathers. Its *front* is encoded anew, and has the offset, length, leader epoch, magic and CRC. Its *rest*
+is the part that the CRC covers, as a view of the request. The buffers are not kept, because for a small
+batch they take more memory than its records, and the garbage collector would scan them.
+
+A batch keeps its whole request alive. So a limit on the memory of batches must count the requests
+behind them (`held_bytes`), and not their own sizes.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final, final
+
+from librt.strings import BytesWriter, write_i32_be, write_i64_be
+
+from barnabas.ports import Buffer
+from barnabas.records import batch as layout
+from barnabas.records.compiler_hints import mypyc_attr
+
+FRONT_BYTES: Final = layout.ATTRIBUTES_OFFSET
+BATCH_COST: Final = 128
+SOURCE_COST: Final = 448
+"""Python's memory for a `HeldBatch`, and for a `Source` apart from its content."""
+
+
+@final
+@mypyc_attr(acyclic=True)
+class Source:
+    """A buffer with batches: a request, a leader's response, or a batch that this node has built."""
+
+    __slots__ = ("counted_in", "view")
+
+    def __init__(self, data: Buffer) -> None:
+        self.view = memoryview(data)
+        #: The last count that has included it (`held_bytes`).
+        self.counted_in: object = None
+
+
+@final
+@mypyc_attr(acyclic=True)
+class HeldBatch:
+    """An appended batch, which is the `size` bytes from `start` on in `source`. It never changes."""
+
+    __slots__ = (
+        "base_offset",
+        "crc",
+        "end_offset",
+        "leader_epoch",
+        "position",
+        "size",
+        "source",
+        "start",
+    )
+
+    def __init__(
+        self,
+        source: Source,
+        start: int,
+        size: int,
+        crc: int,
+        base_offset: int,
+        end_offset: int,
+        leader_epoch: int,
+        position: int,
+    ) -> None:
+        self.source = source
+        self.start = start
+        self.size = size
+        self.crc = crc
+        self.base_offset = base_offset
+        self.end_offset = end_offset
+        self.leader_epoch = leader_epoch
+        #: Where it begins in its segment.
+        self.position = position
+
+
+def gather(out: BytesWriter, buffers: list[Any], batches: list[HeldBatch]) -> None:
+    """Add each batch's front and rest to `buffers`. What `out` has goes before the first front."""
+    for batch in batches:
+        write_i64_be(out, batch.base_offset)
+        write_i32_be(out, batch.size - layout.LOG_OVERHEAD)
+        write_i32_be(out, batch.leader_epoch)
+        out.append(layout.MAGIC)
+        write_i32_be(out, batch.crc)
+        buffers.append(out.getvalue())
+        out.truncate(0)
+        buffers.append(batch.source.view[batch.start + FRONT_BYTES : batch.start + batch.size])
+
+
+def buffers_of(batches: list[HeldBatch]) -> list[Buffer]:
+    """The bytes of the batches, as a segment has them."""
+    buffers: list[Buffer] = []
+    gather(BytesWriter(), buffers, batches)
+    return buffers
+
+
+def cut_off(buffers: list[Any], nbytes: int) -> None:
+    """Remove the last `nbytes` that `gather` has added."""
+    while nbytes > 0:
+        last: Any = buffers.pop()
+        nbytes -= len(last)
+        if nbytes < 0:
+            buffers.append(last[:-nbytes])
+
+
+def held_bytes(batches: list[HeldBatch], count: object) -> int:
+    """The memory that the batches keep alive.
+
+    `count` is any object that identifies a sum of such results. Each source is added to it once, unless
+    another sum has included that source in between.
+    """
+    total = BATCH_COST * len(batches)
+    for batch in batches:
+        source = batch.source
+        if source.counted_in is not count:
+            source.counted_in = count
+            whole: Any = source.view.obj
+            total += SOURCE_COST + len(whole)
+    return total

@@ -1,0 +1,44 @@
+"""A follower fetches while its disk works, and never acknowledges what that has not synced."""
+
+import asyncio
+
+import pytest
+
+from barnabas.server.handlers import api_versions
+from barnabas.server.replicas.read_ahead import LARGE_BYTES
+from tests.sim.replica_faults import in_trio
+
+pytestmark = pytest.mark.simulated
+RECORDS = 12
+
+
+@pytest.mark.parametrize("known", [True, False])
+def test_a_follower_reads_ahead_only_from_a_leader_that_knows_the_tag(known, monkeypatch):
+    if not known:
+        monkeypatch.setattr(api_versions, "SAFE_OFFSET", 1)
+
+    async def write(trio):
+        session = trio.sessions[1]
+        for _ in range(RECORDS):
+            assert not (
+                await session.produce("t", session.batch(bytes(LARGE_BYTES)), acks=1)
+            ).error_code
+
+    async def scenario(trio):
+        await trio.create((1, 2), internal_segment_bytes=str(1 << 30))
+        trio.disk(2).faults.stall_us = 30_000
+        leader, own = trio.broker(1).partitions.opened("t", 0).replica, trio.log(2)
+        writing, unsynced = asyncio.ensure_future(write(trio)), set()
+        for _ in range(2_000):
+            await asyncio.sleep(0.001)
+            assert leader.followers[2].end_offset <= own.durable_offset
+            unsynced.add(own.end_offset - own.durable_offset)
+            if own.durable_offset == RECORDS:
+                break
+        await writing
+        assert max(unsynced) == (2 if known else 1)
+        await asyncio.sleep(0.05)
+        assert leader.high_watermark == RECORDS, "the last acknowledgement waited behind a Fetch"
+
+    # Each response then has one record.
+    in_trio(scenario, {"replica.fetch.max.bytes": "1000"})
