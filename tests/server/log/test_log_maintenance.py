@@ -400,3 +400,22 @@ def test_enough_closed_segments_trigger_an_early_checkpoint(
     assert isinstance(w.disk, SimDisk)
     w.disk.kill()
     assert World(w.disk, w.config, now=NOW).open(create=False).end_offset == 5
+
+
+def test_a_load_that_closes_no_segment_is_checkpointed_early_too(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(maintenance, "REPLAY_BYTES", 4 << 20)
+    w = World(SimDisk())
+    busy, quiet = w.open("t"), w.open("u")
+    w.maintenance.start()
+    append(quiet, [b"not worth a flush"])
+    for _ in range(30):
+        for _ in range(300):
+            append(busy, [b"tiny, but as much work as 2 KiB"])
+        w.advance(1_000)
+        assert busy.end_offset - max(busy.files.snapshots, default=0) <= 2_400
+    assert b"t 0 %d" % busy.files.snapshots[-1] in read_bytes(
+        w.disk, "/logs/recovery-point-offset-checkpoint"
+    )
+    assert quiet.recovery_point == 0

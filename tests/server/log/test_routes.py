@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from barnabas.records.batch import read_header
+from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.log.route import FILE_BYTES, SWITCH_BYTES, Route
 from barnabas.server.log import names
 from barnabas.server.log.journal import OLD_CAPACITY
@@ -91,3 +92,16 @@ def test_the_tails_count_the_whole_requests_that_their_batches_keep_alive():
         world.settle()
         kept = [len(each.source.view.obj) for log in logs for each in log.tail.batches]
         assert 0 < sum(kept) <= 1 << 20
+
+
+def test_a_request_for_many_logs_counts_once_in_the_tails():
+    world, logs, _ = loaded(20, 1, 2 * FILE_BYTES, tails=1 << 20)
+    one = bytes(batch(1, [bytes(10_000)]))
+    request = one * len(logs)
+    source = Source(request)
+    for at, log in enumerate(logs):
+        log.append_from(request, at * len(one), 1, log.latest_epoch, source)
+    world.settle()
+    assert not world.manager.writer.journal_rounds
+    assert all(log.tail.batches for log in logs)
+    assert world.manager.writer.cache.size < 1.1 * len(request)

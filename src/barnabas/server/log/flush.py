@@ -26,6 +26,23 @@ SNAPSHOT_EVERY_BYTES: Final = 16 << 20
 """A flush takes a producer snapshot once this many bytes were appended since the last one. That
 limits how much of the log recovery has to replay.
 """
+BATCH_BYTES: Final = 2 << 10
+"""Recovery spends as long on each batch as on this many bytes."""
+WORTHWHILE_BYTES: Final = 1 << 20
+PRODUCER_BYTES: Final = 64 << 10
+"""A flush with a snapshot pays if it spares recovery this much, and this much more for each producer."""
+
+
+def replay_bytes(nbytes: int, batches: int) -> int:
+    """The work of recovering some batches, in bytes. Recovery does about 600 MB of it in a second."""
+    return nbytes + batches * BATCH_BYTES
+
+
+def is_worth_a_flush(log: Log) -> bool:
+    """Whether recovering the log would take clearly longer than flushing it with a snapshot."""
+    return log.files.replay_bytes >= WORTHWHILE_BYTES + PRODUCER_BYTES * len(
+        log.producers.producers
+    )
 
 
 def run_flushes(disk: Disk, some: Sequence[Flush]) -> None:
@@ -79,6 +96,7 @@ class Flush:
         self._snapshot: bytes | None = None
         if synced and self._needs_snapshot(closing):
             self._snapshot = log.producers.snapshot(log.now_ms(), copied=log.follower)
+            log.files.replay_bytes = 0
         text = log.epochs.encode()
         self._epochs = text if text != log.files.epochs_written else None
         taken = (
@@ -167,4 +185,4 @@ class Flush:
         base, position = log.files.snapshot_position
         if base != self._segment.base_offset:
             position = 0  # the roll took a snapshot at this segment's base
-        return self._segment.size - position >= SNAPSHOT_EVERY_BYTES
+        return self._segment.size - position >= SNAPSHOT_EVERY_BYTES or is_worth_a_flush(log)

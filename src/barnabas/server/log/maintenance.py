@@ -28,7 +28,7 @@ from barnabas.server.datapath.log.access import Work
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names
 from barnabas.server.log.errors import StorageError
-from barnabas.server.log.flush import Flush, run_flushes
+from barnabas.server.log.flush import Flush, is_worth_a_flush, run_flushes
 from barnabas.server.log.journal_restore import remove_journal
 from barnabas.server.log.manager import LogManager
 from barnabas.server.log.manifest import discard_manifest
@@ -45,6 +45,12 @@ ROLLED_BYTES: Final = 256 << 20
 """Recovery points are checkpointed early once this many bytes of segments have been closed.
 
 That limits how much a start after a crash has to read, whatever the configured interval is.
+"""
+
+REPLAY_BYTES: Final = 640 << 20
+"""The same for active segments in synced mode, in the unit of `flush.replay_bytes`.
+
+A load on many partitions can write for minutes without closing a segment.
 """
 
 FULL_RETENTION_MS: Final = 5_000
@@ -124,6 +130,7 @@ class LogMaintenance:
         self._again("log starts", every.log_start_checkpoint, self._checkpoint_starts)
         self._again("high watermarks", every.high_watermark_checkpoint, self._checkpoint_marks)
         manager.writer.syncer.on_rolled = self._note_rolled
+        manager.writer.syncer.on_replay = self._limit_replay
         self._again("full volumes", FULL_RETENTION_MS, self._retain_if_full)
         self._again("producers", every.producer_expiration_check, self._expire_producers)
 
@@ -228,6 +235,14 @@ class LogMaintenance:
         self._rolled[key] = self._rolled.get(key, 0) + nbytes
         if sum(self._rolled.values()) >= ROLLED_BYTES:
             self._checkpoint(logs[each] for each in self._rolled if each in logs)
+
+    def _limit_replay(self) -> None:
+        syncer, logs = self._manager.writer.syncer, self._manager.logs
+        if syncer.replay_bytes >= REPLAY_BYTES and not self._settling:
+            syncer.replay_bytes = 0
+            self._checkpoint(
+                log for key, log in logs.items() if key in self._rolled or is_worth_a_flush(log)
+            )
 
     def _checkpoint(self, some: Iterable[Log], done: Callable[[], None] | None = None) -> None:
         """Move the recovery points of some logs, and checkpoint those of all."""

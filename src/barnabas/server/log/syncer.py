@@ -47,6 +47,7 @@ from barnabas.server.datapath.state.pace import SYNC_QUEUE_MS, Pace
 from barnabas.server.log import names
 from barnabas.server.log.errors import Exhausted, StorageError
 from barnabas.server.log.files import FilePool
+from barnabas.server.log.flush import replay_bytes
 from barnabas.server.log.rounds import SyncPlan, sync_round
 
 BACKGROUND_SYNC_BYTES: Final = 256 << 10
@@ -84,6 +85,10 @@ class Syncer:
         """Called when a round has ended, so that `pace` may have room again."""
         self.on_rolled: Callable[[Log, int], None] = lambda *_: None
         """Called with a log whose closed segments have become durable, and their total size."""
+        #: The work that logs in synced mode have added to a recovery, until `on_replay` resets it.
+        self.replay_bytes = 0
+        self.on_replay: Callable[[], None] = lambda: None
+        """Called after each round, to look at `replay_bytes`."""
         self.on_slow: Callable[[int], None] = lambda _: None
         """Called with the duration, in milliseconds, of a sync that took more than `SLOW_NS`."""
 
@@ -95,6 +100,9 @@ class Syncer:
             state.unsynced_bytes += (nbytes := piece.end_position - piece.position)
             if not piece.journaled and _sets_pace(log):
                 self.pace.backlog += nbytes
+            if log.syncs:
+                log.files.replay_bytes += (work := replay_bytes(nbytes, len(piece.batches)))
+                self.replay_bytes += work
             if piece.last:
                 state.rolled.append(piece)
             if not state.unsynced or state.unsynced[-1] is not piece.segment:
@@ -225,6 +233,7 @@ class Syncer:
         for plan in plans:
             if plan.log.on_progress is not None:
                 plan.log.on_progress()
+        self.on_replay()
 
 
 def _sets_pace(log: Log) -> bool:

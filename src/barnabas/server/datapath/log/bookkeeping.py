@@ -23,6 +23,7 @@ class LogFiles:
         "epochs_written",
         "marks",
         "replaced",
+        "replay_bytes",
         "settled_base",
         "snapshot_position",
         "snapshots",
@@ -45,6 +46,8 @@ class LogFiles:
         self.snapshots: list[int] = []
         #: Where the last checkpoint's producer snapshot was taken: (segment base offset, position).
         self.snapshot_position = (-1, 0)
+        #: What a start after a crash would spend on the batches since then (`flush.replay_bytes`).
+        self.replay_bytes = 0
         #: The content of the file `leader-epoch-checkpoint`. A missing file counts as empty.
         self.epochs_written: str = _NO_EPOCHS
 

@@ -92,6 +92,8 @@ WAITING_BYTES: Final = 64 << 20
 _MS: Final = 1_000_000
 
 Schedule = Callable[[Callable[[], None]], None]
+Writes = list[tuple[Log, list[Pending], bool]]
+"""For each log: its pieces, and whether a closed segment is synced before the next is created."""
 Flushed = Callable[[StorageError | None], None]
 
 
@@ -306,14 +308,12 @@ class LogWriter:
         now_ms = self._now_ns() // _MS
         inline = now_ms >= self._not_inline_before
         if self._due:
-            self._write_due()
+            self._write_due()  # so that `_write` knows whether full tails are about to be freed
         left = logs
         while left:
             directory = left[0].directory
             here = [log for log in left if log.directory == directory]
-            left = (
-                [log for log in left if log.directory != directory] if len(here) < len(left) else []
-            )
+            left = [log for log in left if log.directory != directory]
             self._write(here, self._choose_route(here, now_ms), inline=inline)
         if self._due:
             self._write_due()
@@ -371,7 +371,7 @@ class LogWriter:
             sync = log.sync
             sync.waits = sync.busy or sync.paused or (held_back and not log.appender.bypasses)
             # `_wake` schedules a round for those that wait.
-            (self._dirty if log.sync.waits else logs).append(log)
+            (self._dirty if sync.waits else logs).append(log)
         if logs and journal and room:
             logs = self._write_to_journal(logs)
         if logs:
@@ -483,8 +483,9 @@ class LogWriter:
                 route.storing = True
                 self._submit(work, route)
 
-    def _take_due(self, directory: str) -> list[tuple[Log, list[Pending], bool]]:
-        work: list[tuple[Log, list[Pending], bool]] = []
+    def _take_due(self, directory: str) -> Writes:
+        """Take the journaled batches of a directory's next few due logs."""
+        work: Writes = []
         done: list[Log] = []
         journal = self._journals.get(directory)
         urgent = 4 * self.cache.size > self.cache.limit or (
@@ -497,8 +498,9 @@ class LogWriter:
             elif log.directory != directory or not appender.oldest_piece.batches:
                 continue  # if it has only fresh batches, a flush waits for them to be journaled
             elif not appender.bypasses:
-                work.append((log, [appender.take_journaled()], False))
-                if not (appender.dirty and log.sync.flushes):
+                piece = appender.take_journaled()
+                work.append((log, [piece], False))
+                if all(offset <= piece.end_offset for offset, _ in log.sync.flushes):
                     done.append(log)
             elif not appender.dirty:
                 work.append((log, appender.take(log.end_offset), _in_order(log)))
@@ -536,7 +538,8 @@ class LogWriter:
     def _write_inline(self, logs: list[Log]) -> None:
         self.inline_rounds += 1
         began_ms, nbytes = self._now_ns() // _MS, 0
-        left: list[tuple[Log, list[Pending], bool]] = []
+        left: Writes = []
+        done: Writes = []
         for log in logs:
             if log.offline is not None:
                 continue
@@ -550,7 +553,8 @@ class LogWriter:
             except OSError as error:
                 self._fail(log.directory, error)
             else:
-                self._written(log, pieces)
+                done.append((log, pieces, False))
+        self._written(done)
         if left:
             self._submit(left)
         self._overdue_ms += self._now_ns() // _MS - began_ms - nbytes // SLOW_BYTES_PER_MS
@@ -570,9 +574,7 @@ class LogWriter:
         online = [log for log in logs if log.offline is None]
         self._submit([(log, log.appender.take(log.end_offset), _in_order(log)) for log in online])
 
-    def _submit(
-        self, work: list[tuple[Log, list[Pending], bool]], due: Route | None = None
-    ) -> None:
+    def _submit(self, work: Writes, due: Route | None = None) -> None:
         """Write pieces on the executor. If their logs were due, `due` is their directory's route."""
         self.executor_rounds += 1
         files: dict[str, File] = {}
@@ -615,7 +617,7 @@ class LogWriter:
 
     def _wrote(
         self,
-        work: list[tuple[Log, list[Pending], bool]],
+        work: Writes,
         total: int,
         failed: dict[Log, OSError] | None,
         error: BaseException | None,
@@ -626,10 +628,9 @@ class LogWriter:
         self._writing_bytes -= total
         for log, os_error in (failed or {}).items():
             self._fail(log.directory, os_error)
-        for log, pieces, _ in work:
+        self._written(work)
+        for log, _, _ in work:
             log.sync.busy = log.sync.storing = False
-            if log.offline is None:
-                self._written(log, pieces)
             log.sync.call_released()
         self.syncer.start()
         if self._awaited:
@@ -639,12 +640,19 @@ class LogWriter:
             if log.on_progress is not None:
                 log.on_progress()
 
-    def _written(self, log: Log, pieces: list[Pending]) -> None:
-        cache = self.cache
-        if kept := log.wrote(pieces, keep=cache.size < cache.limit):
-            cache.add({log: log.written_offset}, kept)
-        if log.offline is None:
-            self.syncer.stored(log, pieces)
+    def _written(self, work: Writes) -> None:
+        """Record a round's writes. Their batches enter the cache together, as they share requests."""
+        keep = self.cache.size < self.cache.limit
+        ends: Ends = {}
+        batches: list[HeldBatch] = []
+        for log, pieces, _ in work:
+            if log.offline is None and (kept := log.wrote(pieces, keep=keep)):
+                ends[log] = log.written_offset
+                batches.extend(kept)
+            if log.offline is None:
+                self.syncer.stored(log, pieces)
+        if ends:
+            self.cache.add(ends, batches)
 
 
 def _is_stored(log: Log, offset: int) -> bool:
