@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from barnabas.server.datapath.state.pace import Pace
 from barnabas.server.handlers import api_versions
 from barnabas.server.replicas.read_ahead import LARGE_BYTES
 from tests.sim.replica_faults import in_trio
@@ -27,6 +28,7 @@ def test_a_follower_reads_ahead_only_from_a_leader_that_knows_the_tag(known, mon
     async def scenario(trio):
         await trio.create((1, 2), internal_segment_bytes=str(1 << 30))
         trio.disk(2).faults.stall_us = 30_000
+        trio.world.network.limit(trio.cluster[1].name, trio.cluster[2].name, 20_000_000)
         leader, own = trio.broker(1).partitions.opened("t", 0).replica, trio.log(2)
         writing, unsynced = asyncio.ensure_future(write(trio)), set()
         for _ in range(2_000):
@@ -42,3 +44,14 @@ def test_a_follower_reads_ahead_only_from_a_leader_that_knows_the_tag(known, mon
 
     # Each response then has one record.
     in_trio(scenario, {"replica.fetch.max.bytes": "1000"})
+
+
+def test_a_follower_that_reads_ahead_is_measured_by_its_disk_and_not_by_its_link():
+    """The link takes 1 ms for a response, and the disk 1 ms for each 1,000 bytes."""
+    pace, now_ms = Pace(0), 0
+    for nbytes, round_ms, ahead in [(100_000, 1, True), (900_000, 100, True), (0, 900, False)]:
+        pace.sent(nbytes, True, now_ms)
+        now_ms += round_ms
+        pace.copied(now_ms, ahead)
+        assert pace.best_rate <= 1_000_000
+    assert pace.rate > 990_000

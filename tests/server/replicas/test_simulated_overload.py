@@ -12,7 +12,13 @@ pytestmark = pytest.mark.simulated
 
 
 @pytest.mark.seeds(
-    [17, *(pytest.param(n, marks=pytest.mark.slow) for n in (3, 6, 7, 9, 10, 13, 5037, 5038))],
+    [
+        17,
+        *(
+            pytest.param(n, marks=pytest.mark.slow)
+            for n in (3, 6, 7, 9, 10, 13, 1033, 5037, 5038, 423608685208)
+        ),
+    ],
     release=40,
     turn_s=60,
 )

@@ -6,8 +6,8 @@ that knows the tag `SAFE_OFFSET`, they can overlap: the next Fetch is sent while
 says how far the log is safe. The follower is never more than one response ahead.
 
 The price is that the acknowledgement has to wait for the end of that Fetch. So such a Fetch never waits
-for records. It is also sent only after a large response, and only if the disk's part is not much shorter
-than the fetch. Otherwise the overlap would save little, and delay every write.
+for records. It is also sent only after a large response, and only if neither part is much shorter than the
+other. The overlap saves at most the shorter part, and delays writes by up to the longer one.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ class ReadAhead:
 
     async def pays(self) -> bool:
         """Whether to read ahead after the last response. Raises `ClientError`."""
-        if not self._large or 2 * self._disk_ns < self._fetch_ns:
+        if not (self._large and self._fetch_ns // 2 <= self._disk_ns <= 8 * self._fetch_ns):
             return False
         if self._supported is None:
             request = ApiVersionsRequest("barnabas", "follower")

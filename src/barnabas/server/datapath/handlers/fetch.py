@@ -52,6 +52,8 @@ def serve_fetch(broker: Broker, request: Request, wanted: WantedFetch) -> Payloa
         replication = broker.replication
         epoch = wanted.replica_epoch
         follower = FollowerFetch(broker.context, replication, connection, replica_id, epoch)
+        for each in wanted.partitions:
+            follower.ahead |= each.safe_offset >= 0
         replication.handover.fetched(replica_id, wanted.max_wait_ms, connection.responses)
     rack = wanted.rack if wanted.rack and broker.replication.selects_replicas else ""
     found = _session(broker, request, wanted, replica_id == -1 and not rack)

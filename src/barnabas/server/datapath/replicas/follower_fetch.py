@@ -35,6 +35,7 @@ class FollowerFetch:
         "_now_ms",
         "_pace",
         "_replication",
+        "ahead",
         "broker_epoch",
         "id",
         "stale",
@@ -59,6 +60,8 @@ class FollowerFetch:
         #: Whether an earlier process of that broker sent the Fetch. Its offsets then say nothing
         #: about what the broker's disk holds now.
         self.stale = False
+        #: Whether it reads ahead in any partition.
+        self.ahead = False
         self._eligible = False
         self._now_ms = 0
 
@@ -71,7 +74,7 @@ class FollowerFetch:
         """
         node = self._node
         self._now_ms = node.clock.monotonic_ms()
-        self._pace.copied(self._now_ms)
+        self._pace.copied(self._now_ms, self.ahead)
         if self._pace.awaited:
             self._replication.pacing.wake()
         known = node.image.cluster.brokers.get(self.id)

@@ -42,6 +42,9 @@ class Pace:
     """The speed and the backlog of one follower's connection, or of this node's syncs."""
 
     __slots__ = (
+        "_ahead_bytes",
+        "_ahead_in_sync",
+        "_ahead_ms",
         "_all_bytes",
         "_busy_ms",
         "_excess",
@@ -72,6 +75,9 @@ class Pace:
         self._all_bytes = self._in_sync_bytes = self._busy_ms = 0
         #: The same two counts for the round in progress.
         self._round_bytes = self._round_in_sync = 0
+        #: The same for a response that the follower has received but not made safe, and the time that
+        #: has gone into it and is not measured yet.
+        self._ahead_bytes = self._ahead_in_sync = self._ahead_ms = 0
         #: When the round in progress began, or else when the last one ended.
         self._heard_ms = now_ms
         #: Backlog that built up while producers did not wait for this pace (`overtaken`).
@@ -104,10 +110,23 @@ class Pace:
             self._round_in_sync += nbytes
         self._heard_ms = now_ms
 
-    def copied(self, now_ms: int) -> None:
-        """End the round in progress, if there is one. The caller then adds the remaining backlog."""
+    def copied(self, now_ms: int, ahead: bool = False) -> None:
+        """End the round in progress, if there is one. The caller then adds the remaining backlog.
+
+        A follower that reads `ahead` has only received this round's bytes, so they count in the next.
+        Otherwise it would seem as fast as its link, and the other followers would seem slow.
+        """
+        round_ms = self._ahead_ms + now_ms - self._heard_ms
+        if ahead:
+            self._round_bytes, self._ahead_bytes = self._ahead_bytes, self._round_bytes
+            self._round_in_sync, self._ahead_in_sync = self._ahead_in_sync, self._round_in_sync
+            self._ahead_ms = 0 if self._round_bytes else round_ms
+        else:
+            self._round_bytes += self._ahead_bytes
+            self._round_in_sync += self._ahead_in_sync
+            self._ahead_bytes = self._ahead_in_sync = self._ahead_ms = 0
         if self._round_bytes >= SAMPLE_BYTES:
-            self._measure(max(1, now_ms - self._heard_ms))
+            self._measure(max(1, round_ms))
         if self._excess:
             self._excess = max(0, min(self._excess, self.backlog) - self._round_in_sync // 2)
         self._round_bytes = self._round_in_sync = self.backlog = 0
@@ -131,7 +150,7 @@ class Pace:
 
     def overdue(self, now_ms: int) -> bool:
         """Whether the round in progress, or the next fetch, is so late that the copying is stuck."""
-        expected_ms = self._round_bytes * 1000 // (self.rate or ASSUMED_RATE)
+        expected_ms = (self._round_bytes + self._ahead_bytes) * 1000 // (self.rate or ASSUMED_RATE)
         return now_ms - self._heard_ms > OVERDUE_MS + 2 * expected_ms
 
     def overtaken(self) -> None:
