@@ -39,6 +39,8 @@ class Work(NamedTuple):
     """If set, the warm-up adjusts each side's count, up to this, to `ROUND_SECONDS`."""
     warm_up_seconds: float = 40.0
     """The longest warm-up of a side. 0 is for work that is cold by nature, such as a start."""
+    warm_up_count: int | None = None
+    """The size of the warm-up's rounds, if the counted ones are too long for that."""
 
 
 @dataclass
@@ -57,7 +59,7 @@ def warm_up(side: Side, work: Work, figure: Figure, clock: Callable[[], float]) 
     deadline = clock() + work.warm_up_seconds
     while not series.steady and (began := clock()) < deadline:
         compiled = side.compiler_seconds()
-        values = side.round(series.count)
+        values = side.round(work.warm_up_count or series.count)
         compiling = side.compiler_seconds() - compiled > QUIET_COMPILER * (clock() - began)
         series.warm_up.append(values)
         if work.most:
@@ -110,7 +112,7 @@ class Run:
         """
         began = self.clock()
         patience = 0 if self.smoke else work.warm_up_seconds * self.patience
-        work = Work(self.size(work.count), work.most, patience)
+        work = Work(self.size(work.count), work.most, patience, work.warm_up_count)
         try:
             series = {
                 name: warm_up(side, work, figures[0], self.clock) for name, side in sides.items()

@@ -34,6 +34,18 @@ PARTS = (
         f"a reader has its record. {_MODES} In the last rows Kafka syncs too.",
     ),
     Part(
+        "long-rounds",
+        "One node in long rounds",
+        "long_rounds:measure",
+        45,
+        "Default settings, 100 partitions and two readers, flat out unless a row names a rate. The C "
+        "client is that of the part above, with twelve batches in a request. Java's clients are those of "
+        "*Keyed traffic*. A round takes 36 s, so the kernel begins to write Kafka's pages too. What it has "
+        "not written by the end is not waited for. Barnabas syncs every write, and its journal writes "
+        "these batches a second time. *The disk alone* is one thread that appends to a file, with a sync "
+        "for each 8 MiB, between the rounds.",
+    ),
+    Part(
         "capacity-replicas",
         "The limit of three nodes",
         "capacity:replicated",
@@ -228,9 +240,16 @@ PARTS = (
 
 HEADLINES = (
     Headline(
-        "one node's limit: small batches to 100 partitions", "capacity", "12 batches in a request"
+        "one node's limit: small batches to 100 partitions",
+        "long-rounds",
+        "C client, batches of 100 B",
     ),
-    Headline("1 KB records from Java producers, flat out", "keyed", "flat out"),
+    Headline("the same with batches of 15 KB", "long-rounds", "C client, batches of 15 KB"),
+    Headline(
+        "1 KB records from Java producers, flat out",
+        "long-rounds",
+        "Java's producers, 1 KB records",
+    ),
     Headline("failover of three nodes after `kill -9`", "failover", "failover"),
     Headline("memory of an idle node", "start", "memory after the start"),
     Headline("Python's `for record in consumer`", "clients", "`for record in consumer`, CPU"),

@@ -63,7 +63,7 @@ BUGS = (
         "An offset index entry names the batch, but the position behind it.",
         "server/datapath/log/appender.py",
         "self._indexer.add(self._piece, last, position)",
-        "self._indexer.add(self._piece, last, position + size)",
+        "self._indexer.add(self._piece, last, position + batch.size)",
         (APPEND + "test_index_entries_are_sparse_and_carry_last_offsets",),
     ),
     Bug(
@@ -71,7 +71,7 @@ BUGS = (
         "An offset index entry carries the first offset of its batch instead of the last.",
         "server/datapath/log/appender.py",
         "self._indexer.add(self._piece, last, position)",
-        "self._indexer.add(self._piece, last - int.from_bytes(rest[23:27]), position)",
+        "self._indexer.add(self._piece, batch.base_offset, position)",
         (APPEND + "test_index_entries_are_sparse_and_carry_last_offsets",),
     ),
     Bug(
