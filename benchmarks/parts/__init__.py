@@ -43,7 +43,8 @@ PARTS = (
         "*Keyed traffic*. A round takes 36 s, so the kernel begins to write Kafka's pages too. What it has "
         "not written by the end is not waited for. Barnabas syncs every write, and its journal writes "
         "these batches a second time. *The disk alone* is one thread that appends to a file, with a sync "
-        "for each 8 MiB, between the rounds.",
+        "for each 8 MiB, between the rounds. Its writes and syncs do not overlap, so it is a lower bound on "
+        "the disk's limit.",
     ),
     Part(
         "capacity-replicas",

@@ -201,8 +201,8 @@ BUGS = (
         "journal reused too early",
         "A file of the journal is overwritten before the segments have its batches.",
         "server/datapath/log/journaling.py",
-        "if other.written:",
-        "if other.free():",
+        "self._retire(file)\n            self._files.reverse()",
+        "file.free()\n            self._files.reverse()",
         ("tests/server/log/test_shared_rounds.py::test_generated_histories",),
     ),
     Bug(
