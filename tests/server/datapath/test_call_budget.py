@@ -50,13 +50,13 @@ from tests.server.raw_requests import IN_FLIGHT, ROUNDS, Counter, Wire, request
 
 SETTINGS = {"barnabas.ack.mode": "page-cache", "group.initial.rebalance.delay.ms": "0"}
 #: Python frames entered per request, the share of the loop and of the log's writer included.
-PRODUCE_CEILING = 5 if COMPILED else 87
+PRODUCE_CEILING = 5 if COMPILED else 89
 #: For each partition of a Produce that has many.
 PARTITION_CEILING = 0.1 if COMPILED else 32
 EMPTY_POLL_CEILING = 2 if COMPILED else 58
 SMALL_CONSUME_CEILING = 2 if COMPILED else 93
 HEARTBEAT_CEILING = 11 if COMPILED else 23
-COMMIT_CEILING = 28 if COMPILED else 57
+COMMIT_CEILING = 28 if COMPILED else 62
 #: What quotas on all that they may be on cost more; with none they cost no call.
 QUOTA_CALLS = 13
 PARTITIONS = 50

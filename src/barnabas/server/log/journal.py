@@ -104,7 +104,7 @@ def encode_frame(
     previous generation and in this one.
 
     With `gathered`, the entries are fronts and rests (`datapath/log/held.py`). The frame's CRC is
-    then derived from those of the batches. Without compiled kernels it is faster to read them again.
+    then derived from those of the batches. Without compiled kernels it is faster to join and read them.
     """
     mark = ENTRY.pack(0, _MARK, synced_before, synced, 0)
     head = _FRAME.pack(nbytes - HEAD_BYTES, generation) + mark
@@ -112,8 +112,8 @@ def encode_frame(
     if gathered and COMPILED:
         crc = crc_of_batches(entries, crc)
     else:
-        for part in entries:
-            crc = crc32c(part, crc)
+        entries = [b"".join(entries)]
+        crc = crc32c(entries[0], crc)
     return [crc.to_bytes(CRC_BYTES, "big") + head, *entries]
 
 
