@@ -13,9 +13,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 
 from barnabas.ports import Disk, File
-from barnabas.server.datapath.log.held import (
-    buffers_of,
-)
+from barnabas.server.datapath.log.held import buffers_of, prefetch
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.log.pending import Pending
 from barnabas.server.log import names
@@ -86,6 +84,8 @@ def write_pieces(disk: Disk, opened: Opener, pieces: list[Pending], *, synced: b
             create_files(disk, segment)
         path = segment.path
         log_file = opened(path + names.LOG)
+        if piece.journaled:
+            prefetch(piece.batches)
         if piece.batches:
             log_file.pwritev(buffers_of(piece.batches), piece.position)
         if piece.offset_entries:

@@ -14,9 +14,7 @@ from barnabas.records.batch import (
     BatchHeader,
     read_header,
 )
-from barnabas.server.datapath.log.held import (
-    Source,
-)
+from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.replicas.leading import OWN, OWN_UNLIMITED, append_as_leader
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode, KafkaError

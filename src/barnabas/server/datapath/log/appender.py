@@ -17,10 +17,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from barnabas.server.config.log_config import LogConfig
-from barnabas.server.datapath.log.held import (
-    HeldBatch,
-    held_bytes,
-)
+from barnabas.server.datapath.log.held import HeldBatch, held_bytes
 from barnabas.server.datapath.log.indexer import Indexer
 from barnabas.server.datapath.log.pending import Pending
 from barnabas.server.log import offset_index

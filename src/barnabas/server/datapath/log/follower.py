@@ -13,9 +13,7 @@ from barnabas.records.batch import (
 )
 from barnabas.records.checksum import crc32c
 from barnabas.records.errors import CorruptRecord
-from barnabas.server.datapath.log.held import (
-    Source,
-)
+from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.state.epochs import NO_EPOCH, LeaderEpochs
 from barnabas.server.log.errors import LogDamaged

@@ -97,6 +97,18 @@ def buffers_of(batches: list[HeldBatch]) -> list[Buffer]:
     return buffers
 
 
+def prefetch(batches: list[HeldBatch]) -> None:
+    """Bring batches that have waited for their segment back into the processor's cache.
+
+    In loops this short the processor waits for many objects at once. `gather` would wait for each in
+    turn while it holds the GIL, which takes a twentieth of a node's time with small batches.
+    """
+    # The condition always holds. It reads the far end of the object, which is another cache line.
+    sources = [batch.source for batch in batches if batch.position >= 0]
+    for view in [source.view for source in sources]:
+        len(view)
+
+
 def cut_off(buffers: list[Any], nbytes: int) -> None:
     """Remove the last `nbytes` that `gather` has added."""
     while nbytes > 0:

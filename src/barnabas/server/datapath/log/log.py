@@ -60,12 +60,7 @@ from barnabas.server.config.log_config import MAX_LONG, LogConfig
 from barnabas.server.datapath.log.access import LogAccess, Work
 from barnabas.server.datapath.log.appender import Appender
 from barnabas.server.datapath.log.bookkeeping import Integrity, LogFiles
-from barnabas.server.datapath.log.held import (
-    HeldBatch,
-    Source,
-    buffers_of,
-    gather,
-)
+from barnabas.server.datapath.log.held import HeldBatch, Source, buffers_of, gather
 from barnabas.server.datapath.log.offsets import LogOffsets
 from barnabas.server.datapath.log.pending import Pending, SyncState
 from barnabas.server.datapath.log.tail import Tail
@@ -394,8 +389,8 @@ class Log(LogOffsets):
     def write_entry(self, head: BytesWriter, frame: list[Buffer]) -> list[HeldBatch] | None:
         """Add the new batches to a journal frame as one entry (`journal.ENTRY`), and return them.
 
-        `head` is empty scratch space. Returns None, and adds nothing,
-        if the batches have to bypass the journal.
+        `head` is empty scratch space. Returns None, and adds nothing, if the batches have to bypass
+        the journal.
         """
         topic_id = self.files.topic_id
         if topic_id is None or not (self._journals and self.access.journals):

@@ -11,9 +11,7 @@ from collections.abc import Callable
 from typing import final
 
 from barnabas.ports import Timer
-from barnabas.server.datapath.log.held import (
-    HeldBatch,
-)
+from barnabas.server.datapath.log.held import HeldBatch
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.segment import Segment
 

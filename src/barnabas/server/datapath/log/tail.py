@@ -17,11 +17,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
 from barnabas.ports import Clock
-from barnabas.server.datapath.log.held import (
-    HeldBatch,
-    buffers_of,
-    held_bytes,
-)
+from barnabas.server.datapath.log.held import HeldBatch, buffers_of, held_bytes
 
 if TYPE_CHECKING:
     from barnabas.server.datapath.log.log import Log
@@ -135,9 +131,11 @@ class TailCache:
         self._tick = 0
         self._ticking = self._evicting = False
 
-    def add(self, ends: Ends, batches: list[HeldBatch]) -> None:
-        """Count new batches, with which the tails reach the offsets in `ends`."""
-        nbytes = held_bytes(batches, self._count)
+    def add(self, ends: Ends, chunks: list[list[HeldBatch]]) -> None:
+        """Count the new batches of some logs, with which their tails reach the offsets in `ends`."""
+        nbytes = 0
+        for batches in chunks:
+            nbytes += held_bytes(batches, self._count)
         self.size += nbytes
         self._young_size += nbytes
         self._young.update(ends)

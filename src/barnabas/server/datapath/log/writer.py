@@ -45,10 +45,7 @@ from typing import Final, final
 from librt.strings import BytesWriter
 
 from barnabas.ports import Buffer, Clock, Executor, File
-from barnabas.server.datapath.log.held import (
-    HeldBatch,
-    held_bytes,
-)
+from barnabas.server.datapath.log.held import HeldBatch, held_bytes
 from barnabas.server.datapath.log.journaling import Cleared, Journal
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.log.pending import Pending
@@ -393,15 +390,15 @@ class LogWriter:
         entries: list[Buffer] = []
         chunks: list[list[HeldBatch]] = []
         written: Ends = {}
-        durable: Ends = {}
+        all_sync = True
         for log in logs:
             if (chunk := log.write_entry(head, entries)) is None:
                 left.append(log)
             else:
                 chunks.append(chunk)
                 written[log] = log.end_offset
-                if log.syncs:
-                    durable[log] = log.end_offset
+                all_sync &= log.syncs
+        durable = written if all_sync else {log: end for log, end in written.items() if log.syncs}
         if written and not self._write_frame(logs[0], entries, chunks, written, durable):
             left += written
         return left
@@ -429,12 +426,10 @@ class LogWriter:
             return True
         self._overdue_ms += self._now_ns() // _MS - began_ms - size // SLOW_BYTES_PER_MS
         self.journal_rounds += 1
-        batches: list[HeldBatch] = []
         for at, log in enumerate(list(written)):
-            batches.extend(chunks[at])
             if log.wrote_entry(chunks[at]):
                 self._due[log] = None
-        self.cache.add(written, batches)
+        self.cache.add(written, chunks)
         return True
 
     def _start_journal(self, log: Log) -> Journal:
@@ -644,15 +639,15 @@ class LogWriter:
         """Record a round's writes. Their batches enter the cache together, as they share requests."""
         keep = self.cache.size < self.cache.limit
         ends: Ends = {}
-        batches: list[HeldBatch] = []
+        chunks: list[list[HeldBatch]] = []
         for log, pieces, _ in work:
             if log.offline is None and (kept := log.wrote(pieces, keep=keep)):
                 ends[log] = log.written_offset
-                batches.extend(kept)
+                chunks.append(kept)
             if log.offline is None:
                 self.syncer.stored(log, pieces)
         if ends:
-            self.cache.add(ends, batches)
+            self.cache.add(ends, chunks)
 
 
 def _is_stored(log: Log, offset: int) -> bool:

@@ -14,9 +14,7 @@ from typing import TYPE_CHECKING, Final, final
 from barnabas.records import batch as layout
 from barnabas.records.batch import set_append_time
 from barnabas.records.kernels import checking
-from barnabas.server.datapath.log.held import (
-    Source,
-)
+from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.replicas.leading import CLIENT, append_as_leader
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.datapath.replicas.produced_batch import ProducedBatch

@@ -11,11 +11,7 @@ from typing import Final, NamedTuple, final
 from librt.strings import BytesWriter
 
 from barnabas.ports import Buffer, Span
-from barnabas.server.datapath.log.held import (
-    HeldBatch,
-    cut_off,
-    gather,
-)
+from barnabas.server.datapath.log.held import HeldBatch, cut_off, gather
 from barnabas.server.datapath.protocol import COPIED_BYTES, write_length
 from barnabas.server.datapath.replicas.fetch_sessions import FetchPartition
 from barnabas.server.log.read import ColdRead, ReadResult

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import final
 
-from barnabas.server.datapath.log.held import (
-    Source,
-)
+from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire.partitions import TopicIdPartition
 

@@ -23,9 +23,7 @@ from typing import Final, Protocol, final
 
 from barnabas.records.errors import CorruptRecord
 from barnabas.server.datapath.log.follower import Overlap, append_fetched
-from barnabas.server.datapath.log.held import (
-    Source,
-)
+from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.replicas.fetch_sessions import INITIAL_EPOCH, NO_SESSION
 from barnabas.server.datapath.replicas.followed import Fetched, FetchLimits, Followed
 from barnabas.server.datapath.replicas.follower_codec import read_fetched, write_fetch

@@ -17,9 +17,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from barnabas.server.datapath.log.held import (
-    Source,
-)
+from barnabas.server.datapath.log.held import Source
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.wire.errors import ErrorCode, KafkaError
 

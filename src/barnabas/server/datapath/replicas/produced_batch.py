@@ -10,9 +10,7 @@ from librt.strings import read_i16_be, read_i32_be, read_i64_be
 
 from barnabas.ports import Buffer
 from barnabas.records import batch as layout
-from barnabas.server.datapath.log.held import (
-    Source,
-)
+from barnabas.server.datapath.log.held import Source
 
 if TYPE_CHECKING:
     from barnabas.server.datapath.replicas.partition import HostedPartition

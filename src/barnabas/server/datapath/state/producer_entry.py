@@ -154,10 +154,8 @@ class ProducerEntry:
         else:
             # Reuse the oldest object for the new batch, which saves an allocation and garbage
             # collection.
-            newest = batches[0]
-            for at in range(BATCHES_KEPT - 1):
-                batches[at] = batches[at + 1]
-            batches[BATCHES_KEPT - 1] = newest
+            newest = batches.pop(0)
+            batches.append(newest)
             newest.first_sequence, newest.last_sequence = first, last
             newest.base_offset, newest.last_offset = base_offset, base_offset + delta
             newest.timestamp = timestamp
