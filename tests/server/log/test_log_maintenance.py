@@ -419,3 +419,14 @@ def test_a_load_that_closes_no_segment_is_checkpointed_early_too(
         w.disk, "/logs/recovery-point-offset-checkpoint"
     )
     assert quiet.recovery_point == 0
+
+
+def test_a_checkpoint_that_falls_due_during_another_is_not_skipped() -> None:
+    w = World(SimDisk())
+    first, second = w.open("t"), w.open("u")
+    append(first, [b"in the running checkpoint"])
+    w.maintenance.checkpoint_all()
+    append(second, [b"too late for it"])
+    w.maintenance.checkpoint_all()
+    w.advance(1_000)
+    assert (first.recovery_point, second.recovery_point) == (1, 1)

@@ -113,6 +113,8 @@ class LogMaintenance:
         """After `stop`: a message for each directory that got no clean-shutdown marker."""
         self._settling = False
         self._after_settling: Callable[[], None] | None = None
+        self._all_due: Callable[[], None] | None = None
+        """A `checkpoint_all` that waits for the running checkpoint, which may cover only some logs."""
         self._retain_again: dict[Log, int] = {}
         self._warned_topics: set[str] = set()
         self._rolled: dict[TopicPartition, int] = {}
@@ -227,6 +229,7 @@ class LogMaintenance:
         In synced mode a recovery point moves to the log's current end. In page-cache mode it moves
         only as far as a roll or a `flush.*` config has made the log durable.
         """
+        self._all_due = partial(self.checkpoint_all, done) if self._settling else None
         self._checkpoint(self._manager.logs.values(), done)
 
     def _note_rolled(self, log: Log, nbytes: int) -> None:
@@ -264,6 +267,8 @@ class LogMaintenance:
                 self._after_settling()
             else:
                 self._manager.checkpoints.write(names.RECOVERY_POINTS, done)
+                if self._all_due is not None:
+                    self._all_due()
 
         self._settle(logs, closing=False, done=settled)
 
