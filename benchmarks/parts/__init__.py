@@ -42,9 +42,9 @@ PARTS = (
         "client is that of the part above, with twelve batches in a request. Java's clients are those of "
         "*Keyed traffic*. A round takes 36 s, so the kernel begins to write Kafka's pages too. What it has "
         "not written by the end is not waited for. Barnabas syncs every write, and its journal writes "
-        "these batches a second time. *The disk alone* is one thread that appends to a file, with a sync "
-        "for each 8 MiB, between the rounds. Its writes and syncs do not overlap, so it is a lower bound on "
-        "the disk's limit.",
+        "these batches a second time. *The disk* is measured between the rounds, by four threads that "
+        "each sync a file after every 8 MiB. They overwrite 64 MiB, as a journal does, or append, as a "
+        "segment does. Appending also pays for new blocks and new pages of the cache.",
     ),
     Part(
         "capacity-replicas",

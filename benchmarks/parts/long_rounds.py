@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import sys
 import tempfile
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -21,7 +24,9 @@ from benchmarks.targets import Target, kafka_version, make_node, running
 ROUND_MS = 36_000
 """Linux writes a page once it has been dirty for 30 s, and looks for such pages every 5 s."""
 WARM_UP_MS = 3_000
-DISK = "the disk alone"
+DISKS = {"the disk, overwriting": 64 << 20, "the disk, appending": sys.maxsize}
+"""The size at which a file starts over. A journal is overwritten, and a segment is appended to."""
+DISK_THREADS = 4
 SYNC_BYTES = 8 << 20
 C_LOADS = {"100 B": 100, "1 KB": 1000, "15 KB": 15_000}
 LZ4 = Load(4_000, settings={"compression.type": "lz4"})
@@ -35,16 +40,26 @@ def _written_mb() -> float:
     return int(counters["pgpgout"]) * 1024 / 1e6
 
 
-def _disk_round(folder: Path, ms: int) -> Values:
-    """Append to one file and sync it, for a tenth of a round."""
+def _disk_round(folder: Path, file_bytes: int, ms: int) -> Values:
+    """Write and sync for a tenth of a round. Each thread has a file, so writes overlap with syncs."""
     block = os.urandom(SYNC_BYTES)
+
+    def write(descriptor: int) -> int:
+        written = 0
+        while not written or time.monotonic() - began < ms / 10_000:
+            written += os.pwrite(descriptor, block, written % file_bytes)
+            os.fdatasync(descriptor)
+        return written
+
     os.sync()
-    with tempfile.NamedTemporaryFile(dir=folder, buffering=0) as file:
+    with ExitStack() as stack, ThreadPoolExecutor(DISK_THREADS) as pool:
+        descriptors = [
+            stack.enter_context(tempfile.TemporaryFile(dir=folder)).fileno()
+            for _ in range(DISK_THREADS)
+        ]
         began = time.monotonic()
-        while (seconds := time.monotonic() - began) < ms / 10_000:
-            file.write(block)
-            os.fdatasync(file.fileno())
-        return dict.fromkeys(("rate", "disk"), file.tell() / seconds / 1e6)
+        total = sum(pool.map(write, descriptors))
+        return dict.fromkeys(("rate", "disk"), total / (time.monotonic() - began) / 1e6)
 
 
 def _c_clients(record_bytes: int, target: Target, topic: Topic, ms: int) -> Values:
@@ -78,7 +93,8 @@ def measure(run: Run) -> None:
             }
             columns = {figure: {name: name for name in sides}}
             if disk:
-                sides[DISK] = Side(partial(_disk_round, run.folder))
+                for name, file_bytes in DISKS.items():
+                    sides[name] = Side(partial(_disk_round, run.folder, file_bytes))
                 written = Figure(f"{figure.title}: written to the disk", "MB/s", "disk")
                 columns[written] = {name: name for name in sides}
             run.compare(list(columns), sides, Work(ROUND_MS, None, warm, WARM_UP_MS), columns)
