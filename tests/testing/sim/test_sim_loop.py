@@ -26,6 +26,7 @@ from barnabas.testing.sim import (
     SimWorld,
 )
 from barnabas.testing.sim.guard import EPOCH_US
+from barnabas.testing.sim.loop import GATE, Gate
 
 pytestmark = pytest.mark.simulated
 
@@ -429,3 +430,25 @@ def test_a_closed_loop_raises_when_used(loop: SimLoop) -> None:
         loop.call_soon(int)
     with pytest.raises(RuntimeError, match="closed"):
         loop.run_forever()
+
+
+def test_the_clean_up_of_a_dead_task_gets_no_real_loop() -> None:
+    loop, gate, found = SimLoop(), Gate(), []
+
+    async def doomed() -> None:
+        try:
+            await asyncio.sleep(10)
+        finally:
+            found.append(asyncio.gather().get_loop())
+
+    async def main() -> None:
+        context = contextvars.copy_context()
+        context.run(GATE.set, gate)
+        task = loop.create_task(doomed(), context=context)
+        await asyncio.wait([task], timeout=1)
+        gate.dead = True
+
+    loop.run_until_complete(main())
+    loop.bury_dead_tasks()
+    assert [(type(each), each.is_closed()) for each in found] == [(SimLoop, True)]
+    assert asyncio._get_running_loop() is None

@@ -193,19 +193,21 @@ class SimLoop(RefusingLoop):
         return [task for task, gate in tasks if not task.done() and not (gate and gate.dead)]
 
     def bury_dead_tasks(self) -> None:
-        """Close the tasks of crashed hosts, ignoring errors from their clean-up code."""
-        for task, gate in self._tasks.items():
-            if gate is None or not gate.dead or task.done():
-                continue
-            task._log_destroy_pending = False  # type: ignore[attr-defined]
-            coro: Any = task.get_coro()
-            close_unstarted(coro)
-            for _ in range(MAX_CLOSES):
-                try:
-                    coro.close()
-                    break
-                except BaseException:
-                    continue
+        """Close the tasks of crashed hosts, ignoring errors from their clean-up code.
+
+        That code finds a closed loop as the running one, so it can start nothing. If it found none,
+        asyncio would create a real loop for it, which nobody closes.
+        """
+        previous, closed = asyncio._get_running_loop(), SimLoop()
+        closed.close()
+        asyncio._set_running_loop(closed)
+        try:
+            for task, gate in self._tasks.items():
+                if gate is not None and gate.dead and not task.done():
+                    _bury(task)
+            gc.collect()  # finalizers run clean-up code too
+        finally:
+            asyncio._set_running_loop(previous)
 
     def unretrieved_errors(self) -> list[BaseException]:
         """Return the errors of finished tasks that nobody has awaited, oldest first."""
@@ -395,6 +397,18 @@ class SimLoop(RefusingLoop):
             self.default_exception_handler(context)
         else:
             self._handler(self, context)
+
+
+def _bury(task: asyncio.Task[Any]) -> None:
+    task._log_destroy_pending = False  # type: ignore[attr-defined]
+    coro: Any = task.get_coro()
+    close_unstarted(coro)
+    for _ in range(MAX_CLOSES):
+        try:
+            coro.close()
+            break
+        except BaseException:
+            continue
 
 
 def lane_of(callback: Any) -> Any:

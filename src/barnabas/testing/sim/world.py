@@ -95,5 +95,4 @@ class SimWorld:
         for host in self.hosts.values():
             host.ports.executor.kill_paused()
         self.loop.bury_dead_tasks()
-        gc.collect()
         self.loop.close()
