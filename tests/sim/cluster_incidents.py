@@ -295,7 +295,9 @@ class Incidents:
         def stuck() -> list:
             return [p for p in self._partitions() if p.leader in (-1, machine.id) or len(p.isr) < 2]
 
-        if not await self.cluster.until(lambda: not stuck(), HANDOVER_S) and self._quiet:
+        # A node that has just been slow itself waits longer for others (`slowness.py`).
+        grace_s = machine.node._slowness.grace_ms / 1000 if machine.node and self._quiet else 0
+        if not await self.cluster.until(lambda: not stuck(), HANDOVER_S + grace_s) and self._quiet:
             self._invariants.violated("handover", f"{machine.name}: {why}, and yet {stuck()[0]}")
 
     async def full_disk(self, machine: Machine) -> None:
