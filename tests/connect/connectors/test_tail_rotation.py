@@ -91,6 +91,27 @@ def test_rotated_files_with_the_same_first_line_are_each_read_once(
         assert drain(source) == ["mon", "banner", "tue", "banner", "wed"]
 
 
+def test_a_file_that_grew_just_before_its_deletion_is_not_read_again_from_its_copy(tmp_path):
+    log, rotate = tmp_path / "app.log", Rotator("renamecopy", NAMES[0], packed_from=1)
+    append(log, b"one\n")
+    os.utime(log, (1, 1))
+    with tail(tmp_path, rotate_wait_ms=600_000) as source:
+        assert drain(source) == ["one"]
+        rotate(log)
+        os.utime(log, (2, 2))  # the new file exists before the copy of the old one is complete
+        os.utime(tmp_path / "app.log.1", (3, 3))
+        source.commit()
+        source.restart()
+        assert drain(source) == []
+        append(log, b"two\n")
+        rotate(log)
+        assert [record.value for record in source.poll()] == ["two"]
+        source.commit()
+        rotate(log)
+        source.restart()
+        assert drain(source) == []
+
+
 def test_files_rotated_before_the_first_start_are_not_read(tmp_path):
     append(tmp_path / "app.log.1", b"history\n")
     (tmp_path / "app.log.2.bz2").write_bytes(bz2.compress(b"older\n"))

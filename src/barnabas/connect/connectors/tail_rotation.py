@@ -173,7 +173,7 @@ class Tracker:
                 continue
             if cursor.file.live and not (file and file.live):
                 cursor.changed_at = time.monotonic()
-            self._place(cursor, file or cursor.file._replace(live=False))
+            self._place(cursor, file or _deleted(cursor))
             # The file is deleted but still open. Its remaining lines may yet appear in a copy.
             if file is None:
                 cursor.missing = cursor.active = True
@@ -412,6 +412,16 @@ class Tracker:
             cursor.missing, cursor.unread = True, False
             if cursor.pending and (cursor.position or not has_rotated):
                 log.orphans.append(cursor)
+
+
+def _deleted(cursor: Cursor) -> Found:
+    """Describe a cursor's file that is deleted but still open.
+
+    It may have grown since it was last listed, and its time decides its place among the log's files.
+    """
+    assert cursor.reader is not None
+    status = cursor.reader.status()
+    return cursor.file._replace(live=False, size=status.st_size, modified=status.st_mtime_ns)
 
 
 def _common_length(copy: Reader, origin: Reader) -> int | None:
