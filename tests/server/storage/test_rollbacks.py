@@ -1,6 +1,7 @@
 """What clients see when a real data directory goes back to a copy."""
 
 import filecmp
+import json
 import os
 import random
 import shutil
@@ -230,3 +231,26 @@ def test_a_cluster_skips_epochs_once_and_uncommitted_records_are_not_lost(tmp_pa
         assert (end, epoch // 1000) == (0, 1)
         position = Position(None, 0, 1, written.timestamp, wall_ms())
         assert locate_blocking(admin, "t", position).kinship is Kinship.OURS
+
+
+@pytest.mark.parametrize("seen_epoch", [-1, 0])
+def test_a_broker_that_starts_late_does_not_skip_epochs_again(seen_epoch, tmp_path):
+    """A position file has the epoch -1 if it was written just before the first topic."""
+    data = tmp_path / "data"
+    with Cluster(3, directory=data) as cluster:
+        cluster.create_topic("t", replication_factor=1)
+        [late] = cluster.replicas("t")
+    shutil.copytree(data, tmp_path / "copy")
+    [folder] = (each.parent for each in data.rglob("t-0"))
+    position = json.loads((folder / "barnabas.seen-metadata").read_text())
+    put_back(tmp_path)
+    with Cluster(3, directory=data) as cluster, Admin(**client_of(cluster)) as admin:
+        cluster.stop(late)
+        shutil.rmtree(folder)
+        shutil.copytree(tmp_path / "lost" / folder.relative_to(data), folder)
+        position["leader_epoch"] = seen_epoch
+        (folder / "barnabas.seen-metadata").write_text(json.dumps(position))
+        cluster.start(late)
+        cluster.wait_until_in_sync()
+        _, _, epoch = admin.list_offsets({("t", 0): OffsetSpec.LATEST})["t", 0]
+        assert epoch // 1000 == 1
