@@ -14,10 +14,17 @@ from barnabas.admin import OffsetSpec
 from barnabas.client.lineage import locate_blocking
 from barnabas.host.clock import wall_ms
 from barnabas.host.files.disk import HostDisk
+from barnabas.server.metadata.controller.restored import (
+    TIERS_ONLY,
+    Floors,
+    OldCopyReport,
+    departure_epochs,
+)
+from barnabas.server.metadata.image import MetadataImage
 from barnabas.server.storage.ownership import read_owned, write_owned
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker, Cluster
-from barnabas.wire.lineage import Kinship, NodeLocation, Position, copied
+from barnabas.wire.lineage import Kinship, NodeLocation, Position, Seen, copied
 from barnabas.wire.uuids import to_text
 from tests.backup.registries import registry_on
 from tests.backup.support import SMALL, barnabas, read
@@ -254,3 +261,12 @@ def test_a_broker_that_starts_late_does_not_skip_epochs_again(seen_epoch, tmp_pa
         cluster.wait_until_in_sync()
         _, _, epoch = admin.list_offsets({("t", 0): OffsetSpec.LATEST})["t", 0]
         assert epoch // 1000 == 1
+
+
+@pytest.mark.parametrize("floors", [None, Floors(0, -1), Floors(0, 7), Floors(TIERS_ONLY, -1)])
+@pytest.mark.parametrize("former", [Seen(), Seen(9, 1), Seen(9, 1, leader_epoch=3)])
+def test_a_rollback_is_reported_with_or_without_a_known_epoch(former, floors):
+    seen, departure = departure_epochs(MetadataImage.empty(), former, floors)
+    report = OldCopyReport.decode(OldCopyReport(0, seen).encode())
+    known = [former.leader_epoch, floors.leader_epoch if floors else -1]
+    assert max(known) <= report.seen_epoch < departure

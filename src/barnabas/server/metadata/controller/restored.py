@@ -125,7 +125,7 @@ def departure_epochs(image: MetadataImage, former: Seen, floors: Floors | None) 
     # The metadata may already hold another broker's skip, which this one would add to. So its
     # epochs stand in only for a missing position, and not for one from before the first topic.
     missing = former.epoch < 0 and former.leader_epoch < 0
-    seen = highest if missing else former.leader_epoch
+    seen = highest if missing else max(former.leader_epoch, 0)
     seen = max(seen, floors.leader_epoch if floors and floors.restored else 0)
     return seen, max(highest, seen + EPOCH_MARGIN // 2)
 
