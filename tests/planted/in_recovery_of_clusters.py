@@ -51,7 +51,7 @@ BUGS = (
         "a lease outlasts a sleep",
         "Only the monotonic clock ends a lease, and that stands still in a suspended machine.",
         "server/datapath/state/lease.py",
-        "and self._wall_ns() // 1_000_000 < end.wall_ms",
+        "and self._start_wall_ms <= self._wall_ns() // 1_000_000 < end.wall_ms",
         "",
         ("tests/server/test_simulated_cluster.py::test_scenarios_with_more_seeds[histories]",),
         "lease",

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+from barnabas.server.datapath.state.lease import Lease
 from barnabas.wire.apis import API
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages import alter_partition_reassignments_request as moves
@@ -128,3 +129,19 @@ def test_a_planned_leader_change_loses_no_acknowledged_records(change, is_contro
         assert c.partition().leader != old.id
         assert found[: len(c.acked)] == c.acked, "acknowledged records are lost"
         assert old.node._replica_manager.lease.keeps_lead()
+
+
+@pytest.mark.parametrize("wall_ms", [-30 * 86_400_000, -1, 0, 899, 900, 30 * 86_400_000])
+def test_a_lease_is_held_only_while_the_wall_clock_is_within_its_term(wall_ms):
+    """The monotonic clock stands still, as it does while the machine sleeps."""
+    wall_ns = 10**18
+    lease = Lease(lambda: 10**9, lambda: wall_ns, lambda: None)
+    lease.offer((1_000, 0), lease.now(), 0, warned=False)
+    lease.applied(0)
+    wall_ns += wall_ms * 10**6
+    within = 0 <= wall_ms < 900
+    assert lease.held() is within
+    for probation_ms, held in (500, within), (0, True):
+        lease.offer((1_000, 0), lease.now(), probation_ms, warned=False)
+        lease.applied(0)
+        assert lease.held() is held

@@ -11,9 +11,9 @@ is in one of these states:
 
 | state        | fields                              | `held` | `keeps_lead` |
 |--------------|-------------------------------------|--------|--------------|
-| lapsed       | either clock has passed `_end`      | no     | no           |
+| lapsed       | either clock is outside the term    | no     | no           |
 | on probation | `_trusted` is false                 | no     | no           |
-| held         | `_trusted`, and before `_end`       | yes    | yes          |
+| held         | `_trusted`, and within the term     | yes    | yes          |
 | handing over | held, and `_handing_over` is set    | yes    | no           |
 
 * `offer` receives a grant. It takes effect in `applied`, once the broker has applied the metadata
@@ -85,6 +85,7 @@ class Lease:
         self._wall_ns = wall_ns
         self._on_renewed = on_renewed
         self._offer: _Offer | None = None
+        self._start_wall_ms = 0
         self._end = Instant(0, 0)
         self._trusted_from_ms = 0
         self._trusted = False
@@ -99,11 +100,14 @@ class Lease:
 
     def held(self) -> bool:
         """Whether the broker is sure that it has not been fenced for missed heartbeats."""
+        return self._trusted and self._within_term()
+
+    def _within_term(self) -> bool:
+        # A wall clock that was set back can no longer show that the machine has slept.
         end = self._end
         return (
-            self._trusted
-            and self._monotonic_ns() // 1_000_000 < end.monotonic_ms
-            and self._wall_ns() // 1_000_000 < end.wall_ms
+            self._monotonic_ns() // 1_000_000 < end.monotonic_ms
+            and self._start_wall_ms <= self._wall_ns() // 1_000_000 < end.wall_ms
         )
 
     def keeps_lead(self) -> bool:
@@ -129,10 +133,10 @@ class Lease:
         term_ms, _, sent, probation_ms = self._offer
         self._offer, held = None, self.keeps_lead()
         self._handing_over = self.warned
-        lapsed = any(time >= end for time, end in zip(self.now(), self._end, strict=True))
-        if lapsed or not probation_ms:
+        if not self._within_term() or not probation_ms:
             self._trusted_from_ms = sent.monotonic_ms + probation_ms
         self._trusted = sent.monotonic_ms >= self._trusted_from_ms
+        self._start_wall_ms = sent.wall_ms
         self._end = Instant(*(time + int(term_ms * USED_SHARE) for time in sent))
         if not held and self.keeps_lead():
             self._on_renewed()
