@@ -230,7 +230,9 @@ class Overloads:
             followed = [each for each in self._states() if each.leader != machine.id]
             return not any(machine.id in each.isr for each in followed) and bool(followed)
 
-        if not await self._cluster.until(gone, 4 * LAG_S):
+        # Two fetches show that a follower crawls. It can then meet one more goal, and misses the next.
+        # Each step can take 1.25 lag times, as the leader checks only four times in a lag time.
+        if not await self._cluster.until(gone, 4 * 1.25 * LAG_S):
             self._progress.violated("stayed", f"{machine.name} is still in the ISR")
 
     async def _rejoins(self, machine: Machine, seconds: float) -> None:
