@@ -1,0 +1,151 @@
+"""Lists how the two output forms differ, in one table for each built-in plugin.
+
+The form `java` is what the Java plugin of the same name writes, so that a pipeline can move here
+without changes to its readers. The form `barnabas` is the native output. `runtime/output_forms.py`
+chooses a connector's form.
+
+A built-in plugin never asks which form it has. It asks its table for one behaviour, as in
+`forms.Mirror(config).copies_aborted_records`, so every difference is listed here. Readers depend
+on these rows: changing one changes the output of running connectors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, ClassVar, Final
+
+from barnabas.connect.config import BARNABAS, JAVA, OUTPUT_FORM, Setting
+
+
+@dataclass(frozen=True)
+class _Only:
+    """A row of a table: a behaviour that is on in one form, and off in the other."""
+
+    form: str
+
+    def __get__(self, table: _Table, owner: type) -> bool:
+        return table.form == self.form
+
+
+_IN_JAVA: Final = _Only(JAVA)
+_IN_BARNABAS: Final = _Only(BARNABAS)
+
+JAVA_ADJUSTMENTS: Final = ("round",)
+"""The default of `value.adjustments` in the Java form, for every sink that has the setting."""
+
+
+class _Table:
+    """The behaviours of a plugin in the form that its parsed or raw `config` names."""
+
+    java_defaults: ClassVar[Mapping[str, object]] = {}
+    """The settings that have another default in the Java form."""
+
+    def __init__(self, config: Mapping[str, Any]) -> None:
+        self.form = JAVA if config.get(OUTPUT_FORM.name) == JAVA else BARNABAS
+
+    @classmethod
+    def settings(cls, *own: Setting) -> tuple[Setting, ...]:
+        """Return a plugin's `own` settings with their Java defaults, and `output.form`."""
+        return OUTPUT_FORM, *(
+            replace(each, java_default=cls.java_defaults.get(each.name, each.java_default))
+            for each in own
+            if each != OUTPUT_FORM
+        )
+
+
+class Capture(_Table):
+    """Change capture. MySQL's connector has only the Java form."""
+
+    java_defaults: ClassVar = {
+        "snapshot.on.schema.change": False,
+        "skipped.operations": ("t",),
+        "interval.handling.mode": "numeric",
+        "include.unknown.datatypes": False,
+    }
+    debezium_types = _IN_JAVA  # `postgres/java_types.py`, and the settings that only it follows
+    debezium_source_block = _IN_JAVA  # with `origin`, a snapshot's `txId`, marks for each table
+    not_null_is_required = _IN_JAVA  # in the field's schema; an absent value is sent as empty
+    masks_keys = _IN_BARNABAS
+    mask_keeps_logical_type = _IN_JAVA
+    unique_index_is_key = _IN_JAVA  # of a table without a primary key
+    tombstones_without_key = _IN_JAVA
+    context_headers = _IN_JAVA
+    heartbeats_and_messages = _IN_JAVA  # messages come from `pg_logical_emit_message`
+    snapshot_in_listed_order = _IN_JAVA
+    snapshot_has_generated_columns = _IN_JAVA
+
+
+class Unwrap(_Table):
+    """The transform ExtractNewRecordState, in a source."""
+
+    debezium_deletes = _IN_JAVA  # the schema and headers of deletes and tombstones
+
+
+class Outbox(_Table):
+    """The transform EventRouter, when it expands a JSON payload."""
+
+    may_drop_empty_arrays = _IN_JAVA
+    unknown_type_is_string = _IN_JAVA  # otherwise bytes
+
+
+class SqlSource(_Table):
+    """The JDBC source."""
+
+    jdbc_types = _IN_JAVA  # `sql/java_columns.py`
+    reads_all_postgres_schemas = _IN_JAVA
+    partitioned_table_is_table = _IN_BARNABAS  # for `table.types`, even if it is not listed
+    schema_pattern_overrides_mysql_url = _IN_BARNABAS
+
+
+class SqlSink(_Table):
+    """The JDBC sink."""
+
+    java_defaults: ClassVar = {"truncate.enabled": False}
+    vendor_types = _IN_JAVA  # `sql/java_tables.py`
+    ignores_other_vendors_settings = _IN_JAVA
+    topic_dots_qualify = _IN_JAVA  # the topic `a.b` goes to the table `b` in the schema `a`
+
+
+class Iceberg(_Table):
+    """The Iceberg sink."""
+
+    java_defaults: ClassVar = {"iceberg.tables.replace-null-with-default": True}
+    java_column_types = _IN_JAVA  # and Java's rules for widening them
+    required_columns = _IN_JAVA  # for required fields
+    lenient_by_default = _IN_JAVA  # skips tombstones; converts, rounds and cuts values
+    skips_unrouted_records = _IN_JAVA
+
+
+class ObjectStore(_Table):
+    """The sinks for object stores. The last row is for Aiven's class name only."""
+
+    java_defaults: ClassVar = {
+        "keys.format.class": "Avro",
+        "headers.format.class": "Avro",
+        "report.null.values.to.dlq": True,
+        "json.decimal.format": "BASE64",
+    }
+    converter_json = _IN_JAVA  # JSON as JsonConverter writes it
+    parquet_through_avro = _IN_JAVA  # the types, lists, headers and suffixes of Java's writer
+    avro_microseconds = _IN_BARNABAS
+    escapes_all_folder_names = _IN_BARNABAS  # otherwise only those that are not valid paths
+    orders_schemas_by_version = _IN_JAVA  # otherwise by first appearance
+    confluent_rotation = _IN_JAVA  # at a new schema or folder, and on a schedule from midnight
+    prefix_replaces_template = _IN_JAVA  # `aws.s3.prefix` selects Aiven's old object names
+
+
+class Mirror(_Table):
+    """MirrorMaker's connectors."""
+
+    copies_aborted_records = _IN_JAVA  # unless `isolation.level` is set
+    bare_client_prefixes = _IN_JAVA  # `consumer.*` counts without `source.` before it
+    allows_empty_separator = _IN_JAVA
+
+
+class RegistryConverter(_Table):
+    """The converters for Avro, Protobuf and JSON Schema. The defaults are Protobuf's."""
+
+    java_defaults: ClassVar = {"null.collections": "empty", "flatten.unions": False}
+    confluent_schemas = _IN_JAVA  # see `AvroStyle`, `ProtobufStyle` and `json_schema.py`
+    confluent_settings = _IN_JAVA  # follows `use.schema.id`, `decimal.format` and `java_only`
