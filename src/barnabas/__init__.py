@@ -36,6 +36,7 @@ _PLACES = {
     "ErrorCode": "barnabas.wire.errors",
     "Event": "barnabas.client.consumer.records",
     "GroupMetadata": "barnabas.client.offsets",
+    "Health": "barnabas.client.health",
     "KafkaError": "barnabas.wire.errors",
     "MemberAssignment": "barnabas.client.membership.protocol",
     "NoOffset": "barnabas.client.consumer.offset_reset",

@@ -18,6 +18,7 @@ from barnabas.client.errors import DeliveryFailed as DeliveryFailed
 from barnabas.client.errors import RecordTooLarge as RecordTooLarge
 from barnabas.client.errors import RequestTimedOut as RequestTimedOut
 from barnabas.client.fetching.offsets import OffsetAt as OffsetAt
+from barnabas.client.health import Health as Health
 from barnabas.client.membership.protocol import MemberAssignment as MemberAssignment
 from barnabas.client.membership.protocol import Subscription as Subscription
 from barnabas.client.offsets import GroupMetadata as GroupMetadata
@@ -32,6 +33,7 @@ from barnabas.client.producer.deliveries import Deliveries as Deliveries
 from barnabas.client.producer.deliveries import Delivery as Delivery
 from barnabas.client.producer.deliveries import RecordMetadata as RecordMetadata
 from barnabas.client.producer.deliveries import RecordRange as RecordRange
+from barnabas.client.properties_file import load_properties as load_properties
 from barnabas.client.share.api import ShareConsumer as ShareConsumer
 from barnabas.client.share.processor import Processed as Processed
 from barnabas.client.share.records import AcknowledgementFailed as AcknowledgementFailed
