@@ -6,6 +6,7 @@ The user's guide is docs/connect.md. The package is laid out as follows:
 - `records` and `schema` have the data that passes between connectors, transforms and converters.
   `logical`, `temporal`, `dates` and `microseconds` handle decimals, dates and times.
 - `config` declares and parses a plugin's settings, and `plugins` finds a plugin by its name.
+- `forms` lists how the output of each built-in plugin differs from that of its Java counterpart.
 - `changes` and `change_events` decode change capture's records for sinks that write tables.
 - `connectors/`, `converters/` and `transforms/` hold the built-in plugins.
 - `runtime/` is the worker, which runs the plugins. `rest/` is its REST API.

@@ -12,8 +12,7 @@ Any other key is reported as unknown. If its name suggests that it protects or s
 `guards_data`), a built-in plugin refuses it instead.
 
 Some plugins have two *output forms*, which the setting `output.form` chooses between. The Java form
-is what the Java plugin writes, and the other is Barnabas's native output. See
-`runtime.output_forms`.
+is what the Java plugin writes, and the other is Barnabas's native output. See `forms`.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ import pytest
 
 from barnabas.connect import Record, Schema
 from barnabas.connect.converters.avro import AvroStyle, avro_text
+from barnabas.connect.runtime.form_migration import traced_form
 from tests.connect.connectors.stored_objects import objects, store
 from tests.interop.sinks.peers import enveloped, in_java, random_fields, random_row
 from tests.serialization.registry import unchecked_registry
@@ -84,7 +85,7 @@ def test_the_output_form_decides_how_a_time_is_written(tmp_path, caplog, form, s
     assert avro_rows(file("Avro")) == pq.ParquetFile(file("Parquet")).read().to_pylist() == [row]
     assert caplog.text.count("value.adjustments=round") == (3 if form == "java" else 0)
     with store(tmp_path / "Json") as sink:
-        assert sink.task.earlier_form(sink.task.config, sink.task.context, ()) == form
+        assert traced_form(type(sink.task), sink.task.config, sink.task.context, ()) == form
 
 
 @pytest.mark.parametrize(("policy", "sizes"), [("NONE", [1, 1, 1, 1]), ("BACKWARD", [1, 3])])

@@ -12,6 +12,7 @@ import pytest
 
 from barnabas.connect import ConnectError, Record, Schema
 from barnabas.connect.change_events import UNAVAILABLE
+from barnabas.connect.runtime.form_migration import traced_form
 from barnabas.connect.testing import SinkHarness
 from tests.connect.connectors.sql_checks import AUTO, UPSERT, sql
 from tests.connect.connectors.stored_objects import objects, store
@@ -206,9 +207,9 @@ def test_the_output_form_is_detected_from_the_table_of_a_dotted_topic(target, fo
     create(target, "CREATE SCHEMA sales")
     config = AUTO | {"connection.url": target.url, "topics": "sales.orders", "output.form": form}
     with SinkHarness(CONFLUENT, config) as sink:
-        assert sink.task.earlier_form(sink.task.config, sink.task.context, ()) is None
+        assert traced_form(type(sink.task), sink.task.config, sink.task.context, ()) is None
         sink.put([{"id": 1}])
-        assert sink.task.earlier_form(sink.task.config, sink.task.context, ()) == form
+        assert traced_form(type(sink.task), sink.task.config, sink.task.context, ()) == form
     assert target.rows(table) == [{"id": "1"}]
 
 

@@ -16,8 +16,7 @@ how it keeps its position, and whether records can be lost or repeated.
   exact/               converts values for the sinks that write tables, without silent changes
   postgres/, mysql/    change capture, with their shared code in capture/
 
-Several connectors have two forms of output, chosen by `output.form`. The "Java form" matches what
-the Java connector writes, and "Barnabas's form" is the native one.
+Several connectors have two forms of output. `connect/forms.py` lists how they differ.
 """
 
 from barnabas.connect.plugin import Plugin

@@ -7,7 +7,7 @@ The task resumes from its consumer group's offsets, so Kafka may deliver records
 crash. Before each write, the task loads the table and skips the records below the table's offsets.
 No record is therefore stored twice.
 
-"The Java form" means `output.form=java`, in which the sink behaves like Iceberg's Java sink.
+`forms.Iceberg` lists what differs in the Java form.
 `iceberg_table.py` writes a table, and `iceberg_layout.py` decides the layout of a new one.
 """
 
@@ -15,16 +15,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
 from dataclasses import replace
 from fnmatch import fnmatchcase
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote, urlencode
 
+from barnabas.connect import forms
 from barnabas.connect.changes import NULL_VALUES, ChangePolicy, nested_field
-from barnabas.connect.config import JAVA, OUTPUT_FORM, Config, Refused, Setting, Unused, matches
-from barnabas.connect.connector import ON_RESTORE, Context, SinkContext, SourceOffsets
+from barnabas.connect.config import Config, Refused, Setting, Unused, matches
+from barnabas.connect.connector import ON_RESTORE, Context, SinkContext
 from barnabas.connect.connectors.exact.adjustments import ADJUSTMENTS
 from barnabas.connect.connectors.exact.rows import RowRules
 from barnabas.connect.connectors.exact.tables import Evolution, Loader
@@ -193,7 +193,7 @@ def _properties(config: Config, context: Context) -> dict[str, str]:
     return properties
 
 
-def _catalog(config: Config, context: Context) -> Any:
+def open_catalog(config: Config, context: Context) -> Any:
     catalogs = require("pyiceberg.catalog", "iceberg")
     try:
         return catalogs.load_catalog(config["iceberg.catalog"], **_properties(config, context))
@@ -210,7 +210,7 @@ def _has_java_class_name(config: Config) -> bool:
     return ".iceberg.connect." in config.raw.get("connector.class", "")
 
 
-def _identifier(config: Config, name: str) -> tuple[str, ...]:
+def identifier_of(config: Config, name: str) -> tuple[str, ...]:
     """Split a table's name into an identifier. A name without a dot is put in `iceberg.namespace`."""
     return tuple((name if "." in name else f"{config['iceberg.namespace']}.{name}").split("."))
 
@@ -228,7 +228,7 @@ class IcebergSink(WarehouseSink):
     Unlike the Java sink, it refuses branches, Hadoop's settings, and Hadoop and Nessie catalogs.
     """
 
-    settings = (
+    settings = forms.Iceberg.settings(
         Setting("iceberg.catalog", default="iceberg", doc="The catalog's name."),
         Setting("iceberg.namespace", default="default", doc="The namespace of the tables."),
         *(
@@ -312,9 +312,7 @@ class IcebergSink(WarehouseSink):
             "boolean",
             False,
             "Whether to write a field's default value in place of null.",
-            java_default=True,
         ),
-        OUTPUT_FORM,
     )
     accepted = (
         *(PREFIX + name for name in (*_SAFE, *_JAVA_CLASSES, "s3.path-style-access", "jdbc.user")),
@@ -348,7 +346,7 @@ class IcebergSink(WarehouseSink):
             for n in (_CREATE, _EVOLVE)
         )
         changed = {} if config[_INTERVAL] is None else {"linger.ms": config[_INTERVAL]}
-        if config.java_form:
+        if forms.Iceberg(config).lenient_by_default:
             javas = {
                 NULL_VALUES.name: "ignore",
                 ADJUSTMENTS.name: ["convert", "round", *([] if add else ["cut"])],
@@ -386,8 +384,8 @@ class IcebergSink(WarehouseSink):
         """Remove the offsets from the tables, so that the consumer group's offsets apply."""
         from barnabas.connect.connectors.iceberg_table import position_keys
 
-        catalog = _catalog(config, context)
-        spaces = {_identifier(config, name)[:-1] for name in ("", *config["iceberg.tables"])}
+        catalog = open_catalog(config, context)
+        spaces = {identifier_of(config, name)[:-1] for name in ("", *config["iceberg.tables"])}
         spaces.update(catalog.list_namespaces() if config[_DYNAMIC] else ())
         keys = {key for name, _ in offsets for key in position_keys(context.name, name)}
         for space in filter(catalog.namespace_exists, spaces):
@@ -395,22 +393,6 @@ class IcebergSink(WarehouseSink):
                 if found := keys & set(table.properties):
                     table.transaction().remove_properties(*found).commit_transaction()
         return True
-
-    @classmethod
-    def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """Return `JAVA` if Java's sink wrote one of `iceberg.tables`, and this sink has not.
-
-        Java's sink is recognised by the commit id that it puts in its snapshots.
-        """
-        del offsets
-        with closing(_catalog(config, context)) as catalog:
-            named = (_identifier(config, name) for name in config["iceberg.tables"])
-            for table in map(catalog.load_table, filter(catalog.table_exists, named)):
-                is_ours = any(key.startswith("connect.offset.") for key in table.properties)
-                summaries = filter(None, (each.summary for each in table.snapshots()))
-                if not is_ours and any(each.get("kafka.connect.commit-id") for each in summaries):
-                    return JAVA
-        return None
 
     @classmethod
     def is_transient(cls, error: Exception) -> bool:
@@ -428,7 +410,7 @@ class IcebergSink(WarehouseSink):
 
     def start(self) -> None:
         """Open the catalog."""
-        self._catalog = _catalog(self.config, self.context)
+        self._catalog = open_catalog(self.config, self.context)
 
     def change_policy(self) -> ChangePolicy:
         """Return the change policy. With a CDC field, each row says whether it is a delete."""
@@ -475,7 +457,7 @@ class IcebergSink(WarehouseSink):
         return super().table_of(topic) if shared else self.table_of(topic)
 
     def _identifiers(self, topic: str) -> list[tuple[str, ...]]:
-        return [_identifier(self.config, name) for name in self.table_of(topic).split(",")]
+        return [identifier_of(self.config, name) for name in self.table_of(topic).split(",")]
 
     def _routed(self, batch: Batch) -> Iterator[tuple[tuple[str, ...], Batch]]:
         if not self.config[_ROUTE]:
@@ -484,7 +466,7 @@ class IcebergSink(WarehouseSink):
         tables: dict[str, list[Record]] = {}
         for record in batch:
             names = self._routes(record.value)
-            if not names and self.config.java_form:
+            if not names and forms.Iceberg(self.config).skips_unrouted_records:
                 if not self._has_warned_of_route:
                     self._has_warned_of_route = True
                     text = "Records whose %s leads to no table are skipped, as Java's sink does."
@@ -496,7 +478,7 @@ class IcebergSink(WarehouseSink):
             for name in names:
                 tables.setdefault(name, []).append(record)
         for name, records in tables.items():
-            yield from ((_identifier(self.config, name), part) for part in batched(records))
+            yield from ((identifier_of(self.config, name), part) for part in batched(records))
 
     def _routes(self, value: Any) -> list[str]:
         config = self.config

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from functools import reduce
 from typing import Any, Final, NamedTuple
 
+from barnabas.connect import forms
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.exact import types
 from barnabas.connect.connectors.exact.types import Type
@@ -57,7 +58,7 @@ def id_columns(config: Config, table: str) -> list[str]:
 class Layout(NamedTuple):
     """The settings that decide how one table is created and written."""
 
-    java: bool
+    java_types: bool
     all_optional: bool
     partitions: Sequence[Partition]
     properties: Mapping[str, str]
@@ -67,8 +68,9 @@ class Layout(NamedTuple):
     def of(config: Config, table: str) -> Layout:
         """Read the layout of a table, given by its dotted name, from the config."""
         return Layout(
-            config.java_form,
-            not config.java_form or config["iceberg.tables.schema-force-optional"],
+            forms.Iceberg(config).java_column_types,
+            not forms.Iceberg(config).required_columns
+            or config["iceberg.tables.schema-force-optional"],
             partitions_of(config, _key(config, table, "partition-by")),
             config.prefixed("iceberg.tables.auto-create-props."),
             config.prefixed("iceberg.tables.write-props."),

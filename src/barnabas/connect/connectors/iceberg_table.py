@@ -1,7 +1,7 @@
 """Describes, alters and writes one Iceberg table, for the Iceberg sink.
 
 The table's properties hold the next offset of each partition, and are committed together with the
-rows. "The Java form" means `output.form=java`, in which the sink behaves like Iceberg's Java sink.
+rows. `forms.Iceberg` lists what differs in the Java form.
 """
 
 from __future__ import annotations
@@ -202,11 +202,11 @@ class IcebergTable(Transactions):
         is_narrow = (
             not field.nullable or pa.types.is_nested(arrow) or arrow in (pa.int32(), pa.float32())
         )
-        return self._evolution.add and (ours or is_narrow) if self._layout.java else ours
+        return self._evolution.add and (ours or is_narrow) if self._layout.java_types else ours
 
     def java_type(self, schema: Schema | None, value: Any, *, key: bool) -> Type | None:
         """In the Java form, return the type that Java's sink would give the column. Otherwise None."""
-        kind = java_type_of(schema, value) if self._layout.java else None
+        kind = java_type_of(schema, value) if self._layout.java_types else None
         return kind and self.stored(kind, key=key)
 
     def _declared(self, column: Column, stored: Type | None = None) -> Any:
@@ -270,7 +270,7 @@ class IcebergTable(Transactions):
         for column in alteration.widened:
             old = known.by_name[column.name]
             kinds = {(each.kind, each.scale) for each in (old.type, column.type)}
-            promotes = self._layout.java and kinds == {("float32", None), ("float64", None)}
+            promotes = self._layout.java_types and kinds == {("float32", None), ("float64", None)}
             if old.type.kind in types.NUMBERS and len(kinds) > 1 and not promotes:
                 self._retype(transaction, old, column)
             else:

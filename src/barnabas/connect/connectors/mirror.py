@@ -47,6 +47,7 @@ from typing import Final
 
 from barnabas import admin
 from barnabas.client.lineage import locate_blocking
+from barnabas.connect import forms
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Polled
 from barnabas.connect.connectors.mirror_config import (
@@ -139,7 +140,7 @@ class MirrorSource(MirrorConnector):
         self._copied_config = matcher([".*"], self.config["config.properties.exclude"])
         settings = {"auto.offset.reset": "earliest"}
         settings |= self.settings_of("source", "consumer") | {"enable.auto.commit": "false"}
-        if self.config.java_form and "isolation.level" not in settings:
+        if forms.Mirror(self.config).copies_aborted_records and "isolation.level" not in settings:
             settings["isolation.level"] = "read_uncommitted"
             self.context.log.warning(
                 "as in MirrorMaker, records of aborted transactions are copied too; to leave them "

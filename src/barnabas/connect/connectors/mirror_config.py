@@ -9,8 +9,9 @@ from typing import Any, Final
 
 from barnabas import AdminError
 from barnabas.client.admin.settings import connection_settings
-from barnabas.connect.config import BARNABAS, JAVA, OUTPUT_FORM, Config, Refused, Setting, Unused
-from barnabas.connect.connector import Context, Source, SourceContext, SourceOffsets
+from barnabas.connect import forms
+from barnabas.connect.config import Config, Refused, Setting, Unused
+from barnabas.connect.connector import Context, Source, SourceContext
 from barnabas.connect.connectors.mirror_formats import ReplicationPolicy
 from barnabas.connect.connectors.partitioners import class_choice
 from barnabas.connect.errors import ConfigError, ConnectError
@@ -113,8 +114,7 @@ _REFUSED: Final = (
     Refused("forwarding.admin.class", unless=["org.apache.kafka.clients.admin.ForwardingAdmin"]),
     Refused("security.protocol", "Put source.cluster. before it.", unless=["PLAINTEXT"]),
 )
-COMMON: Final = (
-    OUTPUT_FORM,
+COMMON: Final = forms.Mirror.settings(
     Setting("enabled", "boolean", True, "If false, only the heartbeat connector runs a task."),
     Setting(
         "replication.policy.internal.topic.separator.enabled",
@@ -179,7 +179,7 @@ def _client(config: Config, side: str, role: str) -> Translated:
             k: v for k, v in config.prefixed(prefix).items() if not k.startswith(_NOT_OF_CLIENTS)
         }
         layer = translated(role if role in prefix else "admin", given)
-        if prefix == f"{role}." and not config.java_form:
+        if prefix == f"{role}." and not forms.Mirror(config).bare_client_prefixes:
             layer = Translated({}, dict.fromkeys(given, "Put source. before it."))
         if layer.settings.pop("group.id", None):
             layer.unused["group.id"] = "The mirror's position is in Connect's offsets."
@@ -198,7 +198,9 @@ def client_settings(config: Config, side: str, role: str) -> dict[str, str]:
 
 def replication_policy(config: Config) -> ReplicationPolicy:
     """Build the policy that names the copied topics from the config."""
-    separator = config["replication.policy.separator"] or ("" if config.java_form else ".")
+    separator = config["replication.policy.separator"] or (
+        "" if forms.Mirror(config).allows_empty_separator else "."
+    )
     return ReplicationPolicy(
         config["source.cluster.alias"],
         config["target.cluster.alias"],
@@ -264,12 +266,6 @@ class MirrorConnector(Source):
         for key, reason in unused.items():
             context.log.warning("The setting %s is not used. %s", key, reason)
         return [{}] if config["enabled"] or "topics" not in config else []
-
-    @classmethod
-    def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str:
-        """Infer `output.form` from the stored offsets: only Barnabas's have a `cluster_id`."""
-        del config, context
-        return BARNABAS if any("cluster_id" in (offset or ()) for _, offset in offsets) else JAVA
 
     @classmethod
     def alter_offsets(

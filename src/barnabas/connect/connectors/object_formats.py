@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from barnabas.connect import forms
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.exact.adjustments import Adjustments
@@ -153,7 +154,9 @@ class Encoder:
                 from barnabas.connect.connectors.arrow import parquet_bytes
 
                 part = table if len(some) == len(rows) else table.take([rows[id(e)] for e in some])
-                contents[kind.suffix] = parquet_bytes(part, kind.codec, java=self._config.java_form)
+                contents[kind.suffix] = parquet_bytes(
+                    part, kind.codec, java=forms.ObjectStore(self._config).parquet_through_avro
+                )
             made.append(EncodedObjects(some[0], contents))
         return made
 
@@ -177,7 +180,11 @@ class Encoder:
             lacking = (name for name in kind.columns if name not in schema.by_name)
             existing = {name: existing[name] for name in lacking if name in existing}
         table, kept = to_table(
-            rows, self._context.report, existing, self._adjustments, java=self._config.java_form
+            rows,
+            self._context.report,
+            existing,
+            self._adjustments,
+            java=forms.ObjectStore(self._config).parquet_through_avro,
         )
         if kind.columns:
             table = table.select([name for name in kind.columns if name in table.column_names])

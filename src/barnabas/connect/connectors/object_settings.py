@@ -6,7 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from barnabas.connect.config import OUTPUT_FORM, Config, Refused, Setting, Unused
+from barnabas.connect import forms
+from barnabas.connect.config import Config, Refused, Setting, Unused
 from barnabas.connect.connector import ON_RESTORE
 from barnabas.connect.connectors import partitioners, stores
 from barnabas.connect.connectors.exact.adjustments import ADJUSTMENTS
@@ -32,8 +33,7 @@ def _check_delimiter(text: str) -> None:
         raise ValueError("must not be empty, nor have digits or '/'")
 
 
-SHARED: Final = (
-    OUTPUT_FORM,
+SHARED: Final = forms.ObjectStore.settings(
     ON_RESTORE,
     ADJUSTMENTS,
     Setting(
@@ -54,7 +54,7 @@ SHARED: Final = (
     SCRUB,
 )
 """The settings that the Aiven variant of the sink has too, under the same names."""
-SETTINGS: Final = (
+SETTINGS: Final = forms.ObjectStore.settings(
     *stores.SETTINGS,
     Setting(
         "topics.dir",
@@ -82,7 +82,6 @@ SETTINGS: Final = (
         default=None,
         doc="The format of the keys. If unset, format.class applies.",
         check=_format,
-        java_default="Avro",
     ),
     Setting(
         "headers.format.class",
@@ -90,7 +89,6 @@ SETTINGS: Final = (
         doc="The format of the headers, which can't be ByteArray. If unset, format.class "
         "applies, with Json in place of ByteArray.",
         check=_format,
-        java_default="Avro",
     ),
     Setting(
         "format.bytearray.extension",
@@ -159,7 +157,6 @@ SETTINGS: Final = (
         "boolean",
         False,
         "With errors.tolerance=all, skipped tombstones become dead letters.",
-        java_default=True,
     ),
     Setting(
         "rotate.file.on.partition.change",
@@ -180,7 +177,6 @@ SETTINGS: Final = (
         default="NUMERIC",
         doc="How decimals are written.",
         choices=("BASE64", "NUMERIC"),
-        java_default="BASE64",
     ),
     Setting(
         "file.delim",

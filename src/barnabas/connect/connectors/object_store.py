@@ -12,7 +12,7 @@ has written it, this task raises `Superseded` and restarts.
 A data object is never overwritten. If its name is needed for other records, they get a name with an
 added number.
 
-"The Java form" means `output.form=java`, in which the output matches that of the Java sink.
+`forms.ObjectStore` lists what differs in the Java form.
 """
 
 from __future__ import annotations
@@ -28,8 +28,9 @@ from itertools import count
 from operator import attrgetter
 from typing import Any, ClassVar, Final
 
-from barnabas.connect.config import JAVA, OUTPUT_FORM, Config, Refused, Setting, Unused
-from barnabas.connect.connector import ON_RESTORE, Context, Offsets, Sink, SourceOffsets
+from barnabas.connect import forms
+from barnabas.connect.config import Config, Refused, Setting, Unused
+from barnabas.connect.connector import ON_RESTORE, Context, Offsets, Sink
 from barnabas.connect.connectors import object_settings, partitioners
 from barnabas.connect.connectors.csv_types import time_zone
 from barnabas.connect.connectors.exact.adjustments import ADJUSTMENTS, Adjustments
@@ -48,7 +49,7 @@ from barnabas.connect.connectors.object_settings import part_formats
 from barnabas.connect.connectors.object_values import AvroFile, View, extends, java_json, projected
 from barnabas.connect.connectors.partitioners import segment
 from barnabas.connect.connectors.stores import Store, open_store
-from barnabas.connect.errors import ConfigError, ConnectError, DataError, Unavailable, require
+from barnabas.connect.errors import ConfigError, DataError, Unavailable, require
 from barnabas.connect.logical import DAY_MS, text_of, to_time_ms
 from barnabas.connect.records import Batch, Record
 from barnabas.connect.schema import Schema
@@ -137,7 +138,9 @@ class ObjectStoreSink(Sink):
     @classmethod
     def compares_versions(cls, config: Config) -> bool:
         """Return whether value schemas must carry their version from the schema registry."""
-        return config.java_form and config.get("schema.compatibility") in ("BACKWARD", "FULL")
+        return forms.ObjectStore(config).orders_schemas_by_version and config.get(
+            "schema.compatibility"
+        ) in ("BACKWARD", "FULL")
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
@@ -150,7 +153,10 @@ class ObjectStoreSink(Sink):
                 "FORWARD drops the fields that a newer schema adds. Use NONE, and leave them out "
                 "with ReplaceField",
             )
-        if config["json.decimal.format"] == "BASE64" and not config.java_form:
+        if (
+            config["json.decimal.format"] == "BASE64"
+            and not forms.ObjectStore(config).converter_json
+        ):
             raise ConfigError("json.decimal.format", "BASE64 needs output.form=java")
         if config["behavior.on.null.values"] == "write" and not config["store.kafka.keys"]:
             raise ConfigError("store.kafka.keys", "must be true with behavior.on.null.values=write")
@@ -168,7 +174,7 @@ class ObjectStoreSink(Sink):
     ) -> bool:
         """Remove the offsets from the manifests, so that the consumer group's offsets apply."""
         config = cls.common(config)
-        store = _connected_store(config, context)
+        store = connected_store(config, context)
         for name, _ in offsets:
             manifest, data = recover(store, key := _manifest_key(config, context, name))
             if data is not None:
@@ -184,36 +190,18 @@ class ObjectStoreSink(Sink):
         unset = {"partition.duration.ms": "-1", "timezone": ""}
         return {k: "Its value means that it is not set." for k in unset if raw.get(k) == unset[k]}
 
-    @classmethod
-    def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """Return the `output.form` that the connector's manifests record.
-
-        Without a manifest it is the Java form. Barnabas always writes manifests, and Java's sinks
-        never do.
-        """
-        del offsets
-        try:
-            store = _connected_store(config := cls.common(config), context)
-            for key in store.keys(_state_folder(config, context)):
-                if key.endswith(".offset"):
-                    return Manifest.parse(key, store.read(key)).form
-        except Unavailable:
-            raise
-        except ConnectError:  # the task reports the error when it starts
-            return None
-        return JAVA
-
     def start(self) -> None:
         """Check that the store exists and is writable, and set up the encoders."""
         self._common = config = self.common(self.config)
+        self._form = forms.ObjectStore(config)
         self._store, state = (
-            _connected_store(config, self.context),
-            _state_folder(config, self.context),
+            connected_store(config, self.context),
+            state_folder(config, self.context),
         )
         self._store.check(f"{state}/check-{self.context.task_id}")
         self.adjustments = Adjustments(config[ADJUSTMENTS.name], self.context.log)
         self.json_value: Callable[[Schema | None, Any], Any] = lambda _schema, value: value
-        if config.java_form:
+        if self._form.converter_json:
             self.json_value = java_json(
                 self.adjustments,
                 numeric_decimals=config["json.decimal.format"] == "NUMERIC",
@@ -228,9 +216,11 @@ class ObjectStoreSink(Sink):
         """Each value schema's rank in order of first appearance. A later schema counts as newer."""
         self._one_stem = self.is_confluents and partitioners.is_default(config)
         """Whether all records of a batch get the same object name, so it is computed only once."""
-        self._one_schema = bool(self._encoder.tables) or (config.java_form and self.is_confluents)
+        self._one_schema = bool(self._encoder.tables) or (
+            self._form.confluent_rotation and self.is_confluents
+        )
         self._one_folder = (
-            config.java_form
+            self._form.confluent_rotation
             and config["rotate.file.on.partition.change"]
             and partitioners.is_by_time(config)
         )
@@ -268,18 +258,22 @@ class ObjectStoreSink(Sink):
             config["parquet.codec"].replace("uncompressed", "none"),
             config["s3.compression.type"],
         )
-        java = config.java_form
+        as_avro = self._form.parquet_through_avro
         for part, kind in part_formats(config).items():
             infix, packed = "" if part == "value" else f".{part}s", ".gz" * (packing == "gzip")
             if kind == "Parquet":
-                name = _JAVA_SUFFIXES.get(codec, codec) if java else codec
+                name = _JAVA_SUFFIXES.get(codec, codec) if as_avro else codec
                 suffix = infix + (".parquet" if codec == "none" else f".{name}.parquet")
-                rows = _java_header_rows if java and part == "header" else _ROWS[part]
+                rows = _java_header_rows if as_avro and part == "header" else _ROWS[part]
                 made.append(Parquet(suffix, codec, rows, f"{part}s"))
             elif kind == "Avro":
                 made.append(AvroFile(f"{infix}.avro", _VIEWS[part], config, self.adjustments))
             elif kind == "Json":
-                line = partial(self._java_line, _VIEWS[part]) if java else _JSON[part]
+                line = (
+                    partial(self._java_line, _VIEWS[part])
+                    if self._form.converter_json
+                    else _JSON[part]
+                )
                 made.append(Lines(f"{infix}.json{packed}", line, packing))
             else:
                 text = config.raw.get("format.bytearray.separator", "\n")
@@ -342,7 +336,7 @@ class ObjectStoreSink(Sink):
                 reuses_offsets = offsets[name] != manifest.next
             if reuses_offsets:
                 manifest = manifest._replace(generation=manifest.generation + 1)
-            manifest = manifest._replace(form=self.config[OUTPUT_FORM.name])
+            manifest = manifest._replace(form=self._form.form)
             self._manifests[name] = manifest._replace(topic_id=today), data
         return offsets
 
@@ -407,7 +401,11 @@ class ObjectStoreSink(Sink):
         own = record.value_schema
         if own is None or current is None or own is current or own == current:
             return
-        if self._common.java_form and own.version is not None and current.version is not None:
+        if (
+            self._form.orders_schemas_by_version
+            and own.version is not None
+            and current.version is not None
+        ):
             is_older, drops = own.version <= current.version, own.version < current.version
         else:
             is_older, drops = self._seen.get(own, math.inf) < self._seen.get(current, 0), False
@@ -428,7 +426,7 @@ class ObjectStoreSink(Sink):
         the wait starts at the buffer's first record.
         """
         wait: int = self._max_wait_ms
-        if wait > 0 and self._common.java_form and self.is_confluents:
+        if wait > 0 and self._form.confluent_rotation and self.is_confluents:
             today = to_time_ms(datetime.now(time_zone(self._common["timezone"])).time())
             wait = min(wait - today % wait, DAY_MS - today)
         return time.monotonic() + wait / 1000 if wait >= 0 else math.inf
@@ -568,11 +566,11 @@ _JSON: Final[dict[str, Callable[[Record], bytes]]] = {
 }
 
 
-def _connected_store(config: Config, context: Context) -> Store:
-    return open_store(config, context).reach(f"{_state_folder(config, context)}/check")
+def connected_store(config: Config, context: Context) -> Store:
+    return open_store(config, context).reach(f"{state_folder(config, context)}/check")
 
 
-def _state_folder(config: Config, context: Context) -> str:
+def state_folder(config: Config, context: Context) -> str:
     """Return the folder for the connector's manifests and other bookkeeping.
 
     It is under `_offsets`, because query engines skip folders that begin with an underscore.
@@ -582,4 +580,4 @@ def _state_folder(config: Config, context: Context) -> str:
 
 def _manifest_key(config: Config, context: Context, name: TopicPartition) -> str:
     """Return the key of a partition's manifest. Its suffix keeps it out of globs for data files."""
-    return f"{_state_folder(config, context)}/{segment(name[0])}+{name[1]}.offset"
+    return f"{state_folder(config, context)}/{segment(name[0])}+{name[1]}.offset"

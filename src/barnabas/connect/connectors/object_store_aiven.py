@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from barnabas.connect import logical
-from barnabas.connect.config import OUTPUT_FORM, Config, Refused, Setting, Unused, parsed
+from barnabas.connect import forms, logical
+from barnabas.connect.config import Config, Refused, Setting, Unused, parsed
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.csv_types import time_zone
 from barnabas.connect.connectors.object_formats import (
@@ -221,7 +221,11 @@ class AivenS3Sink(ObjectStoreSink):
             )
         if config["format.output.type"] in ("csv", "avro") and "headers" in fields:
             raise ConfigError("format.output.fields", "headers need format.output.type=jsonl")
-        if config.java_form and config.raw.get("aws.s3.prefix") and config["file.name.template"]:
+        if (
+            forms.ObjectStore(config).prefix_replaces_template
+            and config.raw.get("aws.s3.prefix")
+            and config["file.name.template"]
+        ):
             raise ConfigError(
                 "aws.s3.prefix",
                 "makes Aiven's sink ignore file.name.template; remove one, or use file.name.prefix",
@@ -243,7 +247,7 @@ class AivenS3Sink(ObjectStoreSink):
             "timestamp.extractor": "Record" if event else "Wallclock",
         }
         raw |= {each.name: config.raw[each.name] for each in SHARED if each.name in config.raw}
-        form = config[OUTPUT_FORM.name]
+        form = forms.ObjectStore(config).form
         return parsed((each.in_form(form) for each in ObjectStoreSink.settings), raw)
 
     def stores_keys(self) -> bool:
@@ -262,7 +266,9 @@ class AivenS3Sink(ObjectStoreSink):
             _VARIABLE.split(template.lstrip("/")),
             time_zone(config["file.name.timestamp.timezone"]),
         )
-        has_old_names = config.java_form and config.raw.get("aws.s3.prefix")
+        has_old_names = forms.ObjectStore(config).prefix_replaces_template and config.raw.get(
+            "aws.s3.prefix"
+        )
         self.offset_digits = 20 if has_old_names or "start_offset:padding=true" in pieces else 0
 
         def piece(variable: str, record: Record, at: int) -> str:
@@ -316,7 +322,7 @@ class AivenS3Sink(ObjectStoreSink):
 
     def _json(self, record: Record) -> bytes:
         fields = self._fields(record)
-        for part in fields.keys() & {"key", "value"} if self.config.java_form else ():
+        for part in fields.keys() & {"key", "value"} if self._form.converter_json else ():
             fields[part] = self.json_value(getattr(record, f"{part}_schema"), fields[part])
         if record.timestamp is not None and "timestamp" in fields:
             at = logical.from_epoch_ms(record.timestamp)

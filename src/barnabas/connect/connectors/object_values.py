@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias
 
 import cramjam
 
-from barnabas.connect import logical
+from barnabas.connect import forms, logical
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.exact.adjustments import Adjustments
 from barnabas.connect.converters.avro import AvroStyle, avro_encoder, avro_text
@@ -141,7 +141,9 @@ class AvroFile:
         self._pack = pack
         self.suffix, self._view, self._adjustments = suffix, view, adjustments
         self._codec, self._scrubs = config["avro.codec"], config["scrub.invalid.names"]
-        self._style = replace(AvroStyle.of(config), micros=not config.java_form)
+        self._style = replace(
+            AvroStyle.of(config), micros=forms.ObjectStore(config).avro_microseconds
+        )
         self._compiled = lru_cache(256)(self._compile)
 
     def schema(self, record: Record) -> Schema:

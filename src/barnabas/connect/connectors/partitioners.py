@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Any, Final
 from urllib.parse import quote
 
-from barnabas.connect import logical
+from barnabas.connect import forms, logical
 from barnabas.connect.config import Config, Setting, suggestion
 from barnabas.connect.connectors.csv_types import time_zone
 from barnabas.connect.dates import DatePattern
@@ -166,7 +166,7 @@ def record_time(config: Config, record: Record) -> int:
 def _is_path(text: str) -> bool:
     """Return whether the text is a valid folder path without escaping.
 
-    Java's sink does not escape folder names, so `output.form=java` escapes only those that fail
+    Java's sink does not escape folder names, so the Java form escapes only those that fail
     this test.
     """
     parts = text.split("/")
@@ -193,12 +193,12 @@ def partitioner(config: Config) -> Callable[[Record], str]:
     if not fields:
         raise ConfigError("partition.field.name", "is required with the Field partitioner")
 
-    java = config.java_form
+    escapes_all = forms.ObjectStore(config).escapes_all_folder_names
 
     def folder(name: str, value: Any) -> str:
         if isinstance(value, dict | list):
             raise DataError(f"the partition field {name!r} is not a simple value")
-        if java and _is_path(plain := f"{name}={logical.text_of(value)}"):
+        if not escapes_all and _is_path(plain := f"{name}={logical.text_of(value)}"):
             return plain
         text = _NULL if value is None or value == "" else segment(logical.text_of(value))
         return f"{segment(name)}={text}"

@@ -16,7 +16,7 @@ from decimal import Decimal
 from itertools import count
 from typing import Any, Final
 
-from barnabas.connect import logical
+from barnabas.connect import forms, logical
 from barnabas.connect.config import Config, Refused, Setting, prefixed
 from barnabas.connect.converters.mapping import (
     Convert,
@@ -106,7 +106,7 @@ class AvroStyle:
     def of(config: Config) -> AvroStyle:
         """Read the style from a config that includes `STYLE_SETTINGS`."""
         properties, enhanced, digits = (config[each.name] for each in STYLE_SETTINGS)
-        java = config.java_form
+        java = forms.RegistryConverter(config).confluent_schemas
         return AvroStyle(
             java=java,
             properties=properties or not java,

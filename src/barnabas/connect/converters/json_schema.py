@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
+from barnabas.connect import forms
 from barnabas.connect.config import Setting, Unused
 from barnabas.connect.converters.json_ import loads
 from barnabas.connect.converters.json_data import JsonReader, JsonWriter, dumps, has_decimal
@@ -249,7 +250,7 @@ class JsonSchemaConverter(RegistryConverter):
 
     def describe(self, schema: Schema) -> str:
         """See `RegistryConverter`."""
-        java = self.config.java_form
+        java = forms.RegistryConverter(self.config).confluent_schemas
         closed = java and not self.config["object.additional.properties"]
         return dumps(_describe(schema.as_optional(False), java=java, closed=closed))
 
@@ -268,7 +269,10 @@ class JsonSchemaConverter(RegistryConverter):
         if schema is None:
             raise DataError("the registered JSON Schema has no equivalent among Connect's schemas")
         writer = _Writer if cuts else _ExactWriter
-        numeric = not self.config.java_form or self.config["decimal.format"] == "NUMERIC"
+        numeric = (
+            not forms.RegistryConverter(self.config).confluent_settings
+            or self.config["decimal.format"] == "NUMERIC"
+        )
         convert = writer(use_defaults=self.use_defaults, numeric_decimals=numeric)(schema)
         return lambda value: dumps(convert(value)).encode()
 

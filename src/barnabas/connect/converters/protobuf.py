@@ -18,7 +18,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 
-from barnabas.connect import logical, temporal
+from barnabas.connect import forms, logical, temporal
 from barnabas.connect.config import Config, Refused, Setting, Unused, prefixed
 from barnabas.connect.converters.mapping import Convert, Writer, all_digits
 from barnabas.connect.converters.protobuf_schema import (
@@ -305,7 +305,7 @@ class ProtobufConverter(RegistryConverter):
     of 2^63 and above.
     """
 
-    settings = (
+    settings = forms.RegistryConverter.settings(
         *RegistryConverter.settings,
         Setting(
             "nanoseconds",
@@ -321,7 +321,6 @@ class ProtobufConverter(RegistryConverter):
             doc="How a null array or map is written. refuse makes it a bad record. empty writes "
             "an empty one, and is the default with output.form=java.",
             choices=("refuse", "empty"),
-            java_default="empty",
         ),
         Setting(
             "null.elements",
@@ -359,7 +358,6 @@ class ProtobufConverter(RegistryConverter):
             True,
             "Read the members of a oneof as fields of their message. With output.form=java it "
             "defaults to false, which reads them as a nested struct.",
-            java_default=False,
         ),
         Setting(
             "generate.index.for.unions",
@@ -391,7 +389,10 @@ class ProtobufConverter(RegistryConverter):
         self._pools = require("google.protobuf.descriptor_pool", "protobuf")
         self._factory = require("google.protobuf.message_factory", "protobuf")
         self._error = require("google.protobuf.message", "protobuf").DecodeError
-        java, optionals = config.java_form, config["optional.for.nullables"]
+        java, optionals = (
+            forms.RegistryConverter(config).confluent_schemas,
+            config["optional.for.nullables"],
+        )
         registers = config["auto.register.schemas"] and not self.has_fixed_schema
         names = config["connect.meta.data"]
         self._style = ProtobufStyle(

@@ -10,7 +10,8 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, Final, TypeAlias, TypeVar
 
-from barnabas.connect.config import OUTPUT_FORM, Config, Refused, Setting, Unused, refusals
+from barnabas.connect import forms
+from barnabas.connect.config import Config, Refused, Setting, Unused, refusals
 from barnabas.connect.converters.base import Converter
 from barnabas.connect.converters.mapping import remember
 from barnabas.connect.converters.names import renamed, scrubbed_schema
@@ -72,7 +73,7 @@ def _subject_format(strategy: str) -> str:
 class RegistryConverter(Converter):
     """A converter that registers schemas when it writes, and looks them up by id when it reads."""
 
-    settings: ClassVar[Sequence[Setting]] = (
+    settings: ClassVar[Sequence[Setting]] = forms.RegistryConverter.settings(
         Setting("schema.registry.url", "list", doc="The URLs of the schema registry."),
         Setting(
             "basic.auth.user.info",
@@ -100,7 +101,6 @@ class RegistryConverter(Converter):
             -1,
             "Write records with the schema that has this id. Only with output.form=java.",
         ),
-        OUTPUT_FORM,
         *_TLS,
         Setting(
             "normalize.schemas",
@@ -169,9 +169,9 @@ class RegistryConverter(Converter):
 
     def __init__(self, config: Config, part: str = "value") -> None:
         super().__init__(config, part)
-        if config.java_form:
+        if follows := forms.RegistryConverter(config).confluent_settings:
             raise_problems(refusals(self.settings, config.raw, self.java_only)[0])
-        self._fixed_id: int = config["use.schema.id"] if config.java_form else -1
+        self._fixed_id: int = config["use.schema.id"] if follows else -1
         self.has_fixed_schema: bool = config["use.latest.version"] or self._fixed_id >= 0
         self._tls = {k: v for k, v in config.raw.items() if k.startswith(f"{PREFIX}ssl.") and v}
         try:

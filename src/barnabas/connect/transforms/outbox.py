@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any, NamedTuple
 
-from barnabas.connect import logical
+from barnabas.connect import forms, logical
 from barnabas.connect.change_events import avro_name, is_change_event, is_repeat
-from barnabas.connect.config import OUTPUT_FORM, Setting, Unused, suggestion
+from barnabas.connect.config import Setting, Unused, suggestion
 from barnabas.connect.errors import ConnectError, DataError
 from barnabas.connect.records import Record
 from barnabas.connect.schema import TIMESTAMP_NAME, Schema
@@ -62,7 +62,7 @@ class EventRouter(Transform):
     Connect schema can describe exactly is sent without a schema.
     """
 
-    settings = (
+    settings = forms.Outbox.settings(
         Setting(
             "table.field.event.id",
             "string",
@@ -149,7 +149,6 @@ class EventRouter(Transform):
             "What happens to empty arrays in an expanded payload. ignore leaves them out, but "
             "only with output.form=java.",
         ),
-        OUTPUT_FORM,
     )
     unused = (
         Unused("table.field.event.type", "table.fields.additional.placement sends a column."),
@@ -161,10 +160,14 @@ class EventRouter(Transform):
         config = self.config
         self._route = Rewrite(config, "route.topic.regex", "route.topic.replacement")
         self._placements = _placements(config["table.fields.additional.placement"])
+        self._unknown_type = "string" if forms.Outbox(config).unknown_type_is_string else "bytes"
         self._left_out: list[Any] = []
         if config["table.json.payload.null.behavior"] == "ignore":
             self._left_out.append(None)
-        if config.java_form and config["table.json.payload.empty.array.behavior"] == "ignore":
+        if (
+            forms.Outbox(config).may_drop_empty_arrays
+            and config["table.json.payload.empty.array.behavior"] == "ignore"
+        ):
             self._left_out.append([])
         self._strict = config["table.fields.additional.error.on.missing"] and (
             config["table.field.additional.missing"] == "error"
@@ -204,7 +207,7 @@ class EventRouter(Transform):
         schema, payload = row.field(config["table.field.event.payload"])
         empty = payload in (None, "")
         if config["table.expand.json.payload"] and isinstance(payload, str) and not empty:
-            schema, payload = _expanded(payload, self._left_out, java=config.java_form)
+            schema, payload = _expanded(payload, self._left_out, self._unknown_type)
         wrapped = {}
         for column, place, name in self._placements:
             if column not in row.values and not self._strict:
@@ -276,7 +279,7 @@ def _number(text: str) -> float | Decimal:
     return float(text) if Decimal(repr(float(text))) == exact else exact
 
 
-def _expanded(text: str, left_out: list[Any], *, java: bool) -> tuple[Schema | None, Any]:
+def _expanded(text: str, left_out: list[Any], unknown_type: str) -> tuple[Schema | None, Any]:
     """Parse a JSON payload, and return an inferred schema and the value.
 
     The schema is None if no schema fits, as for `[1, "a"]`. Fields whose value is in `left_out` are
@@ -288,7 +291,7 @@ def _expanded(text: str, left_out: list[Any], *, java: bool) -> tuple[Schema | N
 
     try:
         value = json.loads(text, parse_float=_number, object_pairs_hook=members)
-        return _schema_of([value], "payload", "string" if java else "bytes"), value
+        return _schema_of([value], "payload", unknown_type), value
     except (ValueError, ArithmeticError, RecursionError):
         raise DataError("the payload is not JSON that can be expanded") from None
 

@@ -30,6 +30,7 @@ from decimal import Decimal
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
+from barnabas.connect import forms
 from barnabas.connect.config import Config, suggestion
 from barnabas.connect.connector import SourceContext
 from barnabas.connect.connectors.exact import types
@@ -252,12 +253,12 @@ class Querier:
             before, self._version = self._version, db.query("PRAGMA schema_version")
             if before == self._version:
                 return self._columns
-        elif self._config.java_form:
+        elif forms.SqlSource(self._config).jdbc_types:
             return java_columns.of_query(db, self._query, db.query_columns(self._query))
         return list(map(_of_query, db.query_columns(self._query)))
 
     def _field(self, column: Column) -> columns.Field | None:
-        if not self._config.java_form:
+        if not forms.SqlSource(self._config).jdbc_types:
             return columns.field_of(column, self._reading)
         field = java_columns.field_of(column, self._reading, self._db.name)
         if field is None:
@@ -438,7 +439,9 @@ class Querier:
 
     def _is_unbounded(self, column: Column) -> bool:
         kind, exact = column.type, self._reading.numbers == "none"
-        exact = exact and self._reading.scale is None and not self._config.java_form
+        exact = (
+            exact and self._reading.scale is None and not forms.SqlSource(self._config).jdbc_types
+        )
         return self._table is None and exact and kind.kind == "decimal" and kind.precision is None
 
     def _scaled(self, field: columns.Field, values: Sequence[str | None]) -> columns.Field:

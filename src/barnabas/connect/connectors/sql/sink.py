@@ -18,15 +18,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
 from dataclasses import replace
 from datetime import datetime, time
 from typing import Any, Final
 from zoneinfo import ZoneInfo
 
+from barnabas.connect import forms
 from barnabas.connect.changes import NULL_VALUES, TRUNCATE, ChangePolicy
-from barnabas.connect.config import BARNABAS, JAVA, OUTPUT_FORM, Config, Refused, Setting, Unused
-from barnabas.connect.connector import ON_RESTORE, Context, Offsets, Sink, SourceOffsets
+from barnabas.connect.config import Config, Refused, Setting, Unused
+from barnabas.connect.connector import ON_RESTORE, Context, Offsets, Sink
 from barnabas.connect.connectors.exact.adjustments import ADJUSTMENTS, Adjustments
 from barnabas.connect.connectors.exact.rows import (
     COORDINATES,
@@ -58,8 +58,7 @@ from barnabas.wire.partitions import TopicPartition
 
 _NAMING: Final = "io.debezium.connector.jdbc.naming.Default"
 _SOURCE_FIELD: Final = re.compile(r"\$\{source\.(\w+)\}")
-_SETTINGS: Final = (
-    OUTPUT_FORM,
+_SETTINGS: Final = forms.SqlSink.settings(
     Setting(
         "insert.mode",
         "string",
@@ -125,7 +124,7 @@ _SETTINGS: Final = (
         choices=("none", "basic"),
     ),
     Setting("delete.enabled", "boolean", False, "Whether a tombstone deletes its row."),
-    replace(TRUNCATE, java_default=False),
+    TRUNCATE,
     ADJUSTMENTS,
     ON_RESTORE,
     Setting(
@@ -174,22 +173,22 @@ def _format(config: Config, topic: str) -> str:
     return str(own.get(topic, config["table.name.format"]))
 
 
-def _name_parts(config: Config, topic: str, *, java: bool) -> list[str]:
+def table_parts(config: Config, topic: str, *, dots_qualify: bool) -> list[str]:
     """Return the parts of a topic's table name: any qualifiers, and then the table.
 
-    With `java`, dots in the topic's name also separate parts, as they do in Java's sinks.
+    With `dots_qualify`, dots in the topic's name also separate parts, as they do in Java's sinks.
     """
     pattern = _format(config, topic)
     if config["table.name.normalize"]:
         topic = "".join(each if each.isascii() and each.isalnum() else "_" for each in topic)
     elif _is_debezium(config):
         topic = topic.replace(".", "_")
-    if java:
+    if dots_qualify:
         return name_parts(pattern.replace("${topic}", topic)) or [""]
     return [part.replace("${topic}", topic) for part in name_parts(pattern)] or [""]
 
 
-def _table_name(parts: Sequence[str], db: Dialect, *, java: bool) -> TableName:
+def table_name(parts: Sequence[str], db: Dialect, *, dots_qualify: bool) -> TableName:
     """Resolve a name's parts to a table in the connected database.
 
     Raises `MismatchError` if a qualifier names another database, on which Java's sink would fail
@@ -198,7 +197,7 @@ def _table_name(parts: Sequence[str], db: Dialect, *, java: bool) -> TableName:
     *qualifiers, name = parts
     if len(qualifiers) == 2 and db.is_named(qualifiers[0]):
         del qualifiers[0]
-    elif len(qualifiers) > 1 and not java:  # a schema whose name has dots
+    elif len(qualifiers) > 1 and not dots_qualify:  # a schema whose name has dots
         qualifiers = [".".join(qualifiers)]
     if len(qualifiers) > 1 or (db.name == "sqlite" and qualifiers not in ([], ["main"])):
         raise MismatchError(
@@ -304,26 +303,6 @@ class SqlSink(Sink):
         if any(":" not in each for each in config["topics.to.tables.mapping"]):
             raise ConfigError("topics.to.tables.mapping", "must be a list of TOPIC:TABLE")
 
-    @classmethod
-    def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """Infer `output.form` from which table exists.
-
-        This works only for a topic with dots, for which the two forms use different table names.
-        """
-        del offsets
-        for topic in config["topics"] if not config.raw.get("transforms") else ():
-            names = {
-                form: _name_parts(config, topic, java=form == JAVA) for form in (BARNABAS, JAVA)
-            }
-            if names[BARNABAS] == names[JAVA]:
-                continue
-            with closing(connect(config, context)) as db:
-                for form, parts in names.items():
-                    with suppress(MismatchError), db.explained(), db.transaction():
-                        if db.columns(_table_name(parts, db, java=form == JAVA)) is not None:
-                            return form
-        return None
-
     def start(self) -> None:
         """Connect to the database, and set up the writer."""
         config = self.config
@@ -346,7 +325,7 @@ class SqlSink(Sink):
             adjustments=Adjustments(config[ADJUSTMENTS.name], self.context.log),
             rows=config["batch.size"] or 1,
             fold=db.name == "postgresql" and not quoted,
-            vendor=vendor if config.java_form else None,
+            vendor=vendor if forms.SqlSink(config).vendor_types else None,
             checks_foreign_keys=config["foreign.keys.check"],
         )
         if isinstance(db, Sqlite):
@@ -545,13 +524,15 @@ class SqlSink(Sink):
 
     def _table(self, topic: str) -> str:
         assert self._db is not None
-        java = self.config.java_form
+        dots = forms.SqlSink(self.config).topic_dots_qualify
         if self._routes:
             parts = name_parts(topic) or [""]
         else:
-            parts = _name_parts(self.config, topic, java=java)
+            parts = table_parts(self.config, topic, dots_qualify=dots)
         with self._db.explained():
-            return self._writer.register(_table_name(parts, self._db, java=java or self._routes))
+            return self._writer.register(
+                table_name(parts, self._db, dots_qualify=dots or self._routes)
+            )
 
 
 def _suspend_foreign_keys(db: Dialect) -> None:

@@ -13,17 +13,15 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
+from barnabas.connect import forms
 from barnabas.connect.config import (
-    BARNABAS,
-    JAVA,
-    OUTPUT_FORM,
     Config,
     Refused,
     Setting,
     Unused,
     suggestion,
 )
-from barnabas.connect.connector import Context, Source, SourceOffsets
+from barnabas.connect.connector import Context, Source
 from barnabas.connect.connectors.sql.columns import GRANULARITIES
 from barnabas.connect.connectors.sql.connect import connect
 from barnabas.connect.connectors.sql.database import (
@@ -38,14 +36,13 @@ from barnabas.connect.connectors.sql.database import (
 from barnabas.connect.connectors.sql.dialect import Dialect, TableName, name_parts
 from barnabas.connect.connectors.sql.parameters import unused_parameters
 from barnabas.connect.connectors.sql.querier import (
-    IDENTITY,
     LIMITS,
     MIN_SCALE,
     Querier,
     column_mapping,
 )
 from barnabas.connect.errors import ConfigError, ConnectError
-from barnabas.connect.patterns import check_distinct_topics, compile_pattern, topic_name
+from barnabas.connect.patterns import check_distinct_topics, compile_pattern
 from barnabas.connect.records import Batch
 
 _MODES: Final = ("bulk", "incrementing", "timestamp", "timestamp+incrementing")
@@ -68,9 +65,8 @@ class SqlSource(Source):
     timestamp or a higher number have been read.
     """
 
-    settings = (
+    settings = forms.SqlSource.settings(
         *CONNECTION,
-        OUTPUT_FORM,
         Setting("mode", doc="How new rows are found.", choices=_MODES),
         Setting(
             "incrementing.column.name",
@@ -247,7 +243,8 @@ class SqlSource(Source):
         """
         ignored, url = unused_parameters(raw), raw.get("connection.url", "")
         names_database = re.match(r"jdbc:(mysql|mariadb)://[^/]*/[^?]", url)
-        if names_database and raw[OUTPUT_FORM.name] == JAVA and raw.get("schema.pattern"):
+        overrides = forms.SqlSource(raw).schema_pattern_overrides_mysql_url
+        if names_database and not overrides and raw.get("schema.pattern"):
             ignored["schema.pattern"] = (
                 "Java's drivers ignore it; catalog.pattern names a database."
             )
@@ -270,46 +267,11 @@ class SqlSource(Source):
             raise ConfigError("query.suffix", text)
 
     @classmethod
-    def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str | None:
-        """Infer `output.form` from the stored offsets.
-
-        Only Barnabas's offsets name their database. Java's source partitions have qualified table
-        names.
-        """
-        del config, context
-        if any(IDENTITY in (offset or ()) for _, offset in offsets):
-            return BARNABAS
-        return JAVA if any("." in partition.get("table", "") for partition, _ in offsets) else None
-
-    @classmethod
-    def earlier_defaults(cls, config: Config) -> dict[str, str]:
-        """Return the defaults of releases up to 0.2.0 that matter to this config.
-
-        `runtime/output_forms.py` applies them to a connector that such a release has run.
-        """
-        matters = config["query"] and "postgres" in config["connection.url"]
-        return {MIN_SCALE: "0"} if matters and not config.java_form else {}
-
-    @classmethod
-    def topics_without_offsets(cls, config: Config, context: Context) -> list[str]:
-        """Return the topics that the connector writes in bulk mode, which stores no offsets.
-
-        Only these topics can show `runtime/output_forms.py` that the connector has run before.
-        """
-        if config["mode"] != "bulk":
-            return []
-        tables = [""] if config["query"] else _chosen_tables(config, context)
-        return [
-            topic_name(config["topic.prefix"] + (t if isinstance(t, str) else t.name))
-            for t in tables
-        ]
-
-    @classmethod
     def task_configs(cls, config: Config, context: Context) -> Sequence[Mapping[str, str]]:
         """Divide the tables among the tasks. A query gets a single task."""
         if config["query"]:
             return [{"tables": "[null]", MIN_SCALE: str(config[MIN_SCALE])}]
-        tables = _chosen_tables(config, context)
+        tables = chosen_tables(config, context)
         count = min(config["tasks.max"], len(tables))
         return [{"tables": json.dumps(tables[task::count])} for task in range(count)]
 
@@ -357,7 +319,7 @@ class _Catalog:
     def __init__(self, config: Config, connection: Any, types: Sequence[str]) -> None:
         self._types, self._inspector = types, sa.inspect(connection)
         self._database = connection.engine.url.database
-        self._connection, self._java = connection, config.java_form
+        self._connection, self._form = connection, forms.SqlSource(config)
         self._is_postgres = connection.dialect.name == "postgresql"
         self._listed = {
             part for name in config["table.whitelist"] for part in name_parts(name)[-1:]
@@ -367,7 +329,9 @@ class _Catalog:
             self.pattern = catalog
         self.schema: str = config["schema.pattern"] or self._inspector.default_schema_name
         self.spans_schemas = self.pattern not in (None, self.schema) or "%" in self.schema
-        self.spans_schemas |= self._java and self._is_postgres and not self.pattern
+        self.spans_schemas |= (
+            self._form.reads_all_postgres_schemas and self._is_postgres and not self.pattern
+        )
 
     def _names(self, schema: str) -> list[str]:
         if not self._is_postgres:
@@ -379,7 +343,9 @@ class _Catalog:
         found = []
         for name, number in self._connection.exec_driver_sql(_RELATIONS, (schema,)):
             kind = ("", *_TABLE_TYPES)[number]
-            is_table = kind == "PARTITIONED TABLE" and (not self._java or name in self._listed)
+            is_table = kind == "PARTITIONED TABLE" and (
+                self._form.partitioned_table_is_table or name in self._listed
+            )
             if kind in self._types or (is_table and "TABLE" in self._types):
                 found.append(name)
         return found
@@ -420,7 +386,7 @@ def _other_type(entry: Any, config: Config, connection: Any) -> str | None:
     return None
 
 
-def _chosen_tables(config: Config, context: Context) -> list[str | TableName]:
+def chosen_tables(config: Config, context: Context) -> list[str | TableName]:
     """Return the tables that the config selects. Those in the default schema are plain names.
 
     An entry that matches nothing in the default schema is looked for in the other schemas.

@@ -1,7 +1,7 @@
 """Handles configs that mix the settings of Confluent's and Debezium's JDBC sinks.
 
 Each Java sink ignores the other's settings, and configs often contain both. This sink understands
-both sets. With `output.form=java` it imitates the Java sink that `connector.class` names. It must
+both sets. In the Java form it imitates the Java sink that `connector.class` names. It must
 then ignore the second sink's settings too, or they would change keys, tables and times.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from barnabas.connect.config import JAVA, OUTPUT_FORM
+from barnabas.connect import forms
 from barnabas.connect.errors import ConfigError
 
 _FOR_DEBEZIUM: Final = {
@@ -34,7 +34,7 @@ def _foreign(raw: Mapping[str, str]) -> dict[str, str]:
     Each key maps to what that sink uses instead, such as `primary.key.mode` for `pk.mode`.
     """
     name = raw["connector.class"].strip()
-    if raw[OUTPUT_FORM.name] != JAVA or not name.startswith("io."):
+    if not forms.SqlSink(raw).ignores_other_vendors_settings or not name.startswith("io."):
         return {}
     known = _FOR_DEBEZIUM if name.startswith("io.debezium.") else _FOR_CONFLUENT
     return {key: own for key, own in known.items() if raw.get(key, "").strip()}
