@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 from typing import Any, Final, NamedTuple
 
+from barnabas.connect import forms
 from barnabas.connect.change_events import TRUNCATE_HEADER, is_change_event
-from barnabas.connect.config import OUTPUT_FORM, Refused, Setting, Unused
+from barnabas.connect.config import Refused, Setting, Unused
 from barnabas.connect.connector import Source
 from barnabas.connect.errors import DataError
 from barnabas.connect.records import Record
@@ -61,7 +62,7 @@ class ExtractNewRecordState(PartTransform):
     skips it with a warning.
     """
 
-    settings = (
+    settings = forms.Unwrap.settings(
         Setting(
             "delete.tombstone.handling.mode",
             "string",
@@ -94,7 +95,6 @@ class ExtractNewRecordState(PartTransform):
         Setting("add.headers.prefix", "string", "__", "The prefix of added headers."),
         Setting("route.by.field", "string", "", "A column whose value becomes the topic."),
         USE_DEFAULTS,
-        OUTPUT_FORM,
     )
     unused = (Unused("drop.fields.*", "It applies to drop.fields.header.name."),)
     refused = (
@@ -124,8 +124,8 @@ class ExtractNewRecordState(PartTransform):
 
     @property
     def _as_debezium(self) -> bool:
-        """Whether the output must match Debezium's: true in a source with `output.form=java`."""
-        return self.config.java_form and self._in_source
+        """Whether deletes and tombstones must match Debezium's."""
+        return forms.Unwrap(self.config).debezium_deletes and self._in_source
 
     def make_schema(self, schema: Schema) -> Schema:
         """Return the schema of the output row, given the schema of the envelope."""

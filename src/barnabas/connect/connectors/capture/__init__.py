@@ -13,6 +13,5 @@ do not depend on the database. Begin with `source.py` for the life of a task, an
 - `jobs.py`, `signal_topic.py`: the queue of incremental snapshots, and the signals that change it.
 - `large_offsets.py`: stores offset fields that are too large for one record.
 
-"Java's form" means the records that Debezium itself writes (`output.form=java`). "Barnabas's form"
-is the other format, which only the PostgreSQL source has.
+`forms.Capture` lists how the two values of `output.form` differ.
 """

@@ -3,9 +3,6 @@
 An event's value is Debezium's envelope, with the fields `before`, `after`, `source` and `op`. A row
 arrives as a list of cells, which are its values before conversion (see `kinds.py`). The parameter
 `facts` is always a dict with the envelope's `source` and its timestamps.
-
-"Java's form" is what Debezium itself writes (`output.form=java`). "Barnabas's form" is the other
-value of that setting.
 """
 
 from __future__ import annotations
@@ -14,6 +11,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from barnabas.connect import forms
 from barnabas.connect.change_events import avro_name, placeholder
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.capture.kinds import UNCHANGED, Cells, Kind
@@ -25,17 +23,13 @@ from barnabas.connect.patterns import topic_name
 from barnabas.connect.records import Record
 from barnabas.connect.schema import Schema
 
-_KEEPS_NULLS: Final = (
-    "value.converter.replace.null.with.default",
-    "value.converter.ignore.default.for.nullables",
-)
 _SNAPSHOT_MARKERS: Final = (
     "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental"
 )
 SNAPSHOT_MARKER_SCHEMA: Final = Schema(
     "string", True, "false", "io.debezium.data.Enum", 1, parameters={"allowed": _SNAPSHOT_MARKERS}
 )
-"""The schema of `source.snapshot` in Java's form: an event's position within a snapshot."""
+"""The schema of Debezium's `source.snapshot`: an event's position within a snapshot."""
 TRANSACTION: Final = Schema.struct(
     {"id": Schema.STRING, "total_order": Schema.INT64, "data_collection_order": Schema.INT64},
     name="event.block",
@@ -83,7 +77,7 @@ def times(microseconds: int) -> dict[str, int]:
 
 
 def _masked(
-    kind: Kind, mask: Mask, column: SourceColumn, table: str, *, in_key: bool, java: bool
+    kind: Kind, mask: Mask, column: SourceColumn, table: str, *, in_key: bool, keeps_type: bool
 ) -> Kind:
     """Return a `Kind` that applies `mask` to the column's values.
 
@@ -104,7 +98,7 @@ def _masked(
         )
 
     def marked(**more: str) -> Schema:
-        base = schema if java else Schema(schema.type)
+        base = schema if keeps_type else Schema(schema.type)
         return base.replace(parameters={**base.parameters, **more})
 
     if mask.action == "truncate":
@@ -139,9 +133,9 @@ def _adjusted(name: str, mode: str, *, dotted: bool) -> str:
 class Table:
     """Builds the schemas and the change events of one table.
 
-    A delete in PostgreSQL's log usually has only the key columns. In Barnabas's form the other
-    columns are therefore optional. In Java's form they keep NOT NULL and their defaults, and a
-    delete event fills them with the default or an empty value.
+    A delete in PostgreSQL's log usually has only the key columns. The other columns are therefore
+    optional. With `not_null_is_required` they keep NOT NULL and their defaults, and a delete event
+    fills them with the default or an empty value.
     """
 
     def __init__(
@@ -158,6 +152,7 @@ class Table:
         """
         self.shape, self.key = shape, shape.key.names
         self._config, self._selection, self._warn = config, selection, warn
+        self._form = forms.Capture(config)
         self._tombstones: bool = config["tombstones.on.delete"]
         self._skip_unchanged = config["skip.messages.without.change"] and shape.whole
         self.full_name = f"{shape.schema}.{shape.name}"
@@ -208,7 +203,7 @@ class Table:
         return _adjusted(column, mode or self._config["field.name.adjustment.mode"], dotted=False)
 
     def _add_columns(self) -> dict[str, Schema]:
-        key, java = self.shape.key, self._config.java_form
+        key, strict = self.shape.key, self._form.not_null_is_required
         schemas: dict[str, Schema] = {}
         for index, column in enumerate(self.shape.columns):
             name, field = column.name, self._field_name(column.name)
@@ -221,11 +216,11 @@ class Table:
                     "field.name.adjustment.mode=avro_unicode"
                 )
             required = name in key.names and name in key.required
-            if java and column.not_null and not required:
+            if strict and column.not_null and not required:
                 required = True
                 self.not_null.append(index)
             kinds = {field: self._mapped(plain, column)}
-            if java and name in key.names and kinds[field] is not plain:
+            if not self._form.masks_keys and name in key.names and kinds[field] is not plain:
                 # Debezium masks the column in the value only, so the key gets an unmasked copy.
                 self._key_fields[field] = unmapped = f"\0{field}"
                 kinds[unmapped] = plain
@@ -235,7 +230,7 @@ class Table:
             mask = self._selection.mask(self.full_name, name)
             for own, kind in kinds.items():
                 starred = mask and mask.action == "mask" and own == field
-                absent = kind.empty if java and (required or starred) else None
+                absent = kind.empty if strict and (required or starred) else None
                 self._columns.append((index, own, self._parser(kind, name, absent), absent))
                 schemas[own] = kind.schema if required else kind.schema.as_optional()
                 self._placeholders[own] = kind.unavailable or placeholder(kind.schema)
@@ -252,32 +247,40 @@ class Table:
                 raise ConnectError(f"{text}, and the key needs it")
             self._warn(f"A column is left out: {text}.")
             return None
-        schema = kind.schema.replace(default=column.default)
-        keeps_nulls = self._config.raw.keys() & _KEEPS_NULLS
-        if schema.default is not None and not column.not_null and not keeps_nulls:
+        if column.default is None:
+            return kind
+        if not column.not_null:
+            # Converters, transforms and sinks each replace a null by the default in its schema.
+            # Without that default, none of them can.
+            if not self._config["replace.null.with.default"]:
+                return kind
             self._warn(
-                f"{table} has nullable columns with defaults. As with Debezium, converters write "
-                f"the default for NULL, unless {_KEEPS_NULLS[0]}=false (JSON) or "
-                f"{_KEEPS_NULLS[1]}=true (registry) is set."
+                f"{table} has nullable columns with defaults. As with Debezium, converters and "
+                "sinks write the default for NULL. To keep NULL in all of them, set "
+                "replace.null.with.default=false in this connector's own settings."
             )
-        return (
-            kind if schema.default is None else kind._replace(schema=schema, empty=schema.default)
-        )
+        schema = kind.schema.replace(default=column.default)
+        return kind._replace(schema=schema, empty=schema.default)
 
     def _mapped(self, kind: Kind, column: SourceColumn) -> Kind:
         """Apply the column's mask to `kind`, or else add its database type to the schema.
 
         Returns `kind` itself if the config asks for neither.
         """
-        table, name, java = self.full_name, column.name, self._config.java_form
+        table, name, form = self.full_name, column.name, self._form
         if mask := self._selection.mask(table, name):
-            if java and name in self.key:
+            if not form.masks_keys and name in self.key:
                 self._warn(
                     f"As with Debezium, the records' keys have {table}.{name} unmasked. Choose "
                     "another key in message.key.columns."
                 )
             return _masked(
-                kind, mask, column, table, in_key=name in self.key and not java, java=java
+                kind,
+                mask,
+                column,
+                table,
+                in_key=name in self.key and form.masks_keys,
+                keeps_type=form.mask_keeps_logical_type,
             )
         if self._selection.propagates_types:
             facts = {**column.source_type, "name": name}
@@ -385,7 +388,7 @@ class Table:
                 return []
             return [self.event(op, key, before, after, facts)]
         records = [self.event("d", old_key, before, None, facts)]
-        if self._tombstones and (old_key is not None or self._config.java_form):
+        if self._tombstones and (old_key is not None or self._form.tombstones_without_key):
             records.append(Record(self.topic, None, old_key, None, self.key_schema))
         if moved:
             for record in records:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TypeAlias
 from uuid import uuid4
 
+from barnabas.connect import forms
 from barnabas.connect.change_events import SHARED_HEADER
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context, SourceContext
@@ -38,7 +39,7 @@ class Output:
         """`connector` is Debezium's name for the database system, such as "postgresql"."""
         self._config, self._context = config, context
         self._headers: Headers = ()
-        if config.java_form and config["extended.headers.enabled"]:
+        if forms.Capture(config).context_headers and config["extended.headers.enabled"]:
             names = ("connectorLogicalName", "taskId", "connectorName", "runId")
             texts = config["topic.prefix"], "0", connector, str(uuid4())
             self._headers = tuple(
@@ -130,24 +131,24 @@ def _mark(record: Record, place: str) -> None:
     record.value["source"] = {**record.value["source"], "snapshot": place}
 
 
-def marked(tables: Iterable[Iterable[list[Record]]], *, java: bool) -> Iterator[list[Record]]:
+def marked(tables: Iterable[Iterable[list[Record]]], *, per_table: bool) -> Iterator[list[Record]]:
     """Yield a snapshot's batches, with `source.snapshot` set on the first and last events.
 
-    `tables` yields the batches of each table. With `java`, the first and last event of each table
-    are marked too.
+    `tables` yields the batches of each table. With `per_table`, the first and last event of each
+    table are marked too.
     """
     held: list[Record] = []  # one batch is held back, to know which record is the last
     for batches in tables:
         earlier = held
         for records in batches:
-            if java and records and held is earlier:
+            if per_table and records and held is earlier:
                 _mark(records[0], "first_in_data_collection")
             if records and not held:
                 _mark(records[0], "first")
             elif held or not records:
                 yield held if records else []
             held = records or held
-        if java and held and held[-1].value["source"]["snapshot"] != "first":
+        if per_table and held and held[-1].value["source"]["snapshot"] != "first":
             _mark(held[-1], "last_in_data_collection")
     if held:
         _mark(held[-1], "last")

@@ -116,6 +116,13 @@ SHARED: Final = (
         "How many rows an incremental snapshot reads at a time.",
         minimum=1,
     ),
+    Setting(
+        "replace.null.with.default",
+        "boolean",
+        True,
+        "With output.form=java, put the defaults of nullable columns in the schemas. Converters, "
+        "transforms and sinks then replace NULL by them. With false, NULL stays NULL everywhere.",
+    ),
     Setting("tombstones.on.delete", "boolean", True, "Follow each delete with a tombstone."),
     Setting(
         "skip.messages.without.change",

@@ -6,6 +6,7 @@ The rows inside a row event are decoded in `cells.py`. Parsing a damaged event r
 
 from __future__ import annotations
 
+import re
 import struct
 import zlib
 from typing import Final, NamedTuple, TypeAlias
@@ -66,6 +67,8 @@ class Query(NamedTuple):
     database: str
     text: bytes
     collation: int
+    has_escapes: bool
+    """Whether a backslash in a string is an escape, as it is without NO_BACKSLASH_ESCAPES."""
 
 
 class Start(NamedTuple):
@@ -113,12 +116,21 @@ def query_of(code: int, body: bytes) -> Query:
     at = 26 if code == EXECUTE_LOAD else 13
     end = at + status_length
     database, text = body[end : end + length].decode(), body[end + length + 1 :]
+    has_escapes = True
     while at < end and body[at] in (0, 1, 3, 6):
+        if body[at] == 1:  # sql_mode
+            has_escapes = not body[at + 3] & 0x10
         at += 1 + (_SIZES_BEFORE_CHARSET.get(body[at]) or 1 + body[at + 1])
     collation = (
         int.from_bytes(body[at + 1 : at + 3], "little") if at < end and body[at] == 4 else 33
     )
-    return Query(thread, database, _inflated(text) if code == COMPRESSED_QUERY else text, collation)
+    text = _inflated(text) if code == COMPRESSED_QUERY else text
+    return Query(thread, database, text, collation, has_escapes)
+
+
+def version_of(body: bytes) -> tuple[int, ...]:
+    """Return the version of the server that wrote a file, from the body of its FORMAT event."""
+    return tuple(map(int, re.findall(rb"\d+", body[2:52])[:3]))
 
 
 def start_of(event: Event) -> Start:

@@ -15,6 +15,8 @@ Streamed changes and snapshots can therefore share the conversion to Debezium's 
 | bytes, binary, geometry, point, vector    | `bytes`                   |
 
 The zero date 0000-00-00 becomes None. Any other invalid date, such as 2024-02-00, stays text.
+Text that is not valid in its character set stays bytes. `types.py` refuses both, so that the
+settings for values that can't be converted apply to them.
 """
 
 from __future__ import annotations
@@ -91,6 +93,28 @@ def _number(column: Column) -> Reader:
     return lambda data, at: (unpack(data, at)[0], at + size)
 
 
+def _invalid_text(error: UnicodeDecodeError) -> str | bytes:
+    """Return the cell for text that could not be decoded.
+
+    Old clients store an emoji as two surrogates, which are joined here.
+    """
+    try:
+        text = error.object.decode(error.encoding, "surrogatepass")
+        return text.encode("utf-16", "surrogatepass").decode("utf-16")
+    except UnicodeError:
+        return error.object
+
+
+def _lenient(decode: Decode) -> Callable[[bytes], str | bytes]:
+    def read(data: bytes) -> str | bytes:
+        try:
+            return decode(data)
+        except UnicodeDecodeError as error:
+            return _invalid_text(error) if error.object == data else data
+
+    return read
+
+
 def _sized(width: int, convert: Callable[[bytes], Any]) -> Reader:
     def short(data: bytes, at: int) -> tuple[Any, int]:
         end = at + 1 + data[at]
@@ -159,7 +183,7 @@ def log_reader(column: Column, width: int, decode: Decode, *, compressed: bool =
     `width` and `compressed` come from the `TableMap`. `decode` decodes the column's character set.
     """
     if compressed:
-        convert = decode if column.family == "text" else bytes
+        convert = _lenient(decode) if column.family == "text" else bytes
         return _sized(width, lambda data: convert(_inflated(data)))
     family, labels, size = (
         column.family,
@@ -184,7 +208,10 @@ def log_reader(column: Column, width: int, decode: Decode, *, compressed: bool =
             width, "little", lambda n: ",".join(x for at, x in enumerate(labels) if n >> at & 1)
         ),
     }
-    converters: dict[str, Callable[[bytes], Any]] = {"text": decode, "json": json_text}
+    converters: dict[str, Callable[[bytes], Any]] = {
+        "text": _lenient(decode),
+        "json": _lenient(json_text),
+    }
     return fixed.get(family) or _sized(width, converters.get(family, bytes))
 
 
@@ -211,9 +238,12 @@ def read_rows(data: bytes, readers: Sequence[Reader]) -> list[Cells]:
 def selected(column: Column) -> str:
     """Return the SQL expression that selects a column's value without loss.
 
-    The server prints a FLOAT with only six digits, so it is converted to DOUBLE first.
+    The server prints a FLOAT with only six digits, so it is converted to DOUBLE first. MariaDB
+    prints a YEAR(2) without its century.
     """
     name = quoted(column.name)
+    if column.declared.text == "year(2)":
+        return f"YEAR({name})"
     return f"{name} + 0e0" if column.family in ("float", "double") else name
 
 
@@ -249,4 +279,4 @@ def text_reader(column: Column) -> Callable[[bytes], Any]:
 
     The session must use UTC and UTF-8.
     """
-    return _FROM_TEXT.get(column.family, bytes.decode)
+    return _FROM_TEXT.get(column.family) or _lenient(bytes.decode)

@@ -49,7 +49,9 @@ _META_SIZES: Final = dict.fromkeys((4, 5, 17, 18, 19, 242, 245, 252, 255), 1) | 
 )
 _COMPRESSED: Final = {140: 252, 141: 15}
 """Maps the type codes of MariaDB's compressed BLOB and VARCHAR to those of the plain types."""
-_SIGNED: Final = (*INTEGERS, "float", "double", "decimal", "year")
+_SIGNED: Final = (*INTEGERS, "float", "double", "decimal")
+_YEAR_HAS_SIGN: Final = (8, 0, 22)
+"""From this version on, and in MariaDB, YEAR has a bit in a table map's list of signs."""
 _LABEL: Final = re.compile(r"'((?:[^']|'')*)'")
 _ESCAPES: Final = {"0": "\0", "n": "\n", "r": "\r", "Z": "\x1a"}
 NOW: Final = "1970-01-01 00:00:00"
@@ -251,10 +253,13 @@ def _collations(fields: Mapping[int, bytes], default: int, places: Sequence[int]
     return dict.fromkeys(places, usual) | exceptions
 
 
-def parse_table_map(body: bytes, charsets: Mapping[int, str], *, mariadb: bool) -> TableMap:
+def parse_table_map(
+    body: bytes, charsets: Mapping[int, str], *, mariadb: bool, version: tuple[int, ...]
+) -> TableMap:
     """Parse the body of a TABLE_MAP event. Raises one of `MALFORMED`.
 
-    `charsets` maps the id of each collation to its character set.
+    `charsets` maps the id of each collation to its character set. `version` is that of the server
+    that wrote the event.
     """
     count, at = packed_integer(body, mapped_name(body)[1])
     codes, (_, at) = body[at : at + count], packed_integer(body, at + count)
@@ -277,7 +282,8 @@ def parse_table_map(body: bytes, charsets: Mapping[int, str], *, mariadb: bool) 
         return [n for n, each in enumerate(columns) if each.family in families]
 
     signs = "".join(f"{byte:08b}" for byte in fields.get(1, b""))
-    unsigned = {n for order, n in enumerate(places(*_SIGNED)) if signs[order] == "1"}
+    numeric = places(*_SIGNED, *["year"] * (version >= _YEAR_HAS_SIGN))
+    unsigned = {n for order, n in enumerate(numeric) if signs[order] == "1"}
     collations = _collations(fields, 2, places("text", "binary", "vector", *["geometry"] * mariadb))
     collations |= _collations(fields, 10, places("enum", "set"))
     shapes = dict(zip(places("geometry"), _integers(fields.get(7, b"")), strict=True))

@@ -219,7 +219,7 @@ class Connection:
         The result is never held in memory as a whole. While the server is busy, empty batches are
         yielded, so that the task's poll can return.
         """
-        self.send(_QUERY, query.encode())
+        self.send(_QUERY, query.encode(errors="surrogateescape"))
         rows: list[Cells] = []
         ends = taken = 0
         while ends < 2:  # one EOF packet ends the column definitions, a second ends the rows

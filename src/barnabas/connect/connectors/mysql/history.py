@@ -28,7 +28,8 @@ def read_statement(server: Server, event: Event) -> tuple[Statement, str, str]:
         text = server.decoder(server.charsets.get(query.collation))(query.text)
     except UnicodeDecodeError:  # the statement contains a binary constant
         text = query.text.decode(errors="replace")
-    return statement_of(text, query.database, fold=server.folds_names), text, query.database
+    escaped = text if query.has_escapes else text.replace("\\", "\\\\")
+    return statement_of(escaped, query.database, fold=server.folds_names), text, query.database
 
 
 class History:

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from barnabas.connect.config import Config
@@ -198,7 +199,8 @@ class IncrementalReader:
             )
             begun = job._replace(order=signature, last=None, end=end[0] if end else None)
         begun = begun._replace(secret=not table.clear.issuperset(each.name for each in order))
-        readers = [*map(text_reader, info.columns), *[bytes.decode] * len(order)]
+        verbatim = partial(bytes.decode, errors="surrogateescape")
+        readers = [*map(text_reader, info.columns), *[verbatim] * len(order)]
 
         def fetch(end: Sequence[str], limit: str) -> list[Cells]:
             where = [

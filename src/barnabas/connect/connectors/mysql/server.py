@@ -36,6 +36,7 @@ _REQUIRED: Final = {
     "binlog_row_metadata": "FULL",
     "binlog_row_value_options": "",
 }
+_IS_TABLE: Final = "AND TABLE_TYPE NOT IN ('VIEW', 'SEQUENCE')"
 _CODECS: Final = {
     **dict.fromkeys(("utf8", "utf8mb3", "utf8mb4", "binary"), "utf-8"),
     "ucs2": "utf-16-be",
@@ -254,6 +255,10 @@ class Server(Connection):
                 "rows; leave it out with table.exclude.list"
             )
 
+    def is_sequence(self, name: Name) -> bool:
+        """Whether a name is one of MariaDB's sequences, which the log shows as a table."""
+        return self.is_mariadb and name in self._tables("SEQUENCE", f"AND {_only(name)}")
+
     def is_users(self, database: str) -> bool:
         """Whether a database counts as a user's database.
 
@@ -304,7 +309,7 @@ class Server(Connection):
             "EXTRA, COLUMN_COMMENT",
             "ORDER BY ORDINAL_POSITION",
         )
-        if not listed or not (found := rows("TABLES", "TABLE_COLLATION, TABLE_COMMENT")):
+        if not listed or not (found := rows("TABLES", "TABLE_COLLATION, TABLE_COMMENT", _IS_TABLE)):
             return None
         comments, columns = self._config["include.schema.comments"], []
         for column, kind, charset, nullable, _, default, extra, comment in listed:

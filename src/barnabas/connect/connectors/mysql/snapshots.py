@@ -135,5 +135,5 @@ class Snapshot:
             for rows in server.batches(query, readers, self._config["max.batch.size"]):
                 yield read_events(context, table, rows, facts)
 
-        yield from marked((of_table(*each) for each in enumerate(self._names)), java=True)
+        yield from marked((of_table(*each) for each in enumerate(self._names)), per_table=True)
         self._context.progress = None

@@ -44,7 +44,7 @@ from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
 from barnabas.connect.connectors.capture.signal_topic import SignalTopic, consumer_settings
 from barnabas.connect.connectors.capture.source import CaptureSource
-from barnabas.connect.connectors.mysql.binlog import MALFORMED, BinlogPosition
+from barnabas.connect.connectors.mysql.binlog import FORMAT, MALFORMED, BinlogPosition, version_of
 from barnabas.connect.connectors.mysql.changes import Changes, undecodable
 from barnabas.connect.connectors.mysql.connection import (
     NEW_SNAPSHOT_ADVICE,
@@ -393,6 +393,8 @@ class MySqlSource(CaptureSource):
             if ended is not None:
                 self._sending = ended, changes.records(ended)
             elif assembler.open is None and dump.created:
+                if event[0] == FORMAT:
+                    changes.tables.begin_file(version_of(event[4]))
                 progress.advance(BinlogPosition.of(dump.file, dump.pos), dump.created)
         return records
 

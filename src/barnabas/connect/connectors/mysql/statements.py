@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from barnabas.connect.connectors.mysql.columns import Name
 
 _TOKEN: Final = re.compile(
-    r"""/\*M?!\d*|\*/|/\*.*?\*/|(?:\#|--\s)[^\n]*|(?P<name>`(?:[^`]|``)*+`|"(?:[^"\\]|\\.|"")*+")"""
+    r"""/\*M?!\d*|\*/|/\*.*?\*/|(?:\#|--(?![^\x00-\x20\x7f]))[^\n]*"""
+    r"""|(?P<name>`(?:[^`]|``)*+`|"(?:[^"\\]|\\.|"")*+")"""
     r"""|(?P<other>'(?:[^'\\]|\\.)*+'|[\w$\x80-\U0010ffff]+|\S)""",
     re.DOTALL,
 )

@@ -34,6 +34,8 @@ from barnabas.connect.patterns import check_distinct_topics
 
 _HASH_COLUMN: Final = re.compile(r"DB_ROW_HASH_\d+")
 """The name of a hidden column that MariaDB appends for each unique index on long values."""
+_SEQUENCE_COLUMNS: Final = b"\x15next_not_cached_value\x0dminimum_value"
+"""The first column names in a sequence's table map. They identify one that was dropped since."""
 
 
 class Mapped(NamedTuple):
@@ -65,12 +67,19 @@ class Tables:
         self._selection, self._warn = selection, warn
         self._known: dict[bytes, Mapped | None] = {}
         self._earlier: dict[Name, TableInfo] = {}
+        self._version: tuple[int, ...] = ()
         from_table = "source" in config["signal.enabled.channels"]
         self._signals = config["signal.data.collection"] if from_table else None
 
     def forget(self) -> None:
         """Clear the cache. Call it after DDL, which may have changed the catalog's details."""
         self._known.clear()
+
+    def begin_file(self, version: tuple[int, ...]) -> None:
+        """Note which server version wrote the next events. It may have been upgraded since."""
+        if version != self._version:
+            self._version = version
+            self.forget()
 
     def of(self, body: bytes, file: str, pos: int) -> Mapped | None:
         """Return the `Mapped` for a TABLE_MAP event, or None if the table's rows are not needed.
@@ -81,13 +90,17 @@ class Tables:
             name = mapped_name(body)[0]
             captured, signals = self._server.captures(name), name.full_name == self._signals
             mapped = None
-            if captured or signals:
+            if (captured or signals) and not self._is_sequence(name, body):
                 info, readers = self._read(name, body, BinlogPosition.of(file, pos))
                 mapped = Mapped(
                     name, readers, self._types.table(info) if captured else None, signals
                 )
             self._known[key] = mapped
         return self._known[key]
+
+    def _is_sequence(self, name: Name, body: bytes) -> bool:
+        server = self._server
+        return server.is_sequence(name) or (_SEQUENCE_COLUMNS in body and not server.describe(name))
 
     def _read(
         self, name: Name, body: bytes, place: BinlogPosition
@@ -98,7 +111,9 @@ class Tables:
             topics = ((each, table_topic(self._config, *each)) for each in (*self._earlier, name))
             check_distinct_topics((each.oid, topic) for each, topic in topics)
         found, now = (
-            parse_table_map(body, server.charsets, mariadb=server.is_mariadb),
+            parse_table_map(
+                body, server.charsets, mariadb=server.is_mariadb, version=self._version
+            ),
             server.describe(name),
         )
         columns, key = found.columns, found.key

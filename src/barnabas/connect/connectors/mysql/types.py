@@ -70,6 +70,12 @@ def _of_calendar(convert: Callable[[int], Any]) -> Callable[[int | str], Any]:
     return parse
 
 
+def _text(cell: str | bytes) -> str:
+    if isinstance(cell, bytes):
+        raise ValueError(f"it is not valid in its character set; {_AS_NULL}")
+    return cell
+
+
 def _signed(number: int) -> int:
     if number >> 63:
         raise ValueError("it is too large for an int64; set bigint.unsigned.handling.mode=precise")
@@ -104,9 +110,9 @@ def _point(data: bytes) -> dict[str, Any]:
 _PLAIN: Final = {
     "double": Kind(Schema.FLOAT64, float),
     "year": Kind(named("int32", "time.Year"), int),
-    "json": Kind(named("string", "data.Json"), str),
+    "json": Kind(named("string", "data.Json"), _text),
     "uuid": Kind(named("string", "data.Uuid"), str),
-    **dict.fromkeys(("text", "inet4", "inet6"), Kind(Schema.STRING, str)),
+    **dict.fromkeys(("text", "inet4", "inet6"), Kind(Schema.STRING, _text, "")),
     "geometry": Kind(GEOMETRY, _shape),
     "point": Kind(POINT, _point),
     "vector": Kind(

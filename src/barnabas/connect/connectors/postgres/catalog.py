@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
+from barnabas.connect import forms
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.kinds import Cells
@@ -75,11 +76,12 @@ class Catalog:
 
     def __init__(self, config: Config, context: Context, selection: Selection) -> None:
         self._config, self._selection = config, selection
+        self._form = forms.Capture(config)
         self._connection = connect(config, context)
         self.version: int = self._connection.server_version
         self._settings = self._preamble = local_settings(config, self.version)
         self._described = cache(self._describe)
-        self._types = (JavaTypes if config.java_form else Types)(self._described, config)
+        self._types = (JavaTypes if self._form.debezium_types else Types)(self._described, config)
         self._warn = cache(partial(context.log.warning, "%s"))
 
     def close(self) -> None:
@@ -202,7 +204,7 @@ class Catalog:
             )
             shape = tuple(columns[oid]), primary, identity, index, partitioned
             logged = {each.name for each in columns[oid] if each.published}
-            unique = unique if self._config.java_form and logged.issuperset(unique) else ()
+            unique = unique if self._form.unique_index_is_key and logged.issuperset(unique) else ()
             found[oid] = TableInfo(
                 oid, schema, name, *shape, wanted[oid].row_filter, deferrable, unique
             )

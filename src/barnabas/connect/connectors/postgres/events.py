@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from barnabas.connect import forms
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.capture.events import (
     SNAPSHOT_MARKER_SCHEMA,
@@ -89,9 +90,8 @@ class RelationTable(Table):
         shape = Shape(
             relation.schema, relation.name, columns, key, identified, relation.identity == "f"
         )
-        super().__init__(
-            shape, _JAVA_SOURCE if config.java_form else _SOURCE, config, selection, warn
-        )
+        source = _JAVA_SOURCE if forms.Capture(config).debezium_source_block else _SOURCE
+        super().__init__(shape, source, config, selection, warn)
 
 
 class Messages:

@@ -6,7 +6,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from barnabas.connect.config import OUTPUT_FORM, Config, Refused, Setting, Unused
+from barnabas.connect import forms
+from barnabas.connect.config import Config, Refused, Setting, Unused
 from barnabas.connect.connectors.capture.selection import Pattern
 from barnabas.connect.connectors.capture.settings import (
     NO_JAVA,
@@ -39,7 +40,7 @@ def _check_slot(name: str) -> None:
         raise ValueError("may have only lower-case letters, digits and '_'")
 
 
-SETTINGS: Final = (
+SETTINGS: Final = forms.Capture.settings(
     *SHARED,
     Setting("database.port", "int", 5432, "The server's port."),
     Setting("database.user", doc="The user to connect as. It needs the REPLICATION attribute."),
@@ -54,7 +55,6 @@ SETTINGS: Final = (
         for name in ("sslrootcert", "sslcert", "sslkey")
     ),
     Setting("database.sslpassword", "password", None, "The password of database.sslkey."),
-    OUTPUT_FORM,
     choice(
         "plugin.name",
         "pgoutput decoderbufs wal2json wal2json_streaming wal2json_rds wal2json_rds_streaming",
@@ -112,7 +112,6 @@ SETTINGS: Final = (
         True,
         "Send a table's rows again after a schema change that alters them without an event, "
         "such as a new column with a default.",
-        java_default=False,
     ),
     Setting(
         "skipped.operations",
@@ -120,7 +119,6 @@ SETTINGS: Final = (
         (),
         "The operations that are not sent: c (insert), u (update), d (delete) or t (TRUNCATE).",
         choices=(*"cudt", "none"),
-        java_default=("t",),
     ),
     choice(
         "time.precision.mode",
@@ -136,7 +134,6 @@ SETTINGS: Final = (
         "approximates months. If unset, microseconds are sent, and an interval with months is "
         "a bad record.",
         choices=("numeric", "string"),
-        java_default="numeric",
     ),
     choice(
         "array.handling.mode",
@@ -159,7 +156,6 @@ SETTINGS: Final = (
         True,
         "Send columns whose type has no mapping, instead of leaving them out. false needs "
         "output.form=java.",
-        java_default=False,
     ),
     Setting(
         "replica.identity.autoset.values",
@@ -192,7 +188,11 @@ accepted but cause no records, to stay compatible with releases up to 0.2.0.
 def check_form(config: Config) -> None:
     """Raise `ConfigError` if a setting's value needs `output.form=java` and that is not set."""
     for name, values in _ONLY_JAVA.items():
-        if not config.java_form and name in config.raw and config[name] in values:
+        if (
+            not forms.Capture(config).debezium_types
+            and name in config.raw
+            and config[name] in values
+        ):
             raise ConfigError(name, "needs output.form=java, which has Debezium's types")
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from barnabas.connect import forms
 from barnabas.connect.change_events import REPEAT_HEADER
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
@@ -80,13 +81,13 @@ def read_snapshot(
     `exported` names the snapshot that a new slot has exported. With it, the rows are read exactly
     as of the position at which the stream starts.
     """
-    began_us, size, java = wall_ms() * 1000, config["max.batch.size"], config.java_form
+    began_us, size, form = wall_ms() * 1000, config["max.batch.size"], forms.Capture(config)
 
     def batches(done: int, info: TableInfo) -> Iterator[list[Record]]:
         context.progress = done, len(tables)
         table = catalog.table(info, info.relation())
         facts = facts_of(table, began_us, "true")
-        facts["source"]["txId"] = xid if java else None
+        facts["source"]["txId"] = xid if form.debezium_source_block else None
         # An override may leave columns out, and Debezium then sends their defaults.
         required = () if info.full_name in select_overrides(config) else table.not_null
         catalog.rows(
@@ -105,8 +106,13 @@ def read_snapshot(
             catalog.rows("SET TRANSACTION SNAPSHOT %s", exported)
         _lock(catalog, tables)
         ((xid,),) = catalog.rows("SELECT txid_snapshot_xmax(txid_current_snapshot())")
-        infos = (each.with_generated() if java else each for each in tables)
-        yield from marked((batches(*each) for each in enumerate(infos)), java=java)
+        infos = (
+            each.with_generated() if form.snapshot_has_generated_columns else each
+            for each in tables
+        )
+        yield from marked(
+            (batches(*each) for each in enumerate(infos)), per_table=form.debezium_source_block
+        )
     context.progress = None
 
 

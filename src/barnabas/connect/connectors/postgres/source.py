@@ -39,7 +39,8 @@ from contextlib import ExitStack
 from typing import Any, Final
 
 from barnabas import __version__
-from barnabas.connect.config import BARNABAS, JAVA, Config, matches
+from barnabas.connect import forms
+from barnabas.connect.config import Config, matches
 from barnabas.connect.connector import Context, Polled, SourceOffsets
 from barnabas.connect.connectors.capture.events import Table, times
 from barnabas.connect.connectors.capture.jobs import (
@@ -162,12 +163,6 @@ class PostgresSource(CaptureSource):
         check_form(config)
 
     @classmethod
-    def earlier_form(cls, config: Config, context: Context, offsets: SourceOffsets) -> str:
-        """Infer `output.form` from the stored offsets: only Debezium's have `ts_usec`."""
-        del config, context
-        return JAVA if any("ts_usec" in (offset or ()) for _, offset in offsets) else BARNABAS
-
-    @classmethod
     def alter_offsets(
         cls, config: Config, context: Context, offsets: Sequence[tuple[Any, Any]]
     ) -> bool:
@@ -225,15 +220,17 @@ class PostgresSource(CaptureSource):
 
     def _set_up_output(self) -> None:
         config, context = self.config, self.context
+        self._form = form = forms.Capture(config)
         self._notices = Notices(config, self._large["counts"].load())
         self._output, self._messages = Output(config, context, "postgresql"), Messages(config)
         self._skipped, self._database = config["skipped.operations"], config["database.dbname"]
-        self._beat_ms = 0 if config.java_form and config["heartbeat.interval.ms"] else None
-        # The value of `source.snapshot` in streamed events. With `output.form=java` it is left
+        beats = form.heartbeats_and_messages and config["heartbeat.interval.ms"]
+        self._beat_ms = 0 if beats else None
+        # The value of `source.snapshot` in streamed events. Debezium's source block leaves it
         # null, because "false" is then the default in the field's schema.
-        self._streamed = None if config.java_form else "false"
+        self._streamed = None if form.debezium_source_block else "false"
         self._replicated: dict[str, Any] = {}
-        for key in () if config.java_form else config.raw:
+        for key in () if form.heartbeats_and_messages else config.raw:
             if matches(key, UNUSED_WITHOUT_JAVA):
                 context.log.warning("The setting %s is not used without output.form=java.", key)
 
@@ -453,7 +450,7 @@ class PostgresSource(CaptureSource):
             )
 
     def _start_streaming(self) -> None:
-        messages = self.config.java_form and self._catalog.version >= _MESSAGES_IN_LOG
+        messages = self._form.heartbeats_and_messages and self._catalog.version >= _MESSAGES_IN_LOG
         self._stream.start(self.config["slot.name"], self._publication.name, messages=messages)
         slot = self._catalog.slot()
         if slot is None or slot.confirmed != self._slot.confirmed:
@@ -543,7 +540,7 @@ class PostgresSource(CaptureSource):
     def _read_snapshot(self, exported: str | None) -> Iterator[list[Record]]:
         captured = self._describe(self._publication.planned())
         tables = [info for info in captured if self._selection.snapshots(info.full_name)]
-        if self.config.java_form:
+        if self._form.snapshot_in_listed_order:
             tables.sort(key=lambda info: self._selection.rank(info.full_name))
         catalog = self._open_catalog()
         yield from read_snapshot(catalog, self.context, tables, exported, self.config, self._facts)
@@ -648,7 +645,7 @@ class PostgresSource(CaptureSource):
             progress.commit(message.end_lsn)
         elif isinstance(message, pgoutput.Relation):
             self._relation(message)
-        elif isinstance(message, pgoutput.Replicated) and self.config.java_form:
+        elif isinstance(message, pgoutput.Replicated) and self._form.debezium_source_block:
             self._replicated = {"origin": message.origin, "origin_lsn": message.lsn}
         if not status or not self._notices.counts_events:
             return []
@@ -681,7 +678,7 @@ class PostgresSource(CaptureSource):
                     self._review()
                 # The Relation message has neither defaults nor NOT NULL, so read them from the
                 # catalog.
-                if changed or self.config.java_form:
+                if changed or self._form.not_null_is_required:
                     found = self._catalog.describe(
                         [self._published.get(oid, Published(oid, "", ""))]
                     )

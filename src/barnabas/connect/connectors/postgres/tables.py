@@ -64,8 +64,8 @@ class TableInfo(NamedTuple):
     deferrable: bool = False
     """Whether the primary key is DEFERRABLE, so that two rows may briefly share a key."""
     unique_key: tuple[str, ...] = ()
-    """The columns of the first unique index. With `output.form=java` they are the key of a table
-    that has no primary key.
+    """The columns of the first unique index. With `unique_index_is_key` they are the key of a
+    table that has no primary key.
     """
 
     @property
