@@ -130,6 +130,9 @@ def test_odd_values_are_the_same_from_the_log_and_from_a_snapshot(db):
     if db.is_mariadb:
         columns |= {"inet6": "'::ffff:1.2.0.0'", "inet4": "'10.0.0.0'", "text UNIQUE": "'long'"}
         columns |= {
+            "year(2)": "1969",
+            "text CHARACTER SET utf8mb3": "x'EDA0BDEDB880'",
+            "text CHARACTER SET ucs2": "x'D83DDE00'",
             "text COMPRESSED CHARACTER SET latin1": "REPEAT('é', 900)",
             "blob COMPRESSED": "REPEAT(x'ff00', 900)",
             "tinytext COMPRESSED": "''",
@@ -161,6 +164,30 @@ def test_mariadbs_addresses_and_uuids_are_as_it_prints_them(db):
     )
     db.run(f"INSERT INTO t VALUES {', '.join(rows)}")
     assert_log_and_snapshot_agree(db, offsets)
+
+
+def test_invalid_text_is_a_bad_record_and_a_sequence_is_no_table(db):
+    if not db.is_mariadb:
+        pytest.skip("only MariaDB has either")
+    offsets = started(db, TABLE, "CREATE SEQUENCE kept", "CREATE SEQUENCE gone START WITH 2")
+    db.run(
+        "INSERT INTO t VALUES (nextval(kept), x'EDA0BD'), (nextval(gone), '')", "DROP SEQUENCE gone"
+    )
+    for start in (offsets, ()):
+        with db.capture(start) as source:
+            assert [each.key for each in db.read(source)] == [{"id": 2}]
+        advice = dict(re.findall(r"(\S+)=(\w+)", str(source.reported[0][1])))
+        assert [each.value["after"]["note"] for each in since(db, start, **advice)] == [None, ""]
+
+
+def test_a_backslash_hides_no_rename_where_it_is_no_escape(db):
+    config = {"column.exclude.list": f"{db.name}.t.note"}
+    offsets = started(db, TABLE, **config)
+    db.run(
+        "SET sql_mode = NO_BACKSLASH_ESCAPES",
+        r"ALTER TABLE t COMMENT 'c:\', CHANGE note n text COMMENT ''",
+    )
+    assert f"sent as {db.name}.t.n;" in refusal(db, db.capture(offsets, **config))
 
 
 def test_a_table_that_becomes_system_versioned_stops_a_running_task(db):

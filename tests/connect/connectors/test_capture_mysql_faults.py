@@ -2,6 +2,8 @@
 
 import os
 import random
+import shutil
+import subprocess
 import threading
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +18,7 @@ from tests.connect.workers import unique
 from tests.interop.connect import capturing
 from tests.interop.connect.databases import Postgres
 from tests.interop.connect.processes import WorkerProcess
+from tests.interop.fixtures import absent
 from tests.interop.kafka import HOST
 from tests.interop.mysql.servers import Database, MariaDb, MySql
 from tests.support.waiting import eventually
@@ -42,7 +45,19 @@ def write(db, chance, done):
             )
 
 
-def test_a_copy_in_postgresql_ends_equal_under_kills_and_restarts(kind, address, tmp_path, seed):
+def change_online(db, alteration):
+    if not shutil.which("pt-online-schema-change"):
+        absent("Percona Toolkit")
+    options = "--no-version-check", "--recursion-method=none", "--chunk-size=20", "--execute"
+    table = f"h={HOST},P={db.server.port},u=root,D={db.name},t=t"
+    command = ["pt-online-schema-change", *options, "--alter", alteration, table]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert "Successfully altered" in done.stdout, done
+
+
+def test_a_copy_in_postgresql_ends_equal_under_kills_and_online_schema_changes(
+    kind, address, tmp_path, seed
+):
     chance, done, group = random.Random(seed), threading.Event(), unique("kills")
     settings = {
         "session.timeout.ms": "3000",
@@ -63,13 +78,14 @@ def test_a_copy_in_postgresql_ends_equal_under_kills_and_restarts(kind, address,
     with kind() as server, Postgres() as postgres:
         db, copy = Database(server), capturing.Database(postgres)
         db.run(
-            "CREATE TABLE t (id int PRIMARY KEY, n int)",
+            "CREATE TABLE t (id int PRIMARY KEY, n int, pin text DEFAULT (REVERSE('terces')))",
             "CREATE TABLE s (id text, type text, data text)",
         )
-        db.run("INSERT INTO t VALUES (-1, 0)")
+        db.run("INSERT INTO t (id, n) VALUES (-1, 0)")
         source = server.capture(
             db.name, signal_data_collection=f"{db.name}.s", incremental_snapshot_chunk_size="9"
         )
+        source["column.exclude.list"] = f"{db.name}.t.pin"
         sink = {
             "connector.class": "JdbcSink",
             "connection.url": postgres.url(copy.name),
@@ -90,6 +106,7 @@ def test_a_copy_in_postgresql_ends_equal_under_kills_and_restarts(kind, address,
                     db.run(
                         f"INSERT INTO s VALUES ('', 'execute-snapshot', '{signal}')", "FLUSH LOGS"
                     )
+                    change_online(db, f"ADD o{number} int")
                     db.run(
                         f"ALTER TABLE t ADD c{number} int AFTER id",
                         f"UPDATE t SET n = {number} WHERE id = -1",
@@ -107,6 +124,9 @@ def test_a_copy_in_postgresql_ends_equal_under_kills_and_restarts(kind, address,
             eventually(lambda: (-1, -1) in copied())
             eventually(lambda: copied() == db.run("SELECT id, n FROM t ORDER BY id"))
         assert len(copied()) > 20
+        assert db.run("SELECT DISTINCT pin FROM t") == [("secret",)]
+        for events in capturing.topics(address, f"{db.name}|{group}").values():
+            assert not any(b':"secret"' in (each.value or b"") for each in events)
 
 
 def test_capture_resumes_inside_a_transaction_on_a_promoted_replica(kind):

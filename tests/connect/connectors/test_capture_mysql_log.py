@@ -6,6 +6,7 @@ import struct
 import pytest
 
 from barnabas.connect.connectors.mysql import binlog
+from barnabas.connect.connectors.mysql.columns import parse_table_map
 from barnabas.connect.connectors.mysql.gtids import MySqlGtids
 from barnabas.connect.connectors.mysql.position import ServerBinlog, mismatch
 from barnabas.connect.connectors.mysql.statements import statement_of
@@ -18,6 +19,8 @@ A, B = (f"{letter * 8}-0000-0000-0000-000000000000" for letter in "ab")
     ("text", "kind", "tables"),
     [
         ("/* note */ truncate -- x\n `a``b` . c", "truncate", ["a`b.c"]),
+        ("--\n-- note\n--\r\n#\nDROP TABLE t --", "drop", ["d.t"]),
+        ("--\nALTER TABLE t ADD a int DEFAULT (1--1), RENAME u", "rename", ["d.u"]),
         ('TRUNCATE TABLE "t"', "truncate", ["d.t"]),
         ("SET STATEMENT lock_wait_timeout=1 FOR TRUNCATE t", "truncate", ["d.t"]),
         ("/*!40000 ALTER TABLE t DISABLE KEYS */", "alter", ["d.t"]),
@@ -73,6 +76,17 @@ def test_a_statement_is_harmless_only_if_it_is_known_to_be(text, kind, tables):
 )
 def test_ddl_that_removes_rows_is_recognised(text, moves_rows):
     assert statement_of(text, "d").moves_rows == moves_rows
+
+
+@pytest.mark.parametrize(
+    ("version", "signs"),
+    [(b"8.0.21-log", 0b01 << 6), (b"8.0.22", 0b101 << 5), (b"10.5.1-MariaDB", 0b101 << 5)],
+)
+def test_a_year_has_a_sign_bit_only_in_the_versions_that_write_one(version, signs):
+    year_and_two_ints = bytes(8) + b"\1d\0\1t\0" + bytes([3, 13, 3, 3, 0, 0])
+    body = year_and_two_ints + bytes([1, 1, signs]) + b"\4\6\1y\1a\1b"
+    found = parse_table_map(body, {}, mariadb=False, version=binlog.version_of(b"\4\0" + version))
+    assert [each.unsigned for each in found.columns] == [False, False, True]
 
 
 def test_a_set_of_gtids_behaves_as_a_set(seed):

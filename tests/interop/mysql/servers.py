@@ -107,7 +107,7 @@ class MySql(_Logging):
     connector = "io.debezium.connector.mysql.MySqlConnector"
     program = Path(os.environ.get("BARNABAS_MYSQLD", HOME / "server" / "bin" / "mysqld"))
     small = (
-        "--innodb-redo-log-capacity=32M",
+        "--loose-innodb-redo-log-capacity=32M",
         "--innodb-doublewrite=OFF",
         "--performance-schema=OFF",
     )

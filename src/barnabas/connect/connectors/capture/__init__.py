@@ -8,6 +8,8 @@ do not depend on the database. Begin with `source.py` for the life of a task, an
 - `source.py`: the base class of both sources, which tracks the task's offset.
 - `settings.py`, `selection.py`, `masks.py`: the settings, and the tables, columns, keys and masks
   that they select.
+- `protection.py`: keeps masks and exclusions in force while DDL changes names.
+- `coverage.py`: which topics lack old rows of their tables.
 - `kinds.py`, `events.py`: convert a row to a change event.
 - `output.py`, `notices.py`: headers, TRUNCATE events, heartbeats and transaction metadata.
 - `jobs.py`, `signal_topic.py`: the queue of incremental snapshots, and the signals that change it.

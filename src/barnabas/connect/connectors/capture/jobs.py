@@ -9,7 +9,7 @@ continues after a restart.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 from barnabas.connect.connectors.capture.selection import Pattern, unquoted
@@ -76,6 +76,14 @@ class Jobs:
         state: dict[str, Any] = json.loads(stored) if stored else {"paused": False, "jobs": []}
         self.queue = [SnapshotJob(**each) for each in state["jobs"]]
         self.paused: bool = state["paused"]
+        self.on_end: Callable[[int | str], None] = lambda _oid: None
+        """Called with a table's id when all of its rows were sent, or the user has stopped that."""
+
+    def advance(self, following: SnapshotJob | None) -> None:
+        """Move the first job past a chunk that is being sent. None ends the job."""
+        job, self.queue[:1] = self.queue[0], [following] if following else []
+        if following is None and not job.condition:
+            self.on_end(job.oid)
 
     def dump(self) -> str | None:
         """Serialise the queue for the offset. Returns None if there is nothing to store.
@@ -130,6 +138,8 @@ class Jobs:
         chosen = [info for text in listed for info in _matching(text, tables)]
         if kind == "stop-snapshot":
             stopped = {info.oid for info in chosen}
+            for oid in stopped or {job.oid for job in self.queue}:
+                self.on_end(oid)
             self.queue = [job for job in self.queue if listed and job.oid not in stopped]
             return "stopped"
         if not chosen:

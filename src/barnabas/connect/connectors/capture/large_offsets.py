@@ -40,8 +40,7 @@ class LargeField:
 
     def __init__(self, context: SourceContext, partition: Position, name: str) -> None:
         self._context, self._partition, self._name = context, partition, name
-        self._text: str | None = None
-        self._value = self._stored()
+        self._text = self._value = self._stored()
         self._in_use = [self._value] if self._value and self._value.startswith(_STORED) else []
 
     def _stored(self) -> str | None:

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 from uuid import uuid4
 
 from barnabas.connect import forms
-from barnabas.connect.change_events import SHARED_HEADER
+from barnabas.connect.change_events import REPEAT_HEADER, SHARED_HEADER
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context, SourceContext
 from barnabas.connect.connectors.capture.events import Table
@@ -124,6 +124,19 @@ def read_events(
             records.append(table.read_event(cells, facts))
         except DataError as error:
             context.report(table.raw_record(cells), error)
+    return records
+
+
+def repeated_events(
+    context: Context, table: Table, rows: Sequence[Cells], facts: dict[str, Any]
+) -> list[Record]:
+    """Return read events for rows that were sent before.
+
+    They get `REPEAT_HEADER`, so that sinks which only append can skip them.
+    """
+    records = read_events(context, table, rows, facts)
+    for record in records:
+        record.headers = [(REPEAT_HEADER, "true")]
     return records
 
 

@@ -7,8 +7,7 @@ schema separately, `table` is a qualified name, `schema.table`.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
-from logging import Logger
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from barnabas.connect.config import Config
@@ -155,24 +154,13 @@ class Selection:
         """Whether a column's values are sent in clear: it is selected and has no mask."""
         return self.keeps(table, column) and self.mask(table, column) is None
 
-    def check_alias(self, known: tuple[str, str], sent: tuple[str, str]) -> None:
-        """Raise `ConnectError` if a protected column would be sent in clear under another name.
-
-        `known` and `sent` are two names of the same column, such as before and after a rename. Each
-        is a pair of table and column. The check fails if `known` is masked or excluded, and `sent`
-        is not.
-        """
-        if self.protects(*known) and self.exposes(*sent):
-            raise ConnectError(
-                f"the column {'.'.join(known)} is masked or excluded, but the log has changes of it "
-                f"as {'.'.join(sent)}; add that name to the setting"
-            )
-
     def key_columns(self, table: str) -> list[Pattern] | None:
         """Return the patterns that `message.key.columns` has for a table's key, or None."""
         return next((r.columns for r in reversed(self.key_rules) if r.table.matches(table)), None)
 
-    def warn_of_unmatched(self, log: Logger, tables: Mapping[str, Sequence[str]]) -> None:
+    def warn_of_unmatched(
+        self, warn: Callable[[str], object], tables: Mapping[str, Sequence[str]]
+    ) -> None:
         """Warn of each column, mask, key or override pattern that matches nothing.
 
         Such a pattern may be a typo. `tables` maps each captured table to its column names.
@@ -187,7 +175,7 @@ class Selection:
         ):
             for pattern in listed:
                 if not any(map(pattern.matches, candidates)):
-                    log.warning("%s: nothing captured matches %s", setting, pattern.text)
+                    warn(f"{setting}: nothing captured matches {pattern.text}")
 
 
 def chosen_key(table: str, columns: Sequence[str], chosen: Sequence[Pattern]) -> tuple[str, ...]:

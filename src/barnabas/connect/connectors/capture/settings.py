@@ -232,6 +232,14 @@ SHARED: Final = (
         minimum=1,
     ),
     *lists("table", "column"),
+    Setting(
+        "column.clear.list",
+        "list",
+        (),
+        "Regular expressions for SCHEMA.TABLE.COLUMN. These columns are sent although they look "
+        "like a renamed or copied column that is masked or excluded. It overrides no mask or list.",
+        check=patterns,
+    ),
 )
 ACCEPTED: Final = ("column.mask.*", "column.truncate.*", "signal.consumer.*", f"{OVERRIDES}.*")
 SHARED_UNUSED: Final = (

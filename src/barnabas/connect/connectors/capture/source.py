@@ -15,18 +15,50 @@ Events carry no offsets. An offset reaches the worker in one of two ways:
 from __future__ import annotations
 
 from abc import abstractmethod
+from contextlib import ExitStack
+from functools import cache, partial
 from typing import Any
 
 from barnabas.connect.connector import Source
+from barnabas.connect.connectors.capture.jobs import Jobs
+from barnabas.connect.connectors.capture.large_offsets import LargeField
+from barnabas.connect.connectors.capture.notices import Notices
+from barnabas.connect.connectors.capture.protection import Protection
+from barnabas.connect.connectors.capture.signal_topic import SignalTopic
 from barnabas.connect.records import Batch, Position
 
 
 class CaptureSource(Source):
-    """A source with a single offset. A subclass sets `_partition` and `_offset` in `start`."""
+    """A source with a single offset. A subclass calls `_load` first in `start`."""
 
     _partition: dict[str, Any]
     _offset: Position
     """The last offset that was handed to the worker, with records or by `_store`."""
+
+    def _load(self, *fields: str) -> None:
+        """Read the offset. `fields` are the subclass's own fields that may outgrow a record."""
+        config, context = self.config, self.context
+        self._resources, self._partition = ExitStack(), {"server": config["topic.prefix"]}
+        self._mode: str = config["snapshot.mode"]
+        self._warn = cache(partial(context.log.warning, "%s"))
+        self._offset = context.offset(self._partition) or {}
+        names = (*fields, "incremental", "counts", "columns", "lacking")
+        self._large = {name: LargeField(context, self._partition, name) for name in names}
+        self._selection = Protection(config, context.log, self._large["columns"].load())
+        self._jobs = Jobs(self._large["incremental"].load())
+        self._notices = Notices(config, self._large["counts"].load())
+        self._signals: SignalTopic | None = None
+        if "kafka" in config["signal.enabled.channels"]:
+            stored = self._offset.get("signals")
+            self._signals = SignalTopic(config, context, stored, self._resources)
+
+    def _state(self, **texts: str | None) -> dict[str, Any]:
+        """Return the offset's fields beside the log position. `texts` has the subclass's own."""
+        texts["incremental"], texts["counts"] = self._jobs.dump(), self._notices.dump()
+        texts["columns"] = self._selection.dump()
+        state = {name: self._large[name].dump(text) for name, text in texts.items()}
+        state["signals"] = self._signals.dump() if self._signals else None
+        return {name: text for name, text in state.items() if text is not None}
 
     @abstractmethod
     def _position(self) -> dict[str, Any]:

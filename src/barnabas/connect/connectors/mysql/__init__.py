@@ -8,7 +8,8 @@ A change passes through these modules in order:
 1. `connection.py` receives the log's events, and `binlog.py` parses them.
 2. `transactions.py` buffers them until their transaction commits.
 3. `changes.py` turns a committed transaction into records. For rows it uses `tables.py`,
-   `columns.py`, `cells.py` and `types.py`. For DDL it uses `statements.py` and `schema_changes.py`.
+   `columns.py`, `cells.py` and `types.py`. For DDL it uses `statements.py`, `ddl.py` and
+   `schema_changes.py`.
 
 The other modules are:
 

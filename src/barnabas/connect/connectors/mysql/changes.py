@@ -13,12 +13,13 @@ from barnabas.connect.connectors.capture.jobs import Jobs
 from barnabas.connect.connectors.capture.kinds import Cells
 from barnabas.connect.connectors.capture.notices import Notices
 from barnabas.connect.connectors.capture.output import Output, handle_signal
-from barnabas.connect.connectors.capture.selection import Selection
+from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.mysql import binlog
 from barnabas.connect.connectors.mysql.binlog import MALFORMED, OPERATIONS, Event
 from barnabas.connect.connectors.mysql.cells import read_rows
 from barnabas.connect.connectors.mysql.columns import Name, TableInfo
 from barnabas.connect.connectors.mysql.connection import NEW_SNAPSHOT_ADVICE
+from barnabas.connect.connectors.mysql.ddl import Followed
 from barnabas.connect.connectors.mysql.history import History, read_statement
 from barnabas.connect.connectors.mysql.incremental import IncrementalReader
 from barnabas.connect.connectors.mysql.position import BinlogProgress
@@ -46,10 +47,11 @@ def undecodable(file: str, event: Event, error: Exception) -> ConnectError:
 class Changes:
     """Builds a task's records, and owns the helpers that this needs.
 
-    The task must set `progress` before the first record is built.
+    The task must set `progress` and `followed` before the first record is built.
     """
 
     progress: BinlogProgress
+    followed: Followed
     ending: list[Record]
     """The END record (Debezium's transaction metadata), if any, of the transaction that the method
     `records` has just finished. The task sends the record in the poll whose offset marks the
@@ -61,7 +63,7 @@ class Changes:
         config: Config,
         context: SourceContext,
         server: Server,
-        selection: Selection,
+        selection: Protection,
         connector: str,
         jobs: Jobs,
         notices: Notices,
@@ -83,7 +85,9 @@ class Changes:
         self.types = Types(config, selection, source, warn)
         self.tables = Tables(config, server, selection, self.types, self.history, warn)
         self.schema_changes = SchemaChanges(config, server, selection, connector, source)
-        self.incremental = IncrementalReader(config, context, server, jobs, self.types, self.facts)
+        self.incremental = IncrementalReader(
+            config, context, server, selection, jobs, self.types, self.facts
+        )
 
     def facts(self, table: Table | None, time_us: int, snapshot: str | None) -> dict[str, Any]:
         """Return an envelope's `source` and timestamps, at the stream's current position.
@@ -138,7 +142,9 @@ class Changes:
                     time_ms = time_ms or event[1] * 1000
                     records = notices.boundary("BEGIN", transaction.id, time_ms) if is_new else []
                 if code == binlog.TABLE_MAP:
-                    maps[event[4][:6]] = self.tables.of(event[4], transaction.place[0], event[3])
+                    # The events of an XA transaction may come from an earlier file.
+                    pos = event[3] if transaction.begin else transaction.place[1]
+                    maps[event[4][:6]] = self.tables.of(event[4], transaction.place[0], pos)
                 elif code in OPERATIONS and (mapped := maps[event[4][:6]]):
                     records += self._rows(mapped, transaction, number, event, query)
                 elif code in STATEMENTS:
@@ -184,7 +190,8 @@ class Changes:
         records: list[Record] = []
         facts, incremental = self._streamed(table, transaction, event), self.incremental
         source = facts["source"]
-        source["query"] = query
+        is_hidden = query and self._selection.may_quote_hidden(query, table.full_name)
+        source["query"] = None if is_hidden else query
         for row in range(first, len(news)):
             facts["source"] = {**source, "row": row}
             try:
@@ -207,22 +214,12 @@ class Changes:
         if statement.kind == "rows":
             self._check_unlogged(statement, captured, f"{transaction.place[0]}:{event[3]}")
             return []
-        for name in captured:
-            self._server.wait_for_ddl(name)
-        self.tables.check_renames(statement)
-        self.tables.forget()
+        self.tables.follow(statement)
         self.incremental.chunk = None
         facts = self._streamed(None, transaction, event)
         if statement.kind == "truncate":
             return self._truncate(captured, transaction, event)
-        moved = [*captured, *filter(self._server.captures, statement.former + statement.partners)]
-        is_listed = statement.database and self._selection.captures_schema(statement.database)
-        if statement.moves_rows and (moved or is_listed):
-            self._context.log.warning(
-                "DDL has dropped, renamed or moved rows of %s. They get no events, so copies differ "
-                "until they are emptied and get a snapshot.",
-                ", ".join(each.full_name for each in moved) or f"the database {statement.database}",
-            )
+        self.followed.follow(statement, binlog.BinlogPosition.of(*transaction.place))
         return self.output.with_headers(
             self.schema_changes.of_statement(statement, text, database, facts)
         )

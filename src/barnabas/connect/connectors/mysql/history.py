@@ -12,7 +12,6 @@ from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.mysql import binlog
 from barnabas.connect.connectors.mysql.binlog import BinlogPosition, Event
-from barnabas.connect.connectors.mysql.columns import Name
 from barnabas.connect.connectors.mysql.connection import NEW_SNAPSHOT_ADVICE, Dump
 from barnabas.connect.connectors.mysql.gtids import Gtids
 from barnabas.connect.connectors.mysql.server import Server
@@ -37,7 +36,7 @@ class History:
 
     def __init__(self, config: Config, context: Context, server: Server) -> None:
         self._config, self._context, self._server = config, context, server
-        self._altered: dict[Name, BinlogPosition] = {}
+        self._found: list[tuple[BinlogPosition, Statement]] = []
         self._searched: BinlogPosition | None = None
 
     def _events(self, start: BinlogPosition | Gtids) -> Iterator[tuple[Event, Dump]]:
@@ -77,17 +76,18 @@ class History:
             f"an XA transaction commits at {commit}, and the server has purged its rows. {NEW_SNAPSHOT_ADVICE}"
         )
 
-    def is_altered_after(self, name: Name, place: BinlogPosition) -> bool:
-        """Whether the log has DDL for a table after the position `place`.
+    def ddl_since(self, start: BinlogPosition | Gtids) -> list[Statement]:
+        """Return the DDL on tables between `start` and the end of the log.
 
-        If it has none, a description that was read from the catalog before this call also holds at
-        `place`.
+        No part of the log is read twice, so `start` must not be before that of an earlier call.
         """
-        for event, dump in self._events(self._searched or place):
+        if isinstance(start, BinlogPosition):
+            self._found = [each for each in self._found if each[0] > start]
+            start = max(start, self._searched or start)
+        for event, dump in self._events(start) if start != self._server.status().place else ():
+            self._searched = BinlogPosition.of(dump.file, dump.pos)
             if event[0] in STATEMENTS:
                 statement = read_statement(self._server, event)[0]
                 if statement.kind in ("create", "alter", "rename", "drop"):
-                    here = BinlogPosition.of(dump.file, dump.pos)
-                    self._altered |= dict.fromkeys((*statement.tables, *statement.former), here)
-        self._searched = BinlogPosition.of(dump.file, dump.pos)
-        return self._altered.get(name, place) > place
+                    self._found.append((self._searched, statement))
+        return [statement for _, statement in self._found]

@@ -31,7 +31,12 @@ from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
 from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import Cells
-from barnabas.connect.connectors.capture.output import MakeEnvelopeFields, read_events
+from barnabas.connect.connectors.capture.output import (
+    MakeEnvelopeFields,
+    read_events,
+    repeated_events,
+)
+from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.cells import selected, text_reader
 from barnabas.connect.connectors.mysql.columns import INTEGERS, Column, Name, TableInfo, quoted
@@ -39,7 +44,7 @@ from barnabas.connect.connectors.mysql.connection import explain, literal, pymys
 from barnabas.connect.connectors.mysql.gtids import covers
 from barnabas.connect.connectors.mysql.position import BinlogProgress
 from barnabas.connect.connectors.mysql.server import Server
-from barnabas.connect.connectors.mysql.snapshots import select_list
+from barnabas.connect.connectors.mysql.snapshots import NO_TABLE, select_list
 from barnabas.connect.connectors.mysql.statements import statement_of
 from barnabas.connect.connectors.mysql.types import Types
 from barnabas.connect.errors import Unavailable
@@ -116,14 +121,23 @@ class IncrementalReader:
         config: Config,
         context: Context,
         server: Server,
+        protection: Protection,
         jobs: Jobs,
         types: Types,
         facts_of: MakeEnvelopeFields,
     ) -> None:
         self._size: int = config["incremental.snapshot.chunk.size"]
         self._context, self._server, self._jobs = context, server, jobs
-        self._types, self._facts_of = types, facts_of
+        self._types, self._facts_of, self._protection = types, facts_of, protection
         self.chunk: _Chunk | None = None
+
+    def has_key(self, name: Name) -> bool:
+        """Whether a table can be read in chunks. One that is gone may come back with a key."""
+        info, job = self._server.describe(name), SnapshotJob(name.oid, False)
+        try:
+            return info is None or bool(_order_of(info, job, self._types.table(info)))
+        except ValueError:
+            return False
 
     def read(self, progress: BinlogProgress) -> None:
         """Read the next chunk, unless one is still held or no job is active.
@@ -141,6 +155,10 @@ class IncrementalReader:
         except ValueError as error:
             self._give_up(name, error)
         except pymysql.Error as error:
+            if error.args[0] == NO_TABLE and not job.signalled:
+                # The DDL that removed the table ends this job, unless it is half of a swap.
+                jobs.queue.append(jobs.queue.pop(0))
+                return
             if error.args[0] in _TABLE_IS_BUSY:
                 return
             if isinstance(reason := explain(error), Unavailable):
@@ -249,12 +267,14 @@ class IncrementalReader:
         self.chunk = None
         if not queue or queue[0] is not chunk.job:  # a signal stopped or restarted the job
             return []
-        queue[:1] = [chunk.following] if chunk.following else []
+        self._protection.check(chunk.table.full_name, (c.name for c in chunk.table.shape.columns))
+        self._jobs.advance(chunk.following)
         if chunk.following is None:
             self._context.log.info("The incremental snapshot of %s is done.", chunk.table.topic)
         facts = self._facts_of(chunk.table, wall_ms() * 1000, "incremental")
         rows = [row for same in chunk.rows.values() for row in same]
-        return read_events(self._context, chunk.table, rows, facts)
+        make = repeated_events if chunk.job.repeats else read_events
+        return make(self._context, chunk.table, rows, facts)
 
 
 def _order_of(info: TableInfo, job: SnapshotJob, table: Table) -> list[Column]:

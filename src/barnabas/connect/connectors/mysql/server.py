@@ -36,7 +36,7 @@ _REQUIRED: Final = {
     "binlog_row_metadata": "FULL",
     "binlog_row_value_options": "",
 }
-_IS_TABLE: Final = "AND TABLE_TYPE NOT IN ('VIEW', 'SEQUENCE')"
+_IS_DERIVED: Final = "TABLE_TYPE IN ('VIEW', 'SEQUENCE')"
 _CODECS: Final = {
     **dict.fromkeys(("utf8", "utf8mb3", "utf8mb4", "binary"), "utf-8"),
     "ucs2": "utf-16-be",
@@ -76,7 +76,7 @@ class Server(Connection):
 
     def __init__(self, config: Config, context: Context, selection: Selection) -> None:
         super().__init__(config, context)
-        self._config, self._log, self._selection = config, context.log, selection
+        self._config, self._selection = config, selection
         self.variables: dict[str, str] = dict(self.rows("SHOW GLOBAL VARIABLES"))
         self.version = tuple(map(int, re.findall(r"\d+", self.variables["version"])[:2]))
         self.identity = self.variables.get("server_uuid") or self.variables["server_id"]
@@ -213,7 +213,7 @@ class Server(Connection):
                 raise
             return bool(self.rows("SELECT @@gtid_slave_pos")[0][0]) if self.is_mariadb else False
 
-    def check_tables(self, names: Sequence[Name]) -> None:
+    def check_tables(self, names: Sequence[Name], warn: Callable[[str], object]) -> None:
         """Raise `ConnectError` if a captured table is not logged, or is system-versioned.
 
         Also warn of tables with cascading foreign keys, if the server does not log cascaded
@@ -226,7 +226,9 @@ class Server(Connection):
                     f"the server does not log the database {database}; change binlog_do_db or "
                     "binlog_ignore_db in its configuration and restart it, or leave the database out"
                 )
-        for name in set(self._tables("SYSTEM VERSIONED")).intersection(names):
+        # Reading the whole catalog is slow on a large server, and most DDL names one table.
+        one = f"AND TABLE_NAME = {literal(names[0].table)}" if len(names) == 1 else ""
+        for name in set(self._tables("SYSTEM VERSIONED", one)).intersection(names):
             self.check_unversioned(name)
         if (
             self.version < (9, 6)
@@ -235,13 +237,13 @@ class Server(Connection):
         ):
             cascading = self.rows(
                 "SELECT CONSTRAINT_SCHEMA, TABLE_NAME FROM information_schema.REFERENTIAL_CONSTRAINTS"
-                " WHERE DELETE_RULE IN ('CASCADE', 'SET NULL') OR UPDATE_RULE IN ('CASCADE', 'SET NULL')"
+                " WHERE (DELETE_RULE IN ('CASCADE', 'SET NULL')"
+                f" OR UPDATE_RULE IN ('CASCADE', 'SET NULL')) {one}"
             )
             if found := sorted({Name(*row) for row in cascading}.intersection(names)):
-                self._log.warning(
+                warn(
                     "This server does not log what foreign keys cascade, so copies miss those "
-                    "changes of: %s",
-                    ", ".join(each.full_name for each in found[:20]),
+                    f"changes of: {', '.join(each.full_name for each in found[:20])}"
                 )
 
     def check_unversioned(self, name: Name) -> None:
@@ -255,9 +257,21 @@ class Server(Connection):
                 "rows; leave it out with table.exclude.list"
             )
 
-    def is_sequence(self, name: Name) -> bool:
-        """Whether a name is one of MariaDB's sequences, which the log shows as a table."""
-        return self.is_mariadb and name in self._tables("SEQUENCE", f"AND {_only(name)}")
+    def is_derived(self, name: Name) -> bool:
+        """Whether a name is a view or a MariaDB sequence. The log may show either as a table."""
+        query = f"SELECT 1 FROM information_schema.TABLES WHERE {_only(name)} AND {_IS_DERIVED}"
+        return bool(self.rows(query))
+
+    def columns(self, name: Name | None = None) -> dict[str, list[str]]:
+        """The column names of one table, or of all in the selected databases, captured or not."""
+        found = defaultdict(list)
+        for database, table, column in self.rows(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS WHERE "
+            + (_only(name) if name else "TABLE_SCHEMA NOT IN ('information_schema', 'sys')")
+        ):
+            if self.is_users(database) and self._selection.captures_schema(database):
+                found[f"{database}.{table}"].append(column)
+        return dict(found)
 
     def is_users(self, database: str) -> bool:
         """Whether a database counts as a user's database.
@@ -309,7 +323,9 @@ class Server(Connection):
             "EXTRA, COLUMN_COMMENT",
             "ORDER BY ORDINAL_POSITION",
         )
-        if not listed or not (found := rows("TABLES", "TABLE_COLLATION, TABLE_COMMENT", _IS_TABLE)):
+        if not listed or not (
+            found := rows("TABLES", "TABLE_COLLATION, TABLE_COMMENT", f"AND NOT {_IS_DERIVED}")
+        ):
             return None
         comments, columns = self._config["include.schema.comments"], []
         for column, kind, charset, nullable, _, default, extra, comment in listed:

@@ -122,6 +122,13 @@ SETTINGS: Final = (
         "and only on MySQL. extended blocks them until it ends, and none takes no lock.",
     ),
     Setting(
+        "snapshot.on.schema.change",
+        "boolean",
+        False,
+        "Send the rows of a newly listed table, and send a table's rows again after DDL that "
+        "alters them without an event. With false, the connector warns instead.",
+    ),
+    Setting(
         "include.schema.changes",
         "boolean",
         True,

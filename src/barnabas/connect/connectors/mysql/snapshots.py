@@ -22,10 +22,12 @@ from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
 from barnabas.connect.connectors.capture.output import MakeEnvelopeFields, marked, read_events
-from barnabas.connect.connectors.capture.selection import OVERRIDES, Selection, select_overrides
+from barnabas.connect.connectors.capture.protection import Protection
+from barnabas.connect.connectors.capture.selection import OVERRIDES, select_overrides
 from barnabas.connect.connectors.mysql.cells import selected, text_reader
 from barnabas.connect.connectors.mysql.columns import Name, TableInfo
 from barnabas.connect.connectors.mysql.connection import Connection, pymysql
+from barnabas.connect.connectors.mysql.history import History
 from barnabas.connect.connectors.mysql.server import ACCESS_DENIED_CODES, Server, Status
 from barnabas.connect.connectors.mysql.types import Types
 from barnabas.connect.errors import ConnectError, Unavailable
@@ -67,7 +69,7 @@ class Snapshot:
     """An open snapshot transaction. `status` is the position at which streaming must start."""
 
     def __init__(
-        self, config: Config, context: Context, selection: Selection, resources: ExitStack
+        self, config: Config, context: Context, selection: Protection, resources: ExitStack
     ) -> None:
         """Begin the transaction. Closing `resources` closes the connections, which ends it."""
         self._config, self._context, self._selection = config, context, selection
@@ -114,7 +116,7 @@ class Snapshot:
 
     def batches(self, types: Types, facts_of: MakeEnvelopeFields) -> Iterator[list[Record]]:
         """Yield the events of all rows, a batch at a time."""
-        began_us = wall_ms() * 1000
+        began_us, history = wall_ms() * 1000, History(self._config, self._context, self._server)
 
         def of_table(
             done: int, name: Name, names: Sequence[Name] = self._names
@@ -127,8 +129,15 @@ class Snapshot:
             except pymysql.Error as error:
                 if error.args[0] != NO_TABLE:
                     raise
-            if (info := server.describe(name)) is None:
-                raise Unavailable(f"{name.full_name} was dropped or renamed during the snapshot")
+            # The transaction would see a swapped-in table as it was at the start, half filled.
+            if (info := server.describe(name)) is None or any(
+                name in each.tables and (each.former or each.renamed_columns or each.partners)
+                for each in history.ddl_since(self.status.place)
+            ):
+                raise Unavailable(
+                    f"{name.full_name} was dropped, renamed or replaced, so the snapshot starts over"
+                )
+            self._selection.check(name.full_name, (each.name for each in info.columns))
             table = types.table(info)
             facts, readers = facts_of(table, began_us, "true"), list(map(text_reader, info.columns))
             query = snapshot_query(server, self._config, info, table)

@@ -31,18 +31,17 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
-from functools import cache, partial
 from itertools import islice
 from typing import Any, ClassVar, Final
 
 from barnabas.connect.config import JAVA, Config
 from barnabas.connect.connector import Context, Polled
+from barnabas.connect.connectors.capture.coverage import NO_ROWS, Coverage
 from barnabas.connect.connectors.capture.jobs import DEBEZIUMS_JOBS, Jobs, snapshot_is_due
-from barnabas.connect.connectors.capture.large_offsets import PART, LargeField, is_packed
-from barnabas.connect.connectors.capture.notices import Notices
+from barnabas.connect.connectors.capture.large_offsets import PART, is_packed
 from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
-from barnabas.connect.connectors.capture.signal_topic import SignalTopic, consumer_settings
+from barnabas.connect.connectors.capture.signal_topic import consumer_settings
 from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.connectors.mysql.binlog import FORMAT, MALFORMED, BinlogPosition, version_of
 from barnabas.connect.connectors.mysql.changes import Changes, undecodable
@@ -55,7 +54,9 @@ from barnabas.connect.connectors.mysql.connection import (
     pymysql,
     tls_options,
 )
+from barnabas.connect.connectors.mysql.ddl import Followed, trace
 from barnabas.connect.connectors.mysql.gtids import Gtids, parse_gtids
+from barnabas.connect.connectors.mysql.history import History
 from barnabas.connect.connectors.mysql.position import BinlogProgress, ServerBinlog, mismatch
 from barnabas.connect.connectors.mysql.server import ACCESS_DENIED_CODES, Server, Status
 from barnabas.connect.connectors.mysql.settings import (
@@ -75,8 +76,6 @@ from barnabas.host.clock import monotonic_ms, wall_ms
 _SAMPLE_MS: Final = 1000
 _LONGEST_POLL_MS: Final = 200
 _RECOVERY: Final = ("recovery", "schema_only_recovery")
-_NO_ROWS: Final = ("no_data", "schema_only", "never", *_RECOVERY)
-_LARGE_FIELDS: Final = ("sent", "incremental", "counts")
 
 
 class MySqlSource(CaptureSource):
@@ -129,23 +128,12 @@ class MySqlSource(CaptureSource):
     def start(self) -> None:
         """Connect, check the server and the stored offset, and choose where to start."""
         config, context = self.config, self.context
-        self._resources, self._snapshot_resources = ExitStack(), ExitStack()
-        self._partition, self._mode = {"server": config["topic.prefix"]}, config["snapshot.mode"]
-        self._selection = Selection(config)
-        self._offset: Position = context.offset(self._partition) or {}
-        self._large = {name: LargeField(context, self._partition, name) for name in _LARGE_FIELDS}
-        self._jobs = Jobs(self._large["incremental"].load())
-        self._notices = Notices(config, self._large["counts"].load())
+        self._snapshot_resources = ExitStack()
         self._snapshot: Iterator[list[Record]] | None = None
         self._dump: Dump | None = None
         self._sending: tuple[Transaction, Iterator[list[Record]]] | None = None
         self._beat_ms = 0 if config["heartbeat.interval.ms"] else None
-        self._signals: SignalTopic | None = None
-        if "kafka" in config["signal.enabled.channels"]:
-            self._signals = SignalTopic(
-                config, context, self._offset.get("signals"), self._resources
-            )
-        self._warn = cache(partial(context.log.warning, "%s"))
+        self._load("sent", "followed")
         with explained():
             self._server = self._resources.enter_context(
                 closing(Server(config, context, self._selection))
@@ -181,12 +169,10 @@ class MySqlSource(CaptureSource):
         if not stored and mode in _RECOVERY:
             raise ConnectError(f"snapshot.mode={mode} needs a stored offset; choose another mode")
         due = (due or not stored) and mode != "never"
-        self._check_tables(reading=due and mode not in _NO_ROWS)
+        self._check_tables(reading=due and mode not in NO_ROWS)
         snapshot = None
-        if due and mode not in _NO_ROWS:
-            snapshot = Snapshot(
-                self.config, self.context, self._selection, self._snapshot_resources
-            )
+        if due and mode not in NO_ROWS:
+            snapshot = self._begin_snapshot(stored)
         if stored:
             # The stored position is kept even if a snapshot is due. Streaming from there delivers
             # the deletes of rows that an interrupted snapshot has already sent.
@@ -198,11 +184,31 @@ class MySqlSource(CaptureSource):
                 snapshot.status if snapshot else self._first_status()
             )
         self._changes.progress = self._progress
+        lacking, names = (
+            None if snapshot else self._large[n].load() for n in ("lacking", "followed")
+        )
+        log, has_key = self.context.log, self._changes.incremental.has_key
+        self._coverage = Coverage(self.config, log, self._selection, self._jobs, lacking, has_key)
+        self._changes.followed = Followed(server, log, self._coverage, names)
         self._jobs.take_over(stored.get(DEBEZIUMS_JOBS) or "", server.captured())
         if due:
             self._snapshot = self._read_snapshot(snapshot)
         if (offset := self._position()) != self._offset:
             self._store(offset)
+
+    def _begin_snapshot(self, stored: Position) -> Snapshot:
+        """Begin a snapshot. It is ahead of a stored offset, so it must know the DDL since then."""
+        config, context, protection = self.config, self.context, self._selection
+        protection.released.clear()
+        self._jobs.queue = [job for job in self._jobs.queue if job.signalled]
+        ahead = protection.copy()
+        snapshot = Snapshot(config, context, ahead, self._snapshot_resources)
+        if stored and protection.is_needed:
+            gtids, place = self._gtids_of(stored), BinlogPosition.of(stored["file"], stored["pos"])
+            start = gtids if gtids is not None and str(gtids) else place
+            for statement in History(config, context, self._server).ddl_since(start):
+                trace(ahead, statement)
+        return snapshot
 
     def _first_status(self) -> Status:
         server = self._server
@@ -248,25 +254,13 @@ class MySqlSource(CaptureSource):
 
         With `reading`, each snapshot query is tried too.
         """
-        server, log, config = self._server, self.context.log, self.config
-        names, columns = server.captured(), {}
+        server, config = self._server, self.config
+        self._changes.tables.survey()
+        names = server.captured()
         check_distinct_topics((each.oid, table_topic(config, *each)) for each in names)
-        server.check_tables(names)
-        for info in filter(None, map(server.describe, names)):
-            table = self._changes.types.table(info)
-            self._changes.tables.remember(info)
-            columns[info.name.full_name] = [each.name for each in info.columns]
+        for info, table in self._changes.tables.check(names):
             if reading and self._selection.snapshots(info.name.full_name):
                 server.rows(f"{snapshot_query(server, config, info, table)} LIMIT 0")
-        self._selection.warn_of_unmatched(log, columns)
-        for what, known in (
-            ("table", list(columns)),
-            ("database", [each.database for each in names]),
-        ):
-            for pattern in self._selection.lists[what, "include"]:
-                if not any(map(pattern.matches, known)):
-                    text = "%s.include.list: %s matches no table that the user may read, so none is in a snapshot."
-                    log.warning(text, what, pattern.text)
         signals = config["signal.data.collection"]
         if signals and signals not in (each.full_name for each in server.tables()):
             raise ConnectError(
@@ -348,8 +342,12 @@ class MySqlSource(CaptureSource):
         if self._sending is None and dump.created:
             changes.incremental.read(progress)
         records = self._read_log(dump, now + _LONGEST_POLL_MS)
+        changes.tables.check_changed()
         if self._sending is None:
             records += changes.output.with_headers(changes.incremental.reached(progress.place))
+            # After a failover, the position belongs to the old server until the stream has begun.
+            if dump.created:
+                changes.followed.reach(progress.place)
         records += self._heartbeat(now)
         behind = not dump.created or progress.place < self._goal.place
         behind = behind or self._sending is not None or self._assembler.open is not None
@@ -411,12 +409,11 @@ class MySqlSource(CaptureSource):
         return [self._notices.heartbeat(wall_ms())]
 
     def _position(self) -> dict[str, Any]:
-        texts = self._progress.dump_sent(), self._jobs.dump(), self._notices.dump()
-        state = {n: self._large[n].dump(text) for n, text in zip(_LARGE_FIELDS, texts, strict=True)}
-        state["signals"] = self._signals.dump() if self._signals else None
-        offset = self._progress.offset() | {
-            n: text for n, text in state.items() if text is not None
-        }
+        offset = self._progress.offset() | self._state(
+            sent=self._progress.dump_sent(),
+            followed=self._changes.followed.dump(),
+            lacking=self._coverage.dump(),
+        )
         return offset if self._snapshot is None else offset | {"snapshot": True}
 
 

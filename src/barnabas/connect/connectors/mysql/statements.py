@@ -37,6 +37,11 @@ _MOVES_ROWS: Final = {
     *((verb, "PARTITION") for verb in ("DROP", "TRUNCATE", "EXCHANGE", "CONVERT")),
     *(("IMPORT", "TABLESPACE"), ("DISCARD", "TABLESPACE"), ("CONVERT", "TABLE")),
 }
+_NO_COLUMN: Final = (
+    *("INDEX", "KEY", "PRIMARY", "UNIQUE", "FOREIGN", "CONSTRAINT", "CHECK", "FULLTEXT", "SPATIAL"),
+    *("PARTITION", "DEFAULT"),
+)
+_KEEPS_TEXT: Final = ("VARCHAR", "TEXT", "MEDIUMTEXT", "LONGTEXT")
 
 
 class Statement(NamedTuple):
@@ -60,6 +65,14 @@ class Statement(NamedTuple):
     renamed_columns: tuple[tuple[str, str], ...] = ()
     partners: tuple[Name, ...] = ()
     """The tables that an ALTER exchanges with a partition, or converts from or into one."""
+    added_columns: tuple[str, ...] = ()
+    dropped_columns: tuple[str, ...] = ()
+    changes_values: bool = False
+    """Whether an ALTER may give existing rows other values, field names or keys."""
+    adds_unique_key: bool = False
+    like: Name | None = None
+    is_conditional: bool = False
+    """Whether a CREATE has IF NOT EXISTS."""
 
 
 class _Words:
@@ -152,13 +165,17 @@ def _definition(verb: str, words: _Words) -> Statement:
     # captured.
     if what not in ("TABLE", "TABLES"):
         return Statement("other")
-    names = [words.name()]
+    is_conditional, names = words.word == "IF", [words.name()]
     if verb == "CREATE":
+        words.skip("(")
+        like = words.name() if words.skip("LIKE") else None
         has_query = any(
             word in ("SELECT", "TABLE") or (word == "VALUES" and words.word in ("ROW", "("))
             for word in words.rest()
         )
-        return Statement("rows" if has_query else "create", (names[0],))
+        return Statement(
+            "rows" if has_query else "create", (names[0],), like=like, is_conditional=is_conditional
+        )
     if verb == "ALTER":
         return _alteration(names[0], words)
     while words.word:
@@ -170,19 +187,46 @@ def _definition(verb: str, words: _Words) -> Statement:
 
 
 def _alteration(name: Name, words: _Words) -> Statement:
-    moves_rows, columns, partners, new = False, [], [], None
+    moves_rows = changes = unique = adding = False
+    renamed, added, dropped, partners, new = [], list[str](), list[str](), [], None
     for word in words.rest():
         moves_rows |= (word, words.word) in _MOVES_ROWS
-        if word == "CHANGE" or (word, words.word) == ("RENAME", "COLUMN"):
+        unique |= word in ("UNIQUE", "PRIMARY")
+        fills = word in ("NOT", "AS", "SERIAL", "AUTO_INCREMENT") or (
+            word == "DEFAULT" and words.word != "NULL"
+        )
+        changes |= word == "PRIMARY" or (adding and fills)
+        # MODIFY is not reserved, so it may also be a column's name.
+        modifies = word == "MODIFY" and words.word not in (",", ")")
+        if modifies or word == "CHANGE" or (word, words.word) == ("RENAME", "COLUMN"):
             words.skip("COLUMN", "IF", "EXISTS")
             former = words.identifier()
             words.skip("TO")
-            columns.append((former, words.identifier()))
+            if word != "MODIFY" and (later := words.identifier()) != former:
+                renamed.append((former, later))
+            changes |= words.word not in _KEEPS_TEXT
+        elif word in ("ADD", "DROP") and words.word not in _NO_COLUMN:
+            words.skip("COLUMN", "IF", "NOT", "EXISTS", "(")
+            adding = word == "ADD"
+            (added if adding else dropped).append(words.identifier().lower())
         elif word == "RENAME" and words.word not in ("INDEX", "KEY"):
             words.skip("TO", "AS", "=")
             new = words.name()
         elif word == "TABLE" and moves_rows:
             partners.append(words.name())
-    if new is None:
-        return Statement("alter", (name,), (), "", moves_rows, tuple(columns), tuple(partners))
-    return Statement("rename", (new,), (name,), moves_rows=True, renamed_columns=tuple(columns))
+    found = Statement(
+        "alter",
+        (name,),
+        moves_rows=moves_rows,
+        renamed_columns=tuple(renamed),
+        partners=tuple(partners),
+        added_columns=tuple(added),
+        dropped_columns=tuple(dropped),
+        changes_values=changes or bool(renamed),
+        adds_unique_key=unique,
+    )
+    return (
+        found._replace(kind="rename", tables=(new,), former=(name,), moves_rows=True)
+        if new
+        else found
+    )

@@ -7,12 +7,14 @@ it is combined with the catalog, `information_schema`.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import cache
 from typing import Final, NamedTuple
 
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.capture.events import Table
-from barnabas.connect.connectors.capture.selection import Selection, table_topic
+from barnabas.connect.connectors.capture.protection import Protection, originals
+from barnabas.connect.connectors.capture.selection import table_topic
 from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.cells import Reader, log_reader
 from barnabas.connect.connectors.mysql.columns import (
@@ -25,6 +27,7 @@ from barnabas.connect.connectors.mysql.columns import (
     parse_table_map,
 )
 from barnabas.connect.connectors.mysql.connection import NEW_SNAPSHOT_ADVICE
+from barnabas.connect.connectors.mysql.ddl import trace
 from barnabas.connect.connectors.mysql.history import History
 from barnabas.connect.connectors.mysql.server import Server
 from barnabas.connect.connectors.mysql.statements import Statement
@@ -58,7 +61,7 @@ class Tables:
         self,
         config: Config,
         server: Server,
-        selection: Selection,
+        selection: Protection,
         types: Types,
         history: History,
         warn: Callable[[str], object],
@@ -68,18 +71,16 @@ class Tables:
         self._known: dict[bytes, Mapped | None] = {}
         self._earlier: dict[Name, TableInfo] = {}
         self._version: tuple[int, ...] = ()
+        self._catalog: dict[str, list[str]] = {}
+        self._changed: set[Name] = set()
         from_table = "source" in config["signal.enabled.channels"]
         self._signals = config["signal.data.collection"] if from_table else None
-
-    def forget(self) -> None:
-        """Clear the cache. Call it after DDL, which may have changed the catalog's details."""
-        self._known.clear()
 
     def begin_file(self, version: tuple[int, ...]) -> None:
         """Note which server version wrote the next events. It may have been upgraded since."""
         if version != self._version:
             self._version = version
-            self.forget()
+            self._known.clear()
 
     def of(self, body: bytes, file: str, pos: int) -> Mapped | None:
         """Return the `Mapped` for a TABLE_MAP event, or None if the table's rows are not needed.
@@ -100,7 +101,7 @@ class Tables:
 
     def _is_sequence(self, name: Name, body: bytes) -> bool:
         server = self._server
-        return server.is_sequence(name) or (_SEQUENCE_COLUMNS in body and not server.describe(name))
+        return server.is_derived(name) or (_SEQUENCE_COLUMNS in body and not server.describe(name))
 
     def _read(
         self, name: Name, body: bytes, place: BinlogPosition
@@ -124,16 +125,11 @@ class Tables:
         if not found.described:
             now = self._unchanged(name, found, now, place)
             columns, key = list(now.columns), now.key
-        elif now is not None and len(now.columns) == len(columns):
-            present = {each.name for each in now.columns}
-            for then, later in zip(columns, now.columns, strict=True):
-                if then.name not in present and then.storage == later.storage:
-                    self._selection.check_alias(
-                        (name.full_name, later.name), (name.full_name, then.name)
-                    )
         shown = len(columns)
         while server.is_mariadb and _HASH_COLUMN.fullmatch(columns[shown - 1].name):
             shown -= 1
+        if self._selection.is_needed and server.captures(name):
+            self._check_protected(name, [each.name for each in columns[:shown]], now, place)
         for known in filter(None, (now, self._earlier.get(name))):
             added = completed(columns[:shown], known.columns)
             columns[:shown] = [
@@ -145,20 +141,80 @@ class Tables:
             for at, (each, width) in enumerate(zip(columns, found.widths, strict=True))
         ]
 
-    def remember(self, info: TableInfo) -> None:
-        """Keep a table's description, for changes that are read after the table is dropped."""
-        self._earlier[info.name] = info
+    def _check_protected(
+        self, name: Name, columns: list[str], now: TableInfo | None, place: BinlogPosition
+    ) -> None:
+        """Check a table map against the table's past, and against the DDL that follows it."""
 
-    def check_renames(self, statement: Statement) -> None:
-        """Raise `ConnectError` if DDL renames a masked or excluded column so that it is exposed."""
-        for former, name in zip(
-            statement.former or statement.tables, statement.tables, strict=True
-        ):
-            info = self._earlier.get(former) if statement.former else None
-            kept = {each.name: each.name for each in info.columns} if info else {}
-            pairs = kept | dict(statement.renamed_columns)
-            for old, new in pairs.items() if self._server.captures(name) else ():
-                self._selection.check_alias((former.full_name, old), (name.full_name, new))
+        @cache
+        def unrelated() -> set[str]:
+            ddl = [
+                each
+                for each in self._history.ddl_since(place)
+                if name == each.tables[0] or name.full_name in originals(each.tables[0].full_name)
+            ]
+            moved = {n.lower() for each in ddl for pair in each.renamed_columns for n in pair}
+            return {n for each in ddl for n in each.added_columns + each.dropped_columns} - moved
+
+        today = name
+        for statement in self._history.ddl_since(place) if now is None else ():
+            for former, later in zip(statement.former, statement.tables, strict=False):
+                today = later if former == today else today
+        self._selection.check(name.full_name, columns, unrelated, today.full_name)
+        self._selection.accept(name.full_name, columns)
+
+    def survey(self, names: Iterable[Name | None] = (None,)) -> None:
+        """Read the column names of these tables from the catalog, by default those of all."""
+        for name in names:
+            self._catalog.pop(name.full_name if name else "", None)
+            self._catalog |= self._server.columns(name)
+        if self._selection.is_needed:
+            self._selection.survey(self._catalog)
+
+    def check(self, names: list[Name]) -> list[tuple[TableInfo, Table]]:
+        """Check captured tables against the config and the server, at the start and after DDL."""
+        selection, checked = self._selection, []
+        self._server.check_tables(names, self._warn)
+        for info in filter(None, map(self._server.describe, names)):
+            checked.append((info, self._types.table(info)))
+            self._earlier.setdefault(info.name, info)
+        captured = {n: c for n, c in self._catalog.items() if selection.captures(*n.split(".", 1))}
+        selection.warn_of_unmatched(self._warn, captured)
+        databases = {each.partition(".")[0] for each in captured}
+        for what, known in (("table", captured), ("database", databases)):
+            for pattern in selection.lists[what, "include"]:
+                if not any(map(pattern.matches, known)):
+                    self._warn(
+                        f"{what}.include.list: {pattern.text} matches no table that the user may "
+                        "read, so none is in a snapshot."
+                    )
+        return checked
+
+    def check_changed(self) -> None:
+        """Check the tables that DDL has changed. One call covers a whole run of statements."""
+        if self._changed:
+            self.check(sorted(self._changed))
+            self._changed.clear()
+
+    def follow(self, statement: Statement) -> None:
+        """Apply DDL. Raises `ConnectError` if it exposes a protected column."""
+        server, named = self._server, (*statement.tables, *statement.former)
+        for name in filter(server.captures, statement.tables):
+            server.wait_for_ddl(name)
+        self._known.clear()
+        self.survey(named)
+        trace(self._selection, statement)
+        captured = list(filter(server.captures, statement.tables))
+        if statement.kind in ("alter", "rename"):
+            # The old table of a swap usually gets no more rows. If it does, they are checked.
+            pairs = zip(statement.former, statement.tables, strict=False)
+            retired = {name for former, name in pairs if former in statement.tables}
+            for name in set(captured) - retired:
+                self._selection.check_renamed(name.full_name)
+        if statement.kind != "truncate":
+            self._changed.update(filter(server.captures, named))
+        if any(each.full_name == self._signals and not server.describe(each) for each in named):
+            self._warn(f"signal.data.collection: the table {self._signals} is gone.")
 
     def remembered(self, name: Name) -> TableInfo | None:
         """Return the last known description of a table, or None."""
@@ -176,7 +232,7 @@ class Tables:
         if (
             now is None
             or _storage(now.columns) != _storage(found.columns)
-            or self._history.is_altered_after(name, place)
+            or any(name in each.tables + each.former for each in self._history.ddl_since(place))
         ):
             raise ConnectError(
                 f"the rows of {name.full_name} at {place} were logged without "

@@ -176,6 +176,16 @@ class Catalog:
         """Drop the connector's slot. This fails while a process is streaming from it."""
         self.rows("SELECT pg_drop_replication_slot(%s)", self._config["slot.name"])
 
+    def columns(self) -> dict[str, list[str]]:
+        """The column names of every table in the selected schemas, published or not."""
+        found = self.rows(
+            "SELECT nspname, relname, array_agg(attname::text ORDER BY attnum) FROM pg_class c"
+            " JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid"
+            " WHERE relkind IN ('r', 'p') AND relpersistence <> 't' AND c.oid >= 16384"
+            " AND attnum > 0 AND NOT attisdropped GROUP BY 1, 2"
+        )
+        return {f"{s}.{t}": names for s, t, names in found if self._selection.captures_schema(s)}
+
     def published(self) -> list[Published]:
         """All tables of the publication."""
         return [Published(*row) for row in self.rows(_PUBLISHED, self._config["publication.name"])]

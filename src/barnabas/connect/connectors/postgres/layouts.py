@@ -15,8 +15,8 @@ import zlib
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.capture.selection import Selection
-from barnabas.connect.connectors.postgres.pgoutput import Relation
 from barnabas.connect.connectors.postgres.tables import Attribute, TableInfo
 from barnabas.connect.errors import ConnectError
 
@@ -63,19 +63,17 @@ def load_layouts(text: str) -> dict[int, Layout]:
     return layouts
 
 
-def check_former_names(relation: Relation, info: TableInfo, selection: Selection) -> None:
-    """Raise `ConnectError` if the log would expose a protected column under an old name.
+def check_protected(info: TableInfo, before: Layout, protection: Protection) -> None:
+    """Raise `ConnectError` if a table in the catalog may expose a protected column.
 
-    `relation` is the table as the log describes it, and `info` is the table today. A column that is
-    masked or excluded today must also be masked or excluded under its name in the log.
+    Within one table the column numbers show what was renamed, and `silent_change` checks them.
     """
-    table, now = f"{relation.schema}.{relation.name}", info.relation().columns
-    names = {each.name for each in info.attributes}
-    for at, column in enumerate(relation.columns):
-        name = column.name
-        if name not in names and len(now) == len(relation.columns) and now[at].oid == column.oid:
-            name = now[at].name
-        selection.check_alias((info.full_name, name), (table, column.name))
+    name, columns = info.full_name, info.column_names
+    protection.check(name, columns, lambda: [each.lower() for each in columns if before.marks])
+    # If a protected column had another name, the former names are no longer known to be harmless.
+    older = (each.name for each in info.attributes if each.number <= before.highest)
+    renamed = any(protection.protects(name, n) and _mark(n) not in before.names for n in older)
+    protection.accept(name, columns, keep_former=not renamed)
 
 
 def layouts_of(

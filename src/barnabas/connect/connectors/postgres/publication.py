@@ -318,8 +318,6 @@ class Publication:
         for pattern in selection.lists["schema", "include"]:
             if not any(pattern.matches(each.schema) for each in captured):
                 self._log.warning("schema.include.list: nothing captured matches %s", pattern.text)
-        columns = {each.full_name: [a.name for a in each.attributes] for each in captured}
-        selection.warn_of_unmatched(self._log, columns)
 
     def check_partitions(self, captured: Sequence[TableInfo]) -> None:
         """Fail if a mask or an exclusion misses a column because of partitioning.

@@ -11,16 +11,20 @@ user requests one with a *signal*, which is a command written to a table or a Ka
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from barnabas.connect import forms
-from barnabas.connect.change_events import REPEAT_HEADER
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.events import Table
 from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import Cells
-from barnabas.connect.connectors.capture.output import MakeEnvelopeFields, marked, read_events
+from barnabas.connect.connectors.capture.output import (
+    MakeEnvelopeFields,
+    marked,
+    read_events,
+    repeated_events,
+)
 from barnabas.connect.connectors.capture.selection import OVERRIDES, select_overrides
 from barnabas.connect.connectors.postgres.catalog import Catalog, Published
 from barnabas.connect.connectors.postgres.connection import TABLE_IS_CHANGING, explain, psycopg2
@@ -35,19 +39,6 @@ from barnabas.connect.connectors.postgres.tables import TableInfo, quoted
 from barnabas.connect.errors import ConnectError, Unavailable
 from barnabas.connect.records import Record
 from barnabas.host.clock import wall_ms
-
-
-def repeated_events(
-    context: Context, table: Table, rows: Sequence[Cells], facts: dict[str, Any]
-) -> list[Record]:
-    """Return read events for rows that were sent before.
-
-    They get `REPEAT_HEADER`, so that sinks which only append can skip them.
-    """
-    records = read_events(context, table, rows, facts)
-    for record in records:
-        record.headers = [(REPEAT_HEADER, "true")]
-    return records
 
 
 def snapshot_query(catalog: Catalog, config: Config, info: TableInfo) -> str:
@@ -259,7 +250,7 @@ class IncrementalReader:
         self.chunk, queue = None, self._jobs.queue
         if not queue or queue[0] is not chunk.job:  # a signal stopped or restarted the job
             return []
-        queue[:1] = [chunk.following] if chunk.following else []
+        self._jobs.advance(chunk.following)
         if chunk.following is None:
             self._context.log.info("The incremental snapshot of %s is done.", chunk.table.topic)
         facts = self._facts_of(chunk.table, wall_ms() * 1000, "incremental")

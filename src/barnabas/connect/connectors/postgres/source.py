@@ -35,13 +35,14 @@ only up to offsets that are stored, so the server keeps every change that may st
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Sequence
-from contextlib import ExitStack
+from functools import partial
 from typing import Any, Final
 
 from barnabas import __version__
 from barnabas.connect import forms
 from barnabas.connect.config import Config, matches
 from barnabas.connect.connector import Context, Polled, SourceOffsets
+from barnabas.connect.connectors.capture.coverage import NO_ROWS, Coverage
 from barnabas.connect.connectors.capture.events import Table, times
 from barnabas.connect.connectors.capture.jobs import (
     DEBEZIUMS_JOBS,
@@ -50,12 +51,11 @@ from barnabas.connect.connectors.capture.jobs import (
     snapshot_is_due,
 )
 from barnabas.connect.connectors.capture.kinds import UNCHANGED, Cells
-from barnabas.connect.connectors.capture.large_offsets import PART, LargeField, is_packed
-from barnabas.connect.connectors.capture.notices import Notices
-from barnabas.connect.connectors.capture.output import Output, handle_signal
+from barnabas.connect.connectors.capture.large_offsets import PART, is_packed
+from barnabas.connect.connectors.capture.output import Output, handle_signal, repeated_events
 from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
-from barnabas.connect.connectors.capture.signal_topic import SignalTopic, consumer_settings
+from barnabas.connect.connectors.capture.signal_topic import consumer_settings
 from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.connectors.postgres import pgoutput
 from barnabas.connect.connectors.postgres.catalog import Catalog, Published
@@ -64,7 +64,7 @@ from barnabas.connect.connectors.postgres.events import Messages, RelationTable
 from barnabas.connect.connectors.postgres.incremental import order_of
 from barnabas.connect.connectors.postgres.layouts import (
     Layout,
-    check_former_names,
+    check_protected,
     dump_layouts,
     layouts_of,
     load_layouts,
@@ -92,7 +92,6 @@ from barnabas.connect.connectors.postgres.settings import (
 from barnabas.connect.connectors.postgres.snapshots import (
     IncrementalReader,
     read_snapshot,
-    repeated_events,
     snapshot_query,
 )
 from barnabas.connect.connectors.postgres.tables import TableInfo, literal, quoted
@@ -108,9 +107,6 @@ REVIEW_MS: Final = 1000
 reviews take at most 1% of the time.
 """
 _MESSAGES_IN_LOG: Final = 140000
-_NO_ROWS: Final = ("no_data", "never", "schema_only")
-_LARGE_FIELDS: Final = ("tables", "incremental", "counts")
-"""The offset fields that grow with the number of tables, and may exceed a record's size."""
 _NEW_SNAPSHOT_ADVICE: Final = (
     "To take a new snapshot, set snapshot.mode=when_needed or reset the connector's offsets."
 )
@@ -186,30 +182,20 @@ class PostgresSource(CaptureSource):
 
     def start(self) -> None:
         """Connect, check the stored offset, and prepare the snapshot or the stream."""
-        self._resources = ExitStack()
         self._streaming = self._owns_slot = False
-        self._partition = {"server": self.config["topic.prefix"]}
-        self._mode: str = self.config["snapshot.mode"]
-        self._selection = Selection(self.config)
+        self._load("tables")
         self._snapshot: Iterator[list[Record]] | None = None
         self._tables: dict[int, RelationTable | None] = {}
         self._relations: dict[int, pgoutput.Relation] = {}
         self._signal_table: int | None = None
         self._captured: dict[int, TableInfo] = {}
-        self._offset: Position = self.context.offset(self._partition) or {}
-        self._large = {n: LargeField(self.context, self._partition, n) for n in _LARGE_FIELDS}
         self._layouts = self._large["tables"].load()
-        self._jobs = Jobs(self._large["incremental"].load())
-        self._resends = self.config["snapshot.on.schema.change"] and self._mode not in _NO_ROWS
-        self._jobs.queue = [job for job in self._jobs.queue if job.signalled or self._resends]
+        parts = self._selection, self._jobs, self._large["lacking"].load(), self._has_key
+        self._coverage = Coverage(self.config, self.context.log, *parts)
         self._set_up_output()
-        self._signals: SignalTopic | None = None
-        if "kafka" in self.config["signal.enabled.channels"]:
-            self._signals = SignalTopic(
-                self.config, self.context, self._offset.get("signals"), self._resources
-            )
         with explained():
             self._catalog = self._open_catalog()
+            self._survey()
             self._incremental = IncrementalReader(
                 self.config, self.context, self._catalog, self._jobs, self._facts
             )
@@ -221,7 +207,6 @@ class PostgresSource(CaptureSource):
     def _set_up_output(self) -> None:
         config, context = self.config, self.context
         self._form = form = forms.Capture(config)
-        self._notices = Notices(config, self._large["counts"].load())
         self._output, self._messages = Output(config, context, "postgresql"), Messages(config)
         self._skipped, self._database = config["skipped.operations"], config["database.dbname"]
         beats = form.heartbeats_and_messages and config["heartbeat.interval.ms"]
@@ -298,7 +283,7 @@ class PostgresSource(CaptureSource):
         if reason := mismatch(stored, server, slot, trust_slot=trusting):
             self._accept_gap(reason, snapshot_due=due)
             stored = {}
-        due = (due or not has_position(stored)) and self._mode not in _NO_ROWS
+        due = (due or not has_position(stored)) and self._mode not in NO_ROWS
         self._check_tables(reading=due)
         self._publication.set_identities(self._describe(self._publication.planned()))
         if (decoder := self.config["plugin.name"]) != "pgoutput":
@@ -330,6 +315,7 @@ class PostgresSource(CaptureSource):
         position = {**stored, "lsn_tx": None, "txId": None} if due else stored
         self._progress = WalProgress(position, slot.confirmed, self._publication.name)
         self._slot = slot
+        self._coverage.resume(() if due else self._describe(self._catalog.published()))
         self._review()
         self._jobs.take_over(stored.get(DEBEZIUMS_JOBS) or "", self._captured.values())
         if due:
@@ -375,17 +361,27 @@ class PostgresSource(CaptureSource):
         catalog, planned = self._catalog, self._publication.planned()
         captured = self._describe(planned)
         self._publication.check_lists(captured, planned)
-        self._publication.check_partitions(captured)
+        self._check_definitions(captured)
         for info in captured:
-            table = catalog.table(info, info.relation())
-            if not table.shape.identified and self._mode != "initial_only":
-                self.context.log.warning(
-                    "The key of %s is not part of its replica identity, so its deletes can't be "
-                    "captured. Set REPLICA IDENTITY FULL.",
-                    info.full_name,
-                )
             if reading and self._selection.snapshots(info.full_name):
                 catalog.rows(f"{snapshot_query(catalog, self.config, info)} LIMIT 0")
+
+    def _check_definitions(self, captured: Sequence[TableInfo]) -> None:
+        """Check the tables against the config, at the start and after DDL."""
+        self._publication.check_partitions(captured)
+        columns = {each.full_name: [a.name for a in each.attributes] for each in captured}
+        self._selection.warn_of_unmatched(self._warn, columns)
+        for info in (each for each in captured if each != self._captured.get(each.oid)):
+            table = self._catalog.table(info, info.relation())
+            if not table.shape.identified and self._mode != "initial_only":
+                self._warn(
+                    f"The key of {info.full_name} is not part of its replica identity, so its "
+                    "deletes can't be captured. Set REPLICA IDENTITY FULL."
+                )
+
+    def _survey(self) -> None:
+        if self._selection.is_needed:
+            self._selection.survey(self._catalog.columns())
 
     def _describe(self, published: Sequence[Published]) -> list[TableInfo]:
         wanted = [each for each in published if self._selection.captures(each.schema, each.name)]
@@ -397,18 +393,20 @@ class PostgresSource(CaptureSource):
     def _review(self) -> None:
         """Read the catalog, and queue the tables whose rows have changed without an event."""
         began, published = monotonic_ms(), self._catalog.published()
+        self._survey()
         self._published = {each.oid: each for each in published}
         captured = {info.oid: info for info in self._describe(published)}
         before = load_layouts(self._layouts or "")
         text = dump_layouts(layouts_of(captured.values(), self._published, self._selection, before))
+        if self._streaming and (captured != self._captured or text != self._layouts):
+            self._check_definitions(list(captured.values()))
         if self._layouts not in (None, text):
-            self._publication.check_partitions(list(captured.values()))
             everything = self._publication.all_tables
             for oid, info in captured.items():
                 if why := silent_change(
                     info, before.get(oid), self._selection, all_tables=everything
                 ):
-                    self._resend(info, why, repeats=before.get(oid, Layout()).is_of(info))
+                    self._coverage.lacks(info, why, repeats=before.get(oid, Layout()).is_of(info))
             for oid in (oid for oid in before.keys() - captured.keys() if before[oid].marks):
                 known = [
                     t
@@ -422,32 +420,17 @@ class PostgresSource(CaptureSource):
                 )
         if captured != self._captured or text != self._layouts:
             self._publication.warn_of_blocked_writes()
+            for oid, info in captured.items():
+                check_protected(info, before.get(oid, Layout()), self._selection)
         self._layouts, self._captured = text, captured
         self._review_ms = monotonic_ms() + max(REVIEW_MS, 100 * (monotonic_ms() - began))
 
-    def _resend(self, info: TableInfo, why: str, *, repeats: bool) -> None:
-        """Queue an incremental snapshot after a schema change, or warn if none can be taken."""
-        name, log, job = (
-            info.full_name,
-            self.context.log,
-            SnapshotJob(info.oid, False, repeats=repeats),
-        )
+    def _has_key(self, info: TableInfo) -> bool:
+        key = self._catalog.table(info, info.relation()).key
         try:
-            order = order_of(info, job, self._catalog.table(info, info.relation()).key)
+            return bool(order_of(info, SnapshotJob(info.oid, False), key))
         except ValueError:
-            order = ()
-        if self._resends and order and self._selection.snapshots(name):
-            log.info("The rows of %s are sent again: %s.", name, why)
-            self._jobs.add(job)
-        else:
-            way = (
-                ""
-                if self.config["snapshot.on.schema.change"]
-                else " See snapshot.on.schema.change."
-            )
-            log.warning(
-                "The topic of %s lacks the current state of its old rows: %s.%s", name, why, way
-            )
+            return False
 
     def _start_streaming(self) -> None:
         messages = self._form.heartbeats_and_messages and self._catalog.version >= _MESSAGES_IN_LOG
@@ -510,13 +493,7 @@ class PostgresSource(CaptureSource):
 
     def _position(self) -> dict[str, Any]:
         offset = self._progress.offset() | self._origin
-        state = {
-            "tables": self._large["tables"].dump(self._layouts),
-            "incremental": self._large["incremental"].dump(self._jobs.dump()),
-            "counts": self._large["counts"].dump(self._notices.dump()),
-            "signals": self._signals and self._signals.dump(),
-        }
-        offset |= {name: text for name, text in state.items() if text is not None}
+        offset |= self._state(tables=self._layouts, lacking=self._coverage.dump())
         return offset if self._snapshot is None else offset | {"snapshot": True}
 
     def _facts(self, table: Table | None, time_us: int, snapshot: str) -> dict[str, Any]:
@@ -542,6 +519,8 @@ class PostgresSource(CaptureSource):
         tables = [info for info in captured if self._selection.snapshots(info.full_name)]
         if self._form.snapshot_in_listed_order:
             tables.sort(key=lambda info: self._selection.rank(info.full_name))
+        for info in tables:
+            self._selection.check(info.full_name, info.column_names)
         catalog = self._open_catalog()
         yield from read_snapshot(catalog, self.context, tables, exported, self.config, self._facts)
         catalog.close()
@@ -672,10 +651,14 @@ class PostgresSource(CaptureSource):
         """
         if oid not in self._tables or not_null is not None:
             relation, table = self._relations[oid], None
-            if self._selection.captures(relation.schema, relation.name):
-                info = self._captured.get(oid)
-                if changed := info is None or info.relation() != relation:
-                    self._review()
+            name, info = f"{relation.schema}.{relation.name}", self._captured.get(oid)
+            changed = info is None or info.relation() != relation
+            captures = partial(self._selection.captures, relation.schema, relation.name)
+            if (changed and captures()) or oid not in self._published:
+                self._review()
+            if (now := self._captured.get(oid)) and now.full_name != name:
+                self._coverage.lacks(now, "it has got rows under another name")
+            if captures():
                 # The Relation message has neither defaults nor NOT NULL, so read them from the
                 # catalog.
                 if changed or self._form.not_null_is_required:
@@ -683,8 +666,8 @@ class PostgresSource(CaptureSource):
                         [self._published.get(oid, Published(oid, "", ""))]
                     )
                     info = found[0] if found else info
-                    if info is not None:
-                        check_former_names(relation, info, self._selection)
+                today = info.full_name if info and info.full_name != name else ""
+                self._selection.check(name, (each.name for each in relation.columns), today=today)
                 if info is not None and not_null is not None:
                     info = info.nullable_except(not_null)
                 table = self._catalog.table(info, relation)

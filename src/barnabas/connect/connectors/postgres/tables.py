@@ -74,6 +74,11 @@ class TableInfo(NamedTuple):
         return f"{self.schema}.{self.name}"
 
     @property
+    def column_names(self) -> list[str]:
+        """The names of the columns that a snapshot or the stream may have."""
+        return [each.name for each in self.attributes if each.published or each.generated]
+
+    @property
     def target(self) -> str:
         """The quoted name to use in FROM and LOCK.
 

@@ -1,0 +1,386 @@
+"""While schemas, lists and masks change, a copy equals its source and hidden values stay hidden."""
+
+import random
+import re
+from collections import defaultdict
+from contextlib import suppress
+
+import pytest
+
+from barnabas.connect import ConnectError
+from barnabas.connect.errors import Unavailable
+from barnabas.connect.testing import SinkHarness
+from tests.connect.connectors.sql_checks import AUTO, UPSERT, sql
+from tests.connect.round_trips import through_kafka
+from tests.interop.connect import capturing
+from tests.interop.connect.databases import Postgres
+from tests.interop.mysql import servers
+from tests.support.sets import in_release
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.interop
+
+HIDDEN = "hunter2"
+USERS = "CREATE TABLE users (id int PRIMARY KEY, fax varchar(20), pin varchar(20))"
+EXCLUDE, MASK = "column.exclude.list", "column.mask.with.3.chars"
+SERVERS = {"mariadb": servers.MariaDb, "postgres": Postgres, "mysql": servers.MySql}
+
+
+class Site:
+    """A database and its connector. Every record and offset is searched for the hidden value."""
+
+    def __init__(self, db):
+        self.db, self.is_postgres = db, isinstance(db, capturing.Database)
+        self.schema = "public" if self.is_postgres else db.name
+        self.config = {"output_form": "java", "status.update.interval.ms": "1"}
+        self.records, self.offsets, self.source = [], (), None
+
+    def run(self, *statements):
+        """Takes MySQL's syntax."""
+        if self.is_postgres:
+            statements = [
+                re.sub(r"LIKE \w+", r"(\g<0> INCLUDING ALL)", each) for each in statements
+            ]
+        return self.db.run(*statements)
+
+    def swap(self, table, new, old):
+        if self.is_postgres:
+            self.run(f"ALTER TABLE {table} RENAME TO {old}; ALTER TABLE {new} RENAME TO {table}")
+        else:
+            self.run(f"RENAME TABLE {table} TO {old}, {new} TO {table}")
+
+    def add(self, setting, name):
+        name = f"{self.schema}.{name.removeprefix(self.schema + '.')}"
+        self.config[setting] = f"{self.config.get(setting, '')},{name}".strip(",")
+
+    def kill(self):
+        if source := self.source:
+            self.source, self.offsets = None, source.offsets
+            source.__exit__(None, None, None)
+
+    def started(self):
+        if self.source is None:
+            self.source = source = self.db.capture(self.offsets, **self.config).__enter__()
+            poll = source.poll
+
+            def watched():
+                self.records += (records := poll())
+                assert HIDDEN not in str([(each.key, each.value) for each in records])
+                assert HIDDEN not in str(source.offsets)
+                assert source.reported == []
+                return records
+
+            source.poll = watched
+        return self.source
+
+    def catch_up(self):
+        self.db.read(self.started())
+        self.source.commit()
+
+    def restart(self):
+        self.kill()
+        self.catch_up()
+
+    def copy(self, table, *columns):
+        """What a sink has that upserts the fields of each event, and drops no column."""
+        rows = defaultdict(dict)
+        for each in (r for r in self.records if r.value and r.topic.endswith(f".{table}")):
+            rows[each.key["id"]] |= each.value["after"] or {}
+            if each.value["op"] == "d":
+                del rows[each.key["id"]]
+        return [tuple(map(row.get, columns)) for _, row in sorted(rows.items())]
+
+
+@pytest.fixture(scope="module", params=["mariadb", *in_release("postgres", "mysql")])
+def server(request):
+    with SERVERS[request.param]() as running:
+        yield running
+
+
+@pytest.fixture
+def site(server):
+    made = Site((capturing if isinstance(server, Postgres) else servers).Database(server))
+    yield made
+    made.kill()
+    if made.is_postgres:
+        made.db.__exit__()
+
+
+@pytest.fixture
+def users(site):
+    site.run(USERS, f"INSERT INTO users VALUES (1, 'f', '{HIDDEN}')")
+    site.add(EXCLUDE, "users.pin")
+    site.catch_up()
+    return site
+
+
+class Application:
+    """Writes one table and changes its schema. Each step of `steps` is one moment for a kill."""
+
+    def __init__(self, site, chance, table):
+        self.site, self.chance, self.table = site, chance, table
+        self.columns, self.secret, self.secrets = ["fax"], "pin", 0
+        site.run(USERS.replace("users", table))
+        site.add(chance.choice([EXCLUDE, MASK]), f"{table}.pin")
+        for _ in range(4):
+            self.write()
+
+    def write(self):
+        row, names = self.chance.randrange(8), ", ".join([self.secret, *self.columns])
+        values = ", ".join(self.chance.choice(["NULL", "'x'", "'y'"]) for _ in self.columns)
+        insert = f"INSERT INTO {self.table} (id, {names}) VALUES ({row}, '{HIDDEN}', {values})"
+        self.site.run(
+            f"DELETE FROM {self.table} WHERE id = {row}", *[insert] * (self.chance.random() < 0.8)
+        )
+
+    def alteration(self):
+        """The clause, the new name of each column that stays, and the added columns."""
+        chance, names = self.chance, {each: each for each in (self.secret, *self.columns)}
+        old, action = chance.choice(self.columns), chance.randrange(5)
+        new = next(name for n in range(99) if (name := f"c{n}") not in names)
+        add = f"ADD {new} varchar(20)" + chance.choice(["", " DEFAULT 'd'"])
+        if action == 0:
+            self.secrets += 1
+            old, new = self.secret, f"s{self.secrets}"
+        if action <= 1:
+            return f"RENAME COLUMN {old} TO {new}", names | {old: new}, []
+        if action == 2:
+            del names[old]
+            return f"DROP {old}, {add}", names, [new]
+        return add, names, [new]
+
+    def steps(self):
+        run, table = self.site.run, self.table
+        while True:
+            clause, names, added = self.alteration()
+            if tool := self.chance.choice([None, ("gho", "del"), ("new", "old")]):
+                new, old = (f"_{table}_{each}" for each in tool)
+                fill = f"INSERT INTO {new} (id, {', '.join(names.values())}) SELECT id, {', '.join(names)} FROM {table}"
+                yield run(f"CREATE TABLE {new} LIKE {table}")
+                yield run(f"ALTER TABLE {new} {clause}", fill)
+                run(f"DELETE FROM {new}", fill)
+                self.site.swap(table, new, old)
+            else:
+                run(f"ALTER TABLE {table} {clause}")
+            self.secret, *self.columns = *names.values(), *added
+            yield
+            if tool:
+                yield run(f"DROP TABLE {old}")
+
+
+def operate(site, applications, action):
+    """Retry as a worker does. If the task stops, do what its error says."""
+    for _ in range(40):
+        try:
+            return action()
+        except Unavailable:
+            site.kill()
+        except ConnectError as error:
+            table, column = re.search(
+                r"(?:sent as|the column) \w+\.(\w+)\.(\w+)", str(error)
+            ).groups()
+            assert applications[table].secrets, "nothing hidden was renamed"
+            site.add(EXCLUDE if column[0] == "s" else "column.clear.list", f"{table}.{column}")
+            site.kill()
+    raise AssertionError("the advice does not help")
+
+
+@pytest.mark.parametrize("run", [0, *in_release(*range(1, 8))])
+def test_a_generated_history_ends_with_an_equal_copy_and_no_hidden_value(site, seed, run):
+    chance = random.Random(seed + run)
+    applications = {name: Application(site, chance, name) for name in ("users", "cards", "staff")}
+    steps, unlisted = [each.steps() for each in applications.values()], ["cards", "staff"]
+    site.add("table.include.list", ".*users.*")
+    site.config |= {"snapshot.on.schema.change": "true", "incremental.snapshot.chunk.size": "3"}
+    site.config["max.batch.size"] = chance.choice(["4", "100"])
+    if chance.random() < 0.3:
+        site.started().poll()  # a snapshot that is interrupted
+    else:
+        site.catch_up()
+    site.kill()
+    for number in range(36):
+        next(chance.choice(steps))
+        chance.choice(list(applications.values())).write()
+        for _ in range(chance.choice([0, 0, 1, 3])):
+            operate(site, applications, lambda: site.started().poll())
+        if site.source and chance.random() < 0.5:
+            site.source.commit()
+        if number in (12, 24):
+            site.add("table.include.list", f".*{unlisted.pop()}.*")
+        # An open snapshot would block the next DDL.
+        if (
+            number in (12, 24)
+            or chance.random() < 0.2
+            or (site.source and site.source.task._snapshot)
+        ):
+            site.kill()
+    operate(site, applications, site.restart)
+    for table, each in applications.items():
+        rows = site.run(f"SELECT id, {', '.join(each.columns)} FROM {table} ORDER BY id")
+        assert site.copy(table, "id", *each.columns) == rows, table
+
+
+ROW = f"VALUES (2, 'f', '{HIDDEN}')"
+EXPOSING = {
+    "like": ["CREATE TABLE users2 LIKE users", "INSERT INTO users2 SELECT * FROM users"],
+    "backup": ["CREATE TABLE users_bak AS SELECT id, pin FROM users"],
+    "replacement": ["ALTER TABLE users ADD pin_new text", "UPDATE users SET pin_new = pin"],
+    "away and back": [
+        "ALTER TABLE users RENAME TO x",
+        f"INSERT INTO x {ROW}",
+        "ALTER TABLE x RENAME TO users",
+    ],
+    "renamed and dropped": [
+        "ALTER TABLE users RENAME COLUMN pin TO x",
+        f"INSERT INTO users {ROW}",
+        "ALTER TABLE users DROP x",
+    ],
+    "name reused": [
+        "ALTER TABLE users RENAME COLUMN pin TO x",
+        "ALTER TABLE users ADD pin text",
+        "UPDATE users SET fax = 'g'",
+    ],
+}
+
+
+@pytest.mark.parametrize("mode", ["initial", *in_release("always")])
+@pytest.mark.parametrize("case", EXPOSING)
+def test_hidden_data_under_another_name_stops_the_task_until_that_is_hidden_too(users, case, mode):
+    users.run(*EXPOSING[case])
+    users.config["snapshot.mode"] = mode
+    with pytest.raises(ConnectError, match="masked or excluded") as caught:
+        users.restart()
+    users.add(EXCLUDE, re.search(r"(?:sent as|the column) ([\w.]+)", str(caught.value))[1])
+    users.restart()
+
+
+def test_an_excluded_table_stays_out_under_other_names(site):
+    site.run(USERS, f"INSERT INTO users {ROW}")
+    site.add("table.exclude.list", "users")
+    site.catch_up()
+    site.run("CREATE TABLE _users_new LIKE users", "INSERT INTO _users_new SELECT * FROM users")
+    site.swap("users", "_users_new", "_users_old")
+    site.catch_up()
+    site.run("ALTER TABLE users RENAME TO people", "UPDATE people SET fax = 'g'")
+    with pytest.raises(ConnectError, match=r"sent as \w+\.people;"):
+        site.restart()
+    site.add("table.exclude.list", "people")
+    site.restart()
+
+
+def test_a_wrong_suspicion_names_the_setting_that_ends_it(users, caplog):
+    tables = "users_eu", "_users_old"
+    for each in tables:
+        users.run(USERS.replace("users", each), f"INSERT INTO {each} VALUES (1, '', 'open')")
+    with pytest.raises(ConnectError) as caught:
+        users.restart()
+    for name, setting in re.findall(r"add (\S+) to (\S+list)", f"{caplog.text} {caught.value}"):
+        users.add(setting, name)
+    users.restart()
+    assert [users.copy(each, "pin") for each in tables] == [[("open",)]] * 2
+
+
+@pytest.mark.parametrize("clause", ["DROP fax, ADD x", "DROP fax, ADD ssn", "DROP pin, ADD x"])
+def test_a_drop_and_an_add_are_no_rename(users, clause):
+    users.add(MASK, "users.ssn")
+    users.run(f"INSERT INTO users {ROW}", f"ALTER TABLE users {clause} varchar(20)")
+    users.run("INSERT INTO users (id) VALUES (3)", USERS.replace("users", "_doors_new"))
+    users.run("INSERT INTO _doors_new VALUES (1, '', 'open')")
+    users.restart()
+    assert users.copy("users", "id") == [(1,), (2,), (3,)]
+    assert users.copy("_doors_new", "pin") == [("open",)]
+
+
+@pytest.mark.parametrize("way", ["setting", "signal", "no key"])
+def test_the_warning_about_a_newly_listed_table_says_how_to_get_its_rows(site, way, caplog):
+    site.run(USERS, f"CREATE TABLE t (id int {'PRIMARY KEY' * (way != 'no key')})")
+    site.run(
+        "INSERT INTO t VALUES (1)", *["ALTER TABLE t REPLICA IDENTITY FULL"] * site.is_postgres
+    )
+    if way == "signal":
+        site.run("CREATE TABLE s (id varchar(42) PRIMARY KEY, type text, data text)")
+        site.add("signal.data.collection", "s")
+    for table in ("users", "t", "t"):
+        caplog.clear()
+        site.add("table.include.list", table)
+        site.restart()
+    (advice,) = re.findall(r"\.t lacks .* To send them, (.*)", caplog.text)
+    assert site.records == []
+    before = dict(site.config)
+    site.config |= dict(re.findall(r"(\S+)=(\w+)", advice))
+    site.run(*re.findall("run: (.*)", advice) or ["SELECT 1"])
+    site.restart()
+    site.config = before
+    caplog.clear()
+    site.restart()
+    assert [each.value["after"] for each in site.records] == [{"id": 1}]
+    assert "lacks" not in caplog.text
+
+
+def test_a_renamed_table_and_a_released_column_get_their_rows_and_a_new_table_has_them(site):
+    site.run(USERS, "INSERT INTO users VALUES (1, 'f', 'open')")
+    site.add("table.include.list", "(users|a|b)")
+    site.add(EXCLUDE, "users.pin")
+    site.config["snapshot.on.schema.change"] = "true"
+    site.catch_up()
+    for each in "ax":
+        site.run(f"CREATE TABLE {each} (id int PRIMARY KEY)", f"INSERT INTO {each} VALUES (1)")
+    site.run("ALTER TABLE x RENAME TO b")
+    del site.config[EXCLUDE]
+    site.restart()
+    assert (site.copy("users", "pin"), site.copy("b", "id")) == ([("open",)], [(1,)])
+    assert [each.value["op"] for each in site.records if each.topic.endswith(".a")] == ["c"]
+
+
+def test_the_checks_of_the_start_run_again_after_ddl(users, caplog):
+    users.config["message.key.columns"] = f"{users.schema}.t:u"
+    users.restart()
+    child = "id int PRIMARY KEY, u int, FOREIGN KEY (u) REFERENCES users (id) ON DELETE CASCADE"
+    users.run(
+        f"CREATE TABLE t ({child})", "ALTER TABLE users DROP pin", "INSERT INTO t VALUES (1, 1)"
+    )
+    users.catch_up()
+    assert f"nothing captured matches {users.schema}.users.pin" in caplog.text
+    warning = "replica identity" if users.is_postgres else "cascade" * users.db.is_mariadb
+    assert warning in caplog.text
+
+
+def test_the_one_setting_in_the_warning_keeps_null_through_a_pipeline(site, caplog, tmp_path):
+    site.run("CREATE TABLE t (id int PRIMARY KEY, state varchar(9) DEFAULT 'paid')")
+    site.run("INSERT INTO t VALUES (1, NULL)")
+    site.started()
+    site.config |= dict(re.findall(r"keep NULL.* (\S+)=(\w+)", caplog.text))
+    caplog.clear()
+    site.restart()
+    site.run("INSERT INTO t VALUES (2, NULL), (3, DEFAULT)")
+    site.catch_up()
+    url = f"sqlite:///{tmp_path}/copy.db"
+    config = {"connection.url": url, "table.name.format": "t", "topics": site.records[0].topic}
+    config |= {"transforms": "u", "transforms.u.type": "ExtractNewRecordState", **AUTO, **UPSERT}
+    with SinkHarness("JdbcSink", config) as sink:
+        sink.put(through_kafka(site.records))
+    assert sql(url, "SELECT * FROM t") == [(1, None), (2, None), (3, "paid")]
+    assert "NULL" not in caplog.text
+
+
+def test_a_swap_in_a_snapshot_loses_no_row_and_a_later_one_is_quiet(site, caplog):
+    if site.is_postgres:
+        pytest.skip("its snapshot locks all tables first")
+    site.run("CREATE TABLE a (id int PRIMARY KEY)", "INSERT INTO a VALUES (1), (2), (3)", USERS)
+    site.run(f"INSERT INTO users {ROW}", "CREATE TABLE _users_gho LIKE users")
+    site.add("table.include.list", "(a|users)")
+    site.add(MASK, "users.pin")
+    site.config |= {"max.batch.size": "1", "include.query": "true"}
+    eventually(site.started().poll)
+    site.run("INSERT INTO _users_gho SELECT * FROM users")
+    site.swap("users", "_users_gho", "_users_del")
+    with suppress(Unavailable):
+        site.catch_up()
+    site.restart()
+    assert site.copy("users", "id") == [(2,)]
+    caplog.clear()
+    site.run("CREATE TABLE _users_new LIKE users", "ALTER TABLE _users_new ADD INDEX (fax)")
+    site.swap("users", "_users_new", "_users_old")
+    site.run("DROP TABLE _users_old", f"INSERT INTO users {ROW}")
+    site.catch_up()
+    assert [each for each in caplog.records if each.levelname != "INFO"] == []
