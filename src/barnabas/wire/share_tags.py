@@ -52,6 +52,10 @@ GIVEN_UP_KEPT: Final = 100
 #: On a partition in a worker's ShareFetch response, if records are ready for delivery but none were
 #: returned. It holds the reason, a `HeldBack` in one byte.
 HELD_BACK: Final = 16_109
+#: On a partition in a worker's ShareFetch response. It holds the acquired records that are given up
+#: if they fail now, as a list of `OFFSET_RANGE` (first and last offset).
+LAST_ATTEMPTS: Final = 16_110
+OFFSET_RANGE: Final = Struct(">qq")
 #: The prefix of the consumer groups whose offsets record which dead-letter records have been
 #: re-driven (sent again). Barnabas keeps these offsets as long as their topic exists. If they
 #: expired, old dead-letter records would be sent again.

@@ -40,7 +40,15 @@ from barnabas.wire.messages.share_fetch_response import (
 )
 from barnabas.wire.partitions import TopicIdPartition
 from barnabas.wire.private_tags import encode_tag, find_tag
-from barnabas.wire.share_tags import HELD_BACK, QUEUE_FACTS, SUSPECT, WORKER, HeldBack
+from barnabas.wire.share_tags import (
+    HELD_BACK,
+    LAST_ATTEMPTS,
+    OFFSET_RANGE,
+    QUEUE_FACTS,
+    SUSPECT,
+    WORKER,
+    HeldBack,
+)
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -310,7 +318,7 @@ class _Fetch:
             if read is None or self._is_gone() or not memory.may_send(len(read.found.data)):
                 continue
             progressed = True
-            acquired, records, alone = leader.acquire(
+            acquired, records, alone, last_attempts = leader.acquire(
                 self._session.member_id, read, left, strict=strict, worker=self._worker
             )
             if acquired:
@@ -321,6 +329,9 @@ class _Fetch:
                 self._size += len(records)
                 leader.hosted.counters.fetches += 1
                 leader.hosted.counters.bytes_out += len(records)
+                if last_attempts:
+                    ranges = (OFFSET_RANGE.pack(each.first, each.last) for each in last_attempts)
+                    result.unknown_tags = encode_tag(LAST_ATTEMPTS, b"".join(ranges))
                 if alone:
                     result.acquired_records[0].unknown_tags = encode_tag(SUSPECT)
                     break

@@ -174,6 +174,7 @@ class Delivery(NamedTuple):
     acquired: list[Acquired]
     records: bytes
     alone: bool = False
+    last_attempts: Sequence[Acquired] = ()
 
 
 class ShareLeader:
@@ -342,7 +343,8 @@ class ShareLeader:
         self._parts.counters.acquired += sum(each.last - each.first + 1 for each in acquired)
         self._changed()
         alone = bool(acquired) and runs_alone(partition.run_at(acquired[0].first))
-        return Delivery(acquired, _batches_of(found, acquired), alone)
+        last_attempts = partition.last_attempts(acquired) if worker else ()
+        return Delivery(acquired, _batches_of(found, acquired), alone, last_attempts)
 
     def acknowledge(self, member_id: str, verdicts: Sequence[Acknowledgement]) -> int:
         """Apply a member's acknowledgements. Raises `KafkaError`.

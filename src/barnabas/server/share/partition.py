@@ -233,6 +233,17 @@ class SharePartition:
         """The run that contains `offset`, which must be between `start` and `end`."""
         return self.runs.overlapping(offset, offset)[0]
 
+    def last_attempts(self, acquired: Iterable[Acquired]) -> list[Acquired]:
+        """The parts of `acquired` that are given up if they fail now."""
+        limit = self.settings.delivery_limit
+        return [
+            Acquired(max(run.first, each.first), min(run.last, each.last), each.deliveries)
+            for each in acquired
+            if each.deliveries >= limit
+            for run in self.runs.overlapping(each.first, each.last)
+            if run.attempts >= limit
+        ]
+
     # -- acquiring -------------------------------------------------------------------------------
 
     def next_offset(self, now: Now, worker_id: str | None = None) -> int | None:
