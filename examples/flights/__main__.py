@@ -106,6 +106,7 @@ def produce(cluster: ProcessCluster, count: int) -> tuple[list[Flight], ClusterN
     arguments = ["produce", TOPIC, "--format", "json", "--compression", "lz4", "--report"]
     print(f"      $ barnabas {' '.join(arguments)} < flights.jsonl", flush=True)
     source: list[Flight] = []
+    killed = None
     with subprocess.Popen(
         [BARNABAS, *arguments, "--bootstrap", cluster.address], stdin=subprocess.PIPE
     ) as producer:
@@ -121,6 +122,7 @@ def produce(cluster: ProcessCluster, count: int) -> tuple[list[Flight], ClusterN
         code = producer.wait()
     assert code == 0, f"barnabas produce ended with {code}: not everything was acknowledged"
     assert len(source) == count
+    assert killed is not None
     return source, killed
 
 
@@ -135,10 +137,13 @@ def read_by_librdkafka(cluster: ProcessCluster, until: dict[int, int]) -> Stored
         assert messages, f"no more events after {count:,} of {total:,}"
         for message in messages:
             assert message.error() is None, message.error()
-            events = stored[message.partition()]
+            partition, value = message.partition(), message.value()
+            assert partition is not None
+            assert value is not None
+            events = stored[partition]
             assert message.offset() == len(events), "offsets are dense"
             key = message.key()
-            events.append((None if key is None else key.decode(), message.value().decode()))
+            events.append((None if key is None else key.decode(), value.decode()))
         count += len(messages)
         progress(count, total)
     client.close()

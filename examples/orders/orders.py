@@ -116,7 +116,7 @@ def bill(bootstrap_servers: str, topic: str, send: Callable[[str, int], None], m
         if event["event"] == "placed":
             send(order, event["cents"])
             sent += 1
-        reader.commit(message, asynchronous=False)
+        reader.commit(message=message, asynchronous=False)
     reader.close()
     return sent
 

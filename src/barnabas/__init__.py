@@ -56,8 +56,10 @@ _PLACES = {
     "ShareConsumer": "barnabas.client.share.api",
     "ShareEvent": "barnabas.client.share.records",
     "Subscription": "barnabas.client.membership.protocol",
+    "due": "barnabas.client.share.timing",
     "load_properties": "barnabas.client.properties_file",
 }
+__all__ = list(_PLACES)
 
 
 def __getattr__(name: str) -> object:

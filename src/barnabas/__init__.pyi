@@ -38,6 +38,7 @@ from barnabas.client.share.api import ShareConsumer as ShareConsumer
 from barnabas.client.share.processor import Processed as Processed
 from barnabas.client.share.records import AcknowledgementFailed as AcknowledgementFailed
 from barnabas.client.share.records import ShareEvent as ShareEvent
+from barnabas.client.share.timing import due as due
 from barnabas.serialization.base import DeserializationError as DeserializationError
 from barnabas.serialization.base import SerializationError as SerializationError
 from barnabas.wire.errors import ErrorCode as ErrorCode

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import traceback
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from pickle import PicklingError
@@ -12,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from barnabas.host.subprocesses.process_main import RemoteError
+from barnabas.host.subprocesses.exceptions import RemoteError
 from barnabas.host.subprocesses.processes import (
     AHEAD,
     CHUNK_BYTES,
@@ -131,7 +132,7 @@ def test_each_error_is_reported_for_the_call_that_raised_it(tmp_path: Path) -> N
     assert {number for number, error in told.items() if error is not None} == set(what)
     assert isinstance(told[7], LookupError)
     assert str(told[151]) == "number 151"
-    assert "in work" in str(told[7].__cause__)  # the traceback over there
+    assert "in work" in "".join(traceback.format_exception(told[7]))  # the traceback over there
     assert isinstance(told[150], Stubborn)
     assert str(told[150]) == "number 150"
     assert isinstance(told[8], RemoteError)

@@ -9,7 +9,8 @@ BLOCK = re.compile(r"^```(python|console)\n(.*?)^```$", re.MULTILINE | re.DOTALL
 
 
 def in_any_order(text: str) -> list[str]:
-    """Its lines: partitions are read side by side. How long tests took is left out."""
+    """Its lines: partitions are read side by side. How long tests took, and frames, are left out."""
+    text = re.sub(r"(?<=Traceback )\(most recent call last\):(\n  .*)+", "…", text)
     text = re.sub(r"(?<=passed in )[\d.]+s", "…", text)
     return sorted(line.rstrip() for line in text.splitlines())
 

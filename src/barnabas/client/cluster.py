@@ -20,6 +20,7 @@ from barnabas.client.errors import (
     broker_error,
     error_code,
 )
+from barnabas.client.health import Outages
 from barnabas.client.metadata import MetadataCache, TopicState
 from barnabas.client.reachability import Reachability
 from barnabas.client.retry_log import RetryLog
@@ -54,7 +55,8 @@ class Cluster:
         self.ports = ports
         self.config = config or ClientConfig()
         self.metadata = MetadataCache()
-        self.retry_log = RetryLog()
+        self.outages = Outages(ports.clock)
+        self.retry_log = RetryLog(self.outages)
         self._bootstrap = tuple(bootstrap)
         self._connections: dict[int, Connection] = {}
         self._opening: dict[int, asyncio.Task[Connection]] = {}

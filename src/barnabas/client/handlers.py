@@ -1,13 +1,67 @@
-"""Inspects the handlers that an application passes in to be called for each record."""
+"""Inspects the functions and listeners that an application passes in.
+
+One that could never do its work is refused when it is passed. Otherwise it would be skipped in
+silence, or its error would count against every record.
+"""
 
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Callable
+from difflib import get_close_matches
 from typing import Any
+
+LISTENER_METHODS = ("on_assigned", "on_revoked", "on_lost")
 
 
 def runs_on_loop(handler: Callable[..., Any]) -> bool:
     """Whether `handler` is a coroutine function, or an object with an async `__call__`."""
     call = getattr(handler, "__call__", None)  # noqa: B004 - that it can be called is not asked
     return inspect.iscoroutinefunction(handler) or inspect.iscoroutinefunction(call)
+
+
+def check_arguments(name: str, function: Callable[..., Any], *arguments: str) -> None:
+    """Raise `TypeError` unless `function` can be called with these positional arguments."""
+    if not callable(function):
+        raise TypeError(f"{name} is not callable")
+    try:
+        signature = inspect.signature(function, follow_wrapped=False)
+    except Exception:  # it is built in, or an annotation cannot be evaluated
+        return
+    try:
+        signature.bind(*arguments)
+    except TypeError as error:
+        raise TypeError(f"{name} must take ({', '.join(arguments)}): {error}") from None
+
+
+def check_plain(name: str, function: Callable[..., Any] | None, *arguments: str) -> None:
+    """Raise `TypeError` unless `function` is None, or a call with these arguments runs its body."""
+    if function is not None:
+        yields = inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+        if yields or runs_on_loop(function) or not callable(function):
+            raise TypeError(f"{name} must be a plain function")
+        check_arguments(name, function, *arguments)
+
+
+def check_listener(listener: object, base: type) -> None:
+    """Raise `TypeError` if a method that is meant for rebalances would never run.
+
+    The methods that `listener` inherits from `base` do nothing, so they do not count.
+    """
+    if isinstance(listener, type):
+        raise TypeError(f"listener: pass an instance of {listener.__name__}, not the class")
+    own = []
+    for name in LISTENER_METHODS:
+        method = getattr(listener, name, None)
+        if method is not None and getattr(method, "__func__", None) is not getattr(base, name):
+            check_arguments(f"the listener's {name}", method, "partitions")
+            own.append(name)
+    others = [name for name in dir(listener) if name[0] != "_" and name not in LISTENER_METHODS]
+    for name in others:
+        short = re.sub("partitions?_?", "", name.lower())
+        near = get_close_matches(short, LISTENER_METHODS, 1, 0.8) if short[:2] == "on" else []
+        if near and near[0] not in own:
+            raise TypeError(f"listener: {name} would never be called: name it {near[0]}")
+    if not own and (others or not isinstance(listener, base)):
+        raise TypeError(f"listener: {listener!r} has none of {', '.join(LISTENER_METHODS)}")

@@ -1,8 +1,19 @@
-"""The result of a health check."""
+"""Decides whether a consumer is healthy, from what it has seen. A check sends no request.
+
+A probe restarts an unhealthy program, so a rebalance, a failover and an empty topic are all healthy.
+"""
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from barnabas.ports import Clock
+
+OUTAGE_MS: Final = 10_000
+"""How long requests must fail before a client is unhealthy."""
+FORGET_MS: Final = 15_000
+"""A request that has not failed for this long is no longer sent, for example to a former leader."""
 
 
 class Health(NamedTuple):
@@ -19,3 +30,77 @@ class Health(NamedTuple):
 
     def __bool__(self) -> bool:
         return self.healthy
+
+
+class _Failing(NamedTuple):
+    first_ms: int
+    last_ms: int
+    reason: str
+
+
+class Outages:
+    """Tracks since when requests have failed: each kind of request, and all of them together."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._each: dict[str, _Failing] = {}
+        self._all: _Failing | None = None
+
+    def failed(self, what: str, why: object) -> None:
+        """Note a failure of the request that `what` describes."""
+        now = self._clock.monotonic_ms()
+        new = _Failing(now, now, f"{what} keeps failing: {why}")
+        recent = {name: old for name, old in self._each.items() if now - old.last_ms < FORGET_MS}
+        self._each = recent | {what: new._replace(first_ms=recent.get(what, new).first_ms)}
+        self._all = new._replace(first_ms=(self._all or new).first_ms)
+
+    def succeeded(self, what: str) -> None:
+        """Note a success of that request."""
+        self._all = None
+        self._each.pop(what, None)
+
+    def lasting(self) -> str:
+        """Describe a failure that has lasted `OUTAGE_MS`, or return "". For any thread."""
+        now, every = self._clock.monotonic_ms(), self._all
+        for each in self._each.copy().values():
+            if each.last_ms - each.first_ms >= OUTAGE_MS and now - each.last_ms < FORGET_MS:
+                return each.reason
+        return every.reason if every and now - every.first_ms >= OUTAGE_MS else ""
+
+
+class Monitor:
+    """Answers a consumer's health checks. Create and close it on the engine's event loop.
+
+    Heartbeats continue while the application hangs, so the monitor samples `progress`, which costs
+    nothing per record. That function returns None if the application has nothing to do, and
+    otherwise a value that changes as it works.
+    """
+
+    def __init__(
+        self, clock: Clock, outages: Outages, limit_ms: int, progress: Callable[[], object]
+    ) -> None:
+        self._clock, self._outages, self._limit_ms = clock, outages, limit_ms
+        self.progress = progress
+        self._seen: tuple[object, int] = None, 0
+        self._sample()
+
+    def _sample(self) -> None:
+        if (progress := self.progress()) != self._seen[0]:
+            self._seen = progress, self._clock.monotonic_ms()
+        self._timer = self._clock.call_later(max(self._limit_ms // 10, 100), self._sample)
+
+    def close(self) -> None:
+        """Stop sampling."""
+        self._timer.cancel()
+
+    def health(self, fatal: BaseException | None) -> Health:
+        """Return the health of a consumer whose fatal error is `fatal`. For any thread."""
+        if fatal is not None:
+            return Health(False, f"the consumer has failed: {fatal}")
+        if reason := self._outages.lasting():
+            return Health(False, reason)
+        seen, since_ms = self._seen
+        is_overdue = self._clock.monotonic_ms() - since_ms > self._limit_ms
+        if seen is not None and is_overdue and seen == self.progress():
+            return Health(False, "the application has made no progress for max.poll.interval.ms")
+        return Health(True)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import logging
 from collections import Counter
 
+from barnabas.client.health import Outages
+
 _log = logging.getLogger("barnabas.client")
 _MAX_TRACKED = 1_000
 """The maximum number of distinct requests to count. All counts are reset when it is reached."""
@@ -16,11 +18,14 @@ class RetryLog:
     A single failure is normal, and is not logged.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, outages: Outages | None = None) -> None:
+        self._outages = outages
         self._failures: Counter[str] = Counter()
 
     def failed(self, what: str, why: object) -> None:
         """Count a failure of the request described by `what`, which the caller will retry."""
+        if self._outages is not None:
+            self._outages.failed(what, why)
         if len(self._failures) >= _MAX_TRACKED:
             self._failures.clear()
         self._failures[what] = count = self._failures[what] + 1
@@ -32,5 +37,7 @@ class RetryLog:
 
     def succeeded(self, what: str) -> None:
         """Reset the failure count of `what`."""
+        if self._outages is not None:
+            self._outages.succeeded(what)
         if self._failures:
             self._failures.pop(what, None)

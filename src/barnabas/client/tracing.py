@@ -17,6 +17,7 @@ from barnabas.records.record import Headers
 from barnabas.wire.errors import KafkaError
 
 if TYPE_CHECKING:
+    from opentelemetry.context import Context
     from opentelemetry.trace import Span, SpanContext, Tracer
 
 _API: Final = "opentelemetry.trace"
@@ -59,6 +60,15 @@ def carried(span: Span) -> Headers:
     carrier: dict[str, str] = {}
     propagate.inject(carrier, trace.set_span_in_context(span))
     return tuple((name, value.encode()) for name, value in carrier.items())
+
+
+def baggage_of(headers: Headers) -> Context | None:
+    """Return the current context with the baggage of a record's headers, or None if they have none."""
+    if not (header := dict(headers).get("baggage")):
+        return None
+    from opentelemetry import context, propagate
+
+    return propagate.extract({"baggage": header.decode("latin-1")}, context.get_current())
 
 
 def created_in(headers: Headers) -> SpanContext | None:

@@ -45,7 +45,17 @@ _PLACES = {
 }
 
 
+def _is_installed(name: str) -> bool:
+    try:
+        __getattr__(name)
+    except ImportError:
+        return False
+    return True
+
+
 def __getattr__(name: str) -> object:
+    if name == "__all__":  # `import *` leaves out the formats whose extra is missing
+        return list(filter(_is_installed, _PLACES))
     place = _PLACES.get(name)
     if place is None:
         raise AttributeError(f"module 'barnabas.serialization' has no attribute {name!r}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import json
 from collections.abc import Sequence
-from typing import Any, Generic, NamedTuple, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar, Unpack, cast, overload
 
 from barnabas.serialization.avro_schema import AvroSchema, fastavro, full_name, type_of
 from barnabas.serialization.avro_values import Check, Checks
@@ -17,6 +17,9 @@ from barnabas.serialization.registry.schemas import AVRO, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
 from barnabas.serialization.shapes import Shape, shape_of
 from barnabas.serialization.wire import varint
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 
@@ -72,8 +75,8 @@ class Avro(RegistrySerde[_Parsed], Generic[T]):
     def __init__(
         self,
         registry: RegistryClient,
-        schema: str | None,
-        kind: type[T],
+        schema: str | None = None,
+        kind: TypeForm[T] = ...,
         *,
         references: Sequence[Reference] = (),
         **options: Unpack[WriterOptions],
@@ -82,7 +85,7 @@ class Avro(RegistrySerde[_Parsed], Generic[T]):
         self,
         registry: RegistryClient,
         schema: str | None = None,
-        kind: type[T] | None = None,
+        kind: Any = None,
         *,
         references: Sequence[Reference] = (),
         **options: Unpack[WriterOptions],

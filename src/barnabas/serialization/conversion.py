@@ -5,6 +5,7 @@ A value is either an object with a `serialize` or `deserialize` method, or a pla
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
@@ -39,6 +40,13 @@ def conversion(setting: str, given: object) -> Conversion | None:
     found = getattr(given, method, None)
     if isinstance(given, type) and found is not None:
         raise ValueError(f"{setting} takes an object: {given.__name__}(), not {given.__name__}")
+    if inspect.iscoroutinefunction(found or given):
+        raise ValueError(f"{setting} is never awaited, so it cannot be a coroutine function")
+    code = getattr(found, "__code__", None)
+    if inspect.iscode(code) and code.co_varnames[1:2] == ("topic",):
+        raise ValueError(
+            f"{setting}: {method} takes (value, context), not kafka-python's topic first"
+        )
     if found is not None:
         return Conversion(found, False, getattr(given, f"{method}_waits", None))
     if callable(given):

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from barnabas.serialization.base import Context
 from barnabas.serialization.json_text import (
@@ -15,7 +16,10 @@ from barnabas.serialization.json_text import (
     loaded,
     with_sorted_keys,
 )
-from barnabas.serialization.shapes import shape_of
+from barnabas.serialization.shapes import Shape, shape_of
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 
@@ -28,8 +32,8 @@ class Json(Generic[T]):
     refused in both directions. Bad values raise `ValueError`, `TypeError` or `SerializationError`.
 
     Args:
-        kind: The type of the values. It is a dataclass or pydantic model, or a list, set, tuple or
-            dict of those or of scalars, such as `list[Order]`. By default values are dicts, lists,
+        kind: The type of the values. It is a dataclass, a pydantic model or a scalar, or a list,
+            set, tuple or dict of those, such as `list[Order]`. By default values are dicts, lists,
             strings and numbers.
         decimals: Read every number that has a fraction as a `Decimal`.
         sort_keys: Sort the keys of dicts. Use it for record keys, since partitioners and stores
@@ -50,9 +54,11 @@ class Json(Generic[T]):
     ) -> None: ...
     @overload
     def __init__(self, kind: type[T], *, sort_keys: bool = False) -> None: ...
+    @overload
+    def __init__(self, kind: TypeForm[T], *, sort_keys: bool = False) -> None: ...
     def __init__(
         self,
-        kind: type[T] | None = None,
+        kind: Any = None,
         *,
         decimals: bool = False,
         sort_keys: bool = False,
@@ -60,8 +66,11 @@ class Json(Generic[T]):
     ) -> None:
         if convert and kind is not None:
             raise TypeError("convert=True is for plain values: a class declares its own types")
+        if decimals and kind is not None:
+            text = "decimals=True has no effect with a class: declare its fields as Decimal"
+            logging.getLogger("barnabas.client").warning(text)
         self._convert = convert
-        self._shape = None if kind is None else shape_of(kind, containers=True)
+        self._shape: Shape[T] | None = None if kind is None else shape_of(kind, containers=True)
         self.sort_keys = sort_keys
         self._decimals = decimals
         self._load = Loader(decimal).load if decimals else loaded

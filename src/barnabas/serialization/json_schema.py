@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, Final, Generic, NamedTuple, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar, Unpack, cast, overload
 
 from barnabas.serialization import json_drafts
 from barnabas.serialization.base import Context
@@ -18,6 +18,9 @@ from barnabas.serialization.registry.described import RegistrySerde
 from barnabas.serialization.registry.schemas import JSON, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
 from barnabas.serialization.shapes import Shape, shape_of
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 _jsonschema = library("jsonschema", "jsonschema")
@@ -93,8 +96,8 @@ class JsonSchema(RegistrySerde[_Parsed], Generic[T]):
     def __init__(
         self,
         registry: RegistryClient,
-        schema: str | None,
-        kind: type[T],
+        schema: str | None = None,
+        kind: TypeForm[T] = ...,
         *,
         references: Sequence[Reference] = (),
         **options: Unpack[WriterOptions],
@@ -103,7 +106,7 @@ class JsonSchema(RegistrySerde[_Parsed], Generic[T]):
         self,
         registry: RegistryClient,
         schema: str | None = None,
-        kind: type[T] | None = None,
+        kind: Any = None,
         *,
         references: Sequence[Reference] = (),
         **options: Unpack[WriterOptions],

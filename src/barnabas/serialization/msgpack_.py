@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Generic, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from barnabas.serialization.base import Context
 from barnabas.serialization.library import library
 from barnabas.serialization.shapes import Shape, shape_of
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 _msgpack = library("msgpack", "msgpack")
@@ -31,8 +34,8 @@ class MsgPack(Generic[T]):
     @overload
     def __init__(self: MsgPack[Any]) -> None: ...
     @overload
-    def __init__(self, kind: type[T]) -> None: ...
-    def __init__(self, kind: type[T] | None = None) -> None:
+    def __init__(self, kind: TypeForm[T]) -> None: ...
+    def __init__(self, kind: Any = None) -> None:
         self._shape: Shape[T] | None = None if kind is None else shape_of(kind)
 
     def serialize(self, value: T, _context: Context, /) -> bytes:

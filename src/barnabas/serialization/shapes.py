@@ -42,11 +42,13 @@ _TEXT_IN_JSON: Final = (
 def shape_of(kind: type[T], containers: bool = False) -> Shape[T]:
     """Return the `Shape` of a dataclass, a pydantic 2 model, or a union of them.
 
-    With `containers`, types such as `list[X]` and `dict[str, X]` are accepted too. Raises
+    With `containers`, scalars, `list[X]` and `dict[str, X]` are accepted too. Raises
     `TypeError` for any other type.
     """
     if containers and (origin := typing.get_origin(kind)) in (list, set, frozenset, tuple, dict):
         return Shape(kind, (origin,))
+    if containers and kind in (str, int, float, bool, *_TEXT_IN_JSON, datetime.datetime):
+        return Shape(kind, (float, int) if kind is float else (kind,))
     members = typing.get_args(kind) if typing.get_origin(kind) in UNIONS else (kind,)
     if not all(map(is_record, members)):
         raise TypeError(f"{kind!r} is neither a dataclass nor a model of pydantic")

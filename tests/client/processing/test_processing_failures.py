@@ -83,7 +83,7 @@ def test_a_record_that_keeps_failing_becomes_a_dead_letter(
     assert letters["5"].key == b"4"
     assert read_reason(letters["4"].headers).attempts == 1
     assert {value for value, count in attempts.items() if count > 1} == {"4 5", "1 15", "1 6"}
-    assert len([each for each in caplog.records if "dead letter" in each.message]) == 3
+    assert len([each for each in caplog.records if "gave up" in each.message]) == 3
 
 
 def test_a_retry_blocks_only_its_own_key(node: Served, topic: str) -> None:

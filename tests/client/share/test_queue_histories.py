@@ -8,13 +8,14 @@ import asyncio
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
+from datetime import timedelta
 from itertools import count, cycle, pairwise
 from random import Random
 from types import SimpleNamespace
 
 import pytest
 
-from barnabas import Reject, RetryAfter
+from barnabas import Reject, RetryAfter, due
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, NewTopic, ResourceType
 from barnabas.client.admin.api import Admin
 from barnabas.client.cluster import Cluster
@@ -57,6 +58,7 @@ class Call:
     outcome: str = "cut"
     wait_s: float = 0
     """How long the job must then wait."""
+    is_last: bool = False
 
 
 @dataclass
@@ -68,6 +70,8 @@ class Job:
     sent: float | None = None
     position: tuple[int, int] | None = None
     failures: int = 0
+    delay_s: int = 0
+    due: float = 0
     calls: list[Call] = field(default_factory=list)
 
 
@@ -86,20 +90,28 @@ class Worker:
         self.history, self.places = history, next(history.sizes)
         self.host = history.world.host(f"worker-{next(history.numbers)}")
         self.processor, self.running, self.stopping = None, {}, False
+        self.rate, self.starts = history.random.choice((None, None, 2, 30)), []
         self.task = self.host.spawn(self.run())
 
     async def run(self):
         runtime = SameLoop(self.host.ports, self.history.setup)
         await runtime.engine.open()
         self.history.ports = SimpleNamespace(clock=self.host.ports.clock, close=lambda: None)
-        plan = processor.SharePlan(self.handle, self.places, 0, lambda *_: None, TIMEOUT_S * 1000)
+        plan = processor.SharePlan(
+            self.handle, self.places, 0, lambda *_: None, TIMEOUT_S * 1000, max_per_second=self.rate
+        )
         self.processor = processor.ShareProcessor(runtime, plan)
         await self.processor.run()
         await runtime.engine.close()
 
     async def handle(self, event):
         history, number = self.history, int(event.value)
-        job, call = history.jobs[number], Call(self, history.now())
+        job, call = history.jobs[number], Call(self, history.now(), is_last=event.is_last_attempt)
+        self.starts = [at for at in self.starts if at > call.began - 0.998] + [call.began]
+        if self.rate and len(self.starts) > self.rate:
+            history.violations.append(f"above {self.rate} a second: {self.starts}")
+        if call.began < job.due - 0.01:
+            history.violations.append(f"job {number} ran before it was due")
         if number in self.running:
             history.violations.append(f"job {number} ran twice at once")
         job.calls.append(call)
@@ -163,7 +175,8 @@ class History:
         script += ["postpone"] * random.choice((*[0] * 10, 1, ATTEMPTS + 1))
         random.shuffle(script)
         end = random.choice((*["done"] * 20, "fail", "reject"))
-        return Job([*script, end], random.choice((*[0, 0.01, 0.2] * 6, 1, 4)))
+        seconds = random.choice((*[0, 0.01, 0.2] * 6, 1, 4))
+        return Job([*script, end], seconds, delay_s=random.choice((*[0] * 20, 1, 7, 30)))
 
     def is_outage(self, job):
         """The database is away for less time than a job's attempts span."""
@@ -171,12 +184,18 @@ class History:
         is_fresh = all(call.ended > began for call in job.calls if call.outcome != "cut")
         return is_fresh and job.failures < 2 and began < self.now() < began + 5
 
+    async def send(self, sender, number, partition):
+        job = self.jobs[number]
+        job.due = self.now() + job.delay_s
+        headers = tuple(due(timedelta(seconds=job.delay_s)).items()) if job.delay_s else ()
+        return await sender.send("jobs", b"%d" % number, partition=partition, headers=headers)
+
     async def produce(self, cluster, partitions):
         async with Sender(cluster, ProducerConfig()) as sender:
             for first in range(0, len(self.jobs), 40):
                 partition = self.random.choice((0, 0, self.random.randrange(partitions)))
                 numbers = range(first, first + 40)
-                sends = [await sender.send("jobs", b"%d" % n, partition=partition) for n in numbers]
+                sends = [await self.send(sender, n, partition) for n in numbers]
                 for number, send in zip(numbers, sends, strict=True):
                     job = self.jobs[number]
                     job.position, job.sent = (partition, (await send).offset), self.now()
@@ -260,7 +279,7 @@ class History:
 
     def is_due(self, job):
         if not job.calls:
-            return job.sent is not None
+            return job.sent is not None and self.now() > job.due
         last = max(job.calls, key=lambda call: call.ended or 0)  # they overlap after a failover
         is_open = last.outcome not in ("done", "reject") and job.failures < ATTEMPTS
         is_over = all(call.ended for call in job.calls) and "done" not in [
@@ -310,7 +329,7 @@ class History:
             call.began < b + 1 and a < call.ended + 0.5 for a, b in self.node_faults
         )
 
-    def check(self, letters, offsets):
+    def check(self, letters, offsets, errors):
         assert self.violations[:3] + self.nodes.violations == []
         given_up = {
             (partition, offset)
@@ -330,27 +349,33 @@ class History:
                 assert end != "fail" or job.failures >= ATTEMPTS, f"given up early: {job}"
             if not any(map(self.may_be_lost, job.calls)):
                 assert job.failures <= ATTEMPTS
+                failed = [call.is_last for call in job.calls if call.outcome in ("fail", "hang")]
+                assert failed == [n == ATTEMPTS - 1 for n in range(job.failures)], job
+                logged = [e.exc_info[0].__name__ for e in errors if e.args[1:] == job.position]
+                assert logged == ([LETTERS[end]] if end in ("fail", "reject") else []), job
                 for one, other in pairwise(job.calls):
                     assert one.outcome not in ("done", "reject"), f"repeated: {job}"
                     assert other.began > one.ended + one.wait_s - 0.01, f"too early: {job}"
 
 
-def check_history(monkeypatch, seed, faults):
+def check_history(monkeypatch, caplog, seed, faults):
     history = History(seed, faults.split())
     monkeypatch.setattr(SimLoop, "call_soon_threadsafe", SimLoop.call_soon)
     monkeypatch.setattr(processor, "open_ports", lambda _: history.ports)
-    history.check(*history.world.run(history.run()))
+    letters, offsets = history.world.run(history.run())
+    errors = [e for e in caplog.records if (e.name, e.levelname) == ("barnabas.client", "ERROR")]
+    history.check(letters, offsets, errors)
     return history.fired
 
 
 @pytest.mark.parametrize("faults", ["deploy", "kill node", "poison", "fleet"])
-def test_every_job_ends_as_its_script_says(monkeypatch, seed, faults):
-    fired = check_history(monkeypatch, seed, faults)
+def test_every_job_ends_as_its_script_says(monkeypatch, caplog, seed, faults):
+    fired = check_history(monkeypatch, caplog, seed, faults)
     assert fired >= set(faults.split()), "a kind of fault never fired"
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([3], release=30, turn_s=30)
-def test_seeds(monkeypatch, seed):
+@pytest.mark.seeds([3], release=100, turn_s=30)
+def test_seeds(monkeypatch, caplog, seed):
     mixes = ("deploy", "node", "kill node", "poison node", "fleet kill")
-    check_history(monkeypatch, seed, mixes[seed % len(mixes)])
+    check_history(monkeypatch, caplog, seed, mixes[seed % len(mixes)])

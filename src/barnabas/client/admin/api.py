@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 from types import TracebackType
+from typing import Unpack
 
 from barnabas.client.admin.acls import Acls
 from barnabas.client.admin.calls import AdminConfig, Calls
@@ -21,6 +22,7 @@ from barnabas.client.admin.tokens import DelegationTokens
 from barnabas.client.admin.topics import Topics
 from barnabas.client.admin.transactions import Transactions
 from barnabas.client.cluster import Cluster
+from barnabas.client.options import ClientOptions
 from barnabas.host import HostPorts, open_ports
 
 
@@ -61,7 +63,9 @@ class Admin(
             await admin.create_topics([NewTopic("payments", partitions=6)])
     """
 
-    def __init__(self, config: Mapping[str, object] | None = None, /, **options: object) -> None:
+    def __init__(
+        self, config: Mapping[str, object] | None = None, /, **options: Unpack[ClientOptions]
+    ) -> None:
         """Raises `ValueError` for an unknown or invalid setting."""
         self._settings: AdminSettings | None = admin_settings(config, options)
         self._ports: HostPorts | None = None

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, Unpack
 
 from barnabas.client.admin.api import Admin
 from barnabas.client.errors import CannotConnect, ClientError
+from barnabas.client.options import ClientOptions
 from barnabas.host.background import LoopThread
 
 R = TypeVar("R")
@@ -19,7 +20,9 @@ class BlockingAdmin:
     Calls from several threads run concurrently. After a fork, create a new Admin.
     """
 
-    def __init__(self, config: Mapping[str, object] | None = None, /, **options: object) -> None:
+    def __init__(
+        self, config: Mapping[str, object] | None = None, /, **options: Unpack[ClientOptions]
+    ) -> None:
         """Raises `ValueError` for an unknown or invalid setting, and `CannotConnect`."""
         self._admin = Admin(config, **options)
         self._closed = False

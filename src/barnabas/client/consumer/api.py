@@ -28,7 +28,7 @@ from barnabas.client.errors import ClientError
 from barnabas.client.fetching.offsets import OffsetAt
 from barnabas.client.offsets import GroupMetadata, Offsets
 from barnabas.client.open_consumers import weakly
-from barnabas.client.processing.failures import Retry
+from barnabas.client.processing.failures import Retry, check_result
 from barnabas.client.processing.key_scheduler import Order
 from barnabas.client.processing.plan import ProcessingPlan, ProcessSetup
 from barnabas.client.processing.processor import Processor
@@ -60,7 +60,9 @@ class Consumer(ConsumerBase[K, V]):
         *what: Topic names or one compiled regular expression to subscribe to, and optionally a dict
             of settings by Kafka's names.
         listener: A `RebalanceListener`.
-        **options: Settings as keywords, such as `group_id=...` or `value_deserializer=...`.
+        key_deserializer: Turns the bytes of keys into objects: a serde or a function.
+        value_deserializer: The same for values.
+        **options: Settings as keywords, such as `group_id=...`.
 
     Raises:
         ValueError: A setting is unknown or invalid.
@@ -199,7 +201,7 @@ class Consumer(ConsumerBase[K, V]):
                 begins. It waits for the group's assignment, and leaves out paused partitions.
 
         Raises:
-            KafkaError: As for `get_many`.
+            KafkaError: As for `get_many`. With `until_end`, also if a topic does not exist.
 
         Example:
             orders = [event.value async for event in consumer.events(until_end=True)]
@@ -323,6 +325,7 @@ class Consumer(ConsumerBase[K, V]):
             if batch := await consumer.get_batch():
                 print(batch.partition, batch.values)
         """
+        self._before_batches()
         running = self._core()
         clock, deadline = running.ports.clock, await self._ask(running, timeout_ms)
         while (batch := running.reader.take_batch(record_limit(max_records))) is None:
@@ -345,6 +348,7 @@ class Consumer(ConsumerBase[K, V]):
         Example:
             sizes = [len(batch) async for batch in consumer.batches(until_end=True)]
         """
+        self._before_batches()
         running = await self._begin_reading(until_end, reader := object())
         try:
             while self._running is running:
@@ -373,6 +377,7 @@ class Consumer(ConsumerBase[K, V]):
         initializer: Callable[[], object] | None = None,
         max_jobs_per_process: int | None = None,
         until_end: bool = False,
+        on_error: Callable[[Event, Exception], object] | None = None,
     ) -> None:
         """Call a handler for each record concurrently, even within one partition.
 
@@ -398,6 +403,8 @@ class Consumer(ConsumerBase[K, V]):
             max_jobs_per_process: Replace a process after this many calls. It needs `processes`.
             until_end: Return when the records that the partitions hold now are finished, as in
                 `events`.
+            on_error: Called with the event (not deserialized) and the error of a failed attempt,
+                as in `ShareConsumer.process`. If `event.is_last_attempt`, no retry follows.
 
         Raises:
             ValueError: An argument is out of range.
@@ -421,6 +428,8 @@ class Consumer(ConsumerBase[K, V]):
             max_in_flight,
             setup,
             until_end,
+            on_error,
+            is_asyncio=True,
         )
         self._core().check_started()
         self._registered.reads()
@@ -512,6 +521,7 @@ class Consumer(ConsumerBase[K, V]):
         Example:
             await consumer.assign({("orders", 0): 0})
         """
+        self._before_assign()
         wanted = partitions if isinstance(partitions, Mapping) else list(partitions)
         await self._run(self._core().assign(wanted))
 
@@ -712,6 +722,8 @@ async def _called(method: Any, partitions: list[TopicPartition]) -> None:
     result = method(partitions)
     if inspect.isawaitable(result):
         await result
+    else:
+        check_result(result, "the listener")
 
 
 async def _on(running: ConsumerRuntime, work: Coroutine[Any, Any, T]) -> T:

@@ -5,20 +5,23 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Generic, TypeAlias, overload
+from typing import Generic, TypeAlias, Unpack
 
 from barnabas.client.consumer.records import K, V
 from barnabas.client.consumer.running import ConsumerRuntime, RebalanceListener
 from barnabas.client.consumer.settings import consumer_settings, topics_and_config
 from barnabas.client.counters import ConsumerCounters
 from barnabas.client.errors import CannotConnect, NotAssigned
+from barnabas.client.handlers import check_listener
+from barnabas.client.health import Health
 from barnabas.client.open_consumers import OpenConsumer
+from barnabas.client.options import ConsumerOptions
+from barnabas.client.producer.settings import warn_once, without_none
 from barnabas.metrics.names import COORDINATOR, FETCH
 from barnabas.metrics.prometheus import Metrics
 from barnabas.serialization.base import Deserializer
 
 What: TypeAlias = str | re.Pattern[str] | Mapping[str, object] | Iterable[str]
-LISTENER_METHODS = ("on_assigned", "on_revoked", "on_lost")
 
 
 def record_limit(max_records: int | None) -> int | None:
@@ -35,46 +38,23 @@ async def no_listener() -> None:
 class ConsumerBase(Generic[K, V]):
     """The base of both consumers. Keys (K) and values (V) are bytes unless deserialized."""
 
-    @overload
     def __init__(
-        self: ConsumerBase[K, V],
+        self,
         *what: What,
         listener: RebalanceListener | None = None,
-        key_deserializer: Deserializer[K] | Callable[[bytes], K],
-        value_deserializer: Deserializer[V] | Callable[[bytes], V],
-        **options: object,
-    ) -> None: ...
-    @overload
-    def __init__(
-        self: ConsumerBase[bytes, V],
-        *what: What,
-        listener: RebalanceListener | None = None,
-        value_deserializer: Deserializer[V] | Callable[[bytes], V],
-        **options: object,
-    ) -> None: ...
-    @overload
-    def __init__(
-        self: ConsumerBase[K, bytes],
-        *what: What,
-        listener: RebalanceListener | None = None,
-        key_deserializer: Deserializer[K] | Callable[[bytes], K],
-        **options: object,
-    ) -> None: ...
-    @overload
-    def __init__(
-        self, *what: What, listener: RebalanceListener | None = None, **options: object
-    ) -> None: ...
-    def __init__(
-        self, *what: What, listener: RebalanceListener | None = None, **options: object
+        key_deserializer: Deserializer[K] | Callable[[bytes], K] | None = None,
+        value_deserializer: Deserializer[V] | Callable[[bytes], V] | None = None,
+        **options: Unpack[ConsumerOptions],
     ) -> None:
         """Raises `ValueError` for an unknown or invalid setting."""
         self._subscription, config = topics_and_config(what)
-        self._setup = consumer_settings(config, options)
+        serdes = without_none(
+            key_deserializer=key_deserializer, value_deserializer=value_deserializer
+        )
+        self._setup = consumer_settings(config, {**options, **serdes})
         self._listener = listener
-        if isinstance(listener, type):
-            raise TypeError(f"listener: pass an instance of {listener.__name__}, not the class")
-        if listener is not None and not any(hasattr(listener, name) for name in LISTENER_METHODS):
-            raise TypeError(f"listener: {listener!r} has none of {', '.join(LISTENER_METHODS)}")
+        if listener is not None:
+            check_listener(listener, RebalanceListener)
         self._counters = ConsumerCounters()
         self._running: ConsumerRuntime | None = None
         try:
@@ -89,6 +69,14 @@ class ConsumerBase(Generic[K, V]):
     def _opened(self, running: ConsumerRuntime) -> None:
         self._running, self._registered = running, OpenConsumer(self, running)
 
+    def _before_assign(self) -> None:
+        if self._listener is not None:
+            warn_once("the listener is not called for partitions of assign(), only of subscribe()")
+
+    def _before_batches(self) -> None:
+        if self._setup.decoder is not None:
+            warn_once("batches hold bytes: the deserializers apply only to events")
+
     def _limit(self, max_records: int | None, min_records: int) -> int:
         """Return the most records that a `get_many` call may return.
 
@@ -98,6 +86,20 @@ class ConsumerBase(Generic[K, V]):
         if not 1 <= min_records <= limit:
             raise ValueError(f"min_records must be from 1 to max_records, not {min_records}")
         return limit
+
+    def health(self) -> Health:
+        """Return whether the consumer can do its work, for a probe. It sends no request.
+
+        It is unhealthy if it does not run, has failed for good, has had requests fail for 10 s, or
+        has made no progress with its records for `max.poll.interval.ms`. Any thread may call it.
+
+        Example:
+            status = 200 if consumer.health() else 503
+        """
+        running = self._running
+        if running is None or running.inherited or not running.thread.alive:
+            return Health(False, "the consumer is not running")
+        return running.monitor.health(running.engine.fatal)
 
     def metrics(self) -> Metrics:
         """Return the lag, and the numbers of consumed records, commits and rebalances.

@@ -20,7 +20,6 @@ from typing import Any, TypeVar
 
 from barnabas.client.consumer import api
 from barnabas.client.consumer.arguments import (
-    LISTENER_METHODS,
     ConsumerBase,
     no_listener,
     record_limit,
@@ -40,9 +39,10 @@ from barnabas.client.consumer.running import (
 from barnabas.client.consumer.subscription_state import OffsetAndMetadata
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.offsets import OffsetAt
+from barnabas.client.handlers import LISTENER_METHODS
 from barnabas.client.offsets import GroupMetadata, Offsets
 from barnabas.client.open_consumers import weakly
-from barnabas.client.processing.failures import Retry
+from barnabas.client.processing.failures import Retry, check_result
 from barnabas.client.processing.key_scheduler import Order
 from barnabas.client.processing.plan import ProcessingPlan, ProcessSetup
 from barnabas.client.processing.processor import Processor
@@ -80,6 +80,8 @@ class Consumer(ConsumerBase[K, V]):
     Args:
         *what: Topic names or one compiled regular expression, and optionally a dict of settings.
         listener: A `RebalanceListener`. It is called in one of the consumer's threads.
+        key_deserializer: Turns the bytes of keys into objects: a serde or a function.
+        value_deserializer: The same for values.
         **options: Settings as keywords.
 
     Raises:
@@ -210,7 +212,7 @@ class Consumer(ConsumerBase[K, V]):
                 # The listener may wait for the thread that reads records. That thread must
                 # therefore stop waiting for the consumer to join its group.
                 running.joining.end()
-            await self._executor.run(lambda: method(partitions))
+            await self._executor.run(lambda: check_result(method(partitions), "the listener"))
 
     # -- records --
 
@@ -278,6 +280,7 @@ class Consumer(ConsumerBase[K, V]):
         self, max_records: int | None = None, *, timeout_ms: int | None = None
     ) -> Batch | None:
         """As `barnabas.Consumer.get_batch`."""
+        self._before_batches()
         limit, running = record_limit(max_records), self._core()
         batch = self._next(running, lambda each: each.reader.take_batch(limit), timeout_ms)
         running.joining.returns(batch)
@@ -285,6 +288,7 @@ class Consumer(ConsumerBase[K, V]):
 
     def batches(self, *, until_end: bool = False) -> Iterator[Batch]:
         """As `barnabas.Consumer.batches`."""
+        self._before_batches()
         with self._stopping_at_end(until_end) as wait_ms:
             while (running := self._running) is not None and self._alive():
                 running.check_started()
@@ -397,6 +401,7 @@ class Consumer(ConsumerBase[K, V]):
         initializer: Callable[[], object] | None = None,
         max_jobs_per_process: int | None = None,
         until_end: bool = False,
+        on_error: Callable[[Event, Exception], object] | None = None,
     ) -> None:
         """As `barnabas.Consumer.process`.
 
@@ -415,6 +420,7 @@ class Consumer(ConsumerBase[K, V]):
             max_in_flight,
             setup,
             until_end,
+            on_error,
         )
         running = self._core()
         running.check_started()
@@ -455,6 +461,7 @@ class Consumer(ConsumerBase[K, V]):
 
     def assign(self, partitions: Iterable[TopicPartition] | StartOffsets) -> None:
         """As `barnabas.Consumer.assign`."""
+        self._before_assign()
         wanted = partitions if isinstance(partitions, Mapping) else list(partitions)
         self._call(self._core().assign(wanted))
 

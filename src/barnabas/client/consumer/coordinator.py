@@ -17,6 +17,11 @@ from barnabas.client.membership.protocol import by_topic
 from barnabas.client.metadata import COORDINATOR_MOVED
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
+from barnabas.wire.messages.describe_configs_request import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+)
+from barnabas.wire.messages.describe_configs_response import DescribeConfigsResponse
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse
 from barnabas.wire.messages.metadata_request import MetadataRequest
@@ -37,8 +42,19 @@ from barnabas.wire.partitions import TopicPartition
 
 Response = TypeVar("Response", bound=Message)
 _GROUP = 0
+_GROUP_RESOURCE = 32
 _BY_NAME = 9
 """The highest OffsetCommit and OffsetFetch version that has topic names. Later ones use ids."""
+
+
+async def group_configs(cluster: Cluster, group_id: str) -> dict[str, str]:
+    """Return a group's configs, or none if they cannot be read."""
+    request = DescribeConfigsRequest([DescribeConfigsResource(_GROUP_RESOURCE, group_id, None)])
+    try:
+        response = await cluster.ask(request, DescribeConfigsResponse, timeout_ms=5_000)
+    except (ClientError, KafkaError):
+        return {}
+    return {c.name: c.value or "" for each in response.results for c in each.configs}
 
 
 class Coordinator:

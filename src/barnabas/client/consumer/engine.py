@@ -35,6 +35,7 @@ it. The reset would otherwise discard records that were fetched but not yet retu
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
@@ -55,10 +56,10 @@ from barnabas.client.consumer.subscription_state import (
     OffsetAndMetadata,
     SubscriptionState,
 )
+from barnabas.client.consumer.until_end import find_ends, watch_group
 from barnabas.client.errors import ClientError, NotAssigned, broker_error
 from barnabas.client.fetching.core import FetchedBatch
 from barnabas.client.fetching.fetcher import Fetcher
-from barnabas.client.fetching.offsets import LATEST, list_offsets
 from barnabas.client.membership.classic import ClassicMember
 from barnabas.client.membership.consumer import ConsumerMember
 from barnabas.client.membership.events import Partitions, Rejoin, Subscribed
@@ -70,6 +71,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.uuids import to_text
 
+_log = logging.getLogger("barnabas.client")
 RETRY_MS = 100
 """The retry interval for partitions whose node did not respond, and for a failed offset reset."""
 MAX_ERRORS = 100
@@ -132,6 +134,9 @@ class Engine:
         """The offsets at which reading stops. `stop_at_end` sets them, and `read_on` clears them.
         """
         self._ends_of: object = None
+        self._unread: dict[TopicPartition, int] = {}
+        """The partitions that `is_at_end` needs this member to hold (see `until_end`)."""
+        self._created: list[str] = []
         self._matcher: Matcher | None = None
         self._coordinator: Coordinator | None = None
         self._member: Member | None = None
@@ -211,9 +216,10 @@ class Engine:
             await self.unsubscribe()  # give up the manually assigned partitions
         self._matcher = matcher
         self.topics = frozenset(topics)
-        await self.cluster.retrying(
-            lambda: self._refresh_topics(create=self.config.allow_auto_create_topics)
-        )
+        await self.cluster.retrying(self._refresh_topics)
+        self._created = self._missing(self.topics) if self.config.allow_auto_create_topics else []
+        if self._created:
+            await self.cluster.retrying(lambda: self._refresh_topics(create=True))
         self.started = True
         if self._member is None:
             await self._latest.look_up(self.topics)
@@ -248,6 +254,7 @@ class Engine:
         """Give up all partitions and leave the group. `subscribe` or `use` may follow."""
         self._matcher, self.topics = None, frozenset()
         self._ending = self.has_joined = True
+        self._unread.clear()
         try:
             await self._leave(stay=False)
             if self._member is not None:
@@ -436,11 +443,13 @@ class Engine:
         limit = self.config.revoke_timeout_ms if timeout_ms is None else timeout_ms
         try:
             async with within(self._clock, limit):
-                await self._listener(what, sorted(partitions))
+                try:
+                    await self._listener(what, sorted(partitions))
+                except Exception as error:
+                    self.failed(error)
         except TimeoutError:
-            pass  # the listener did not finish in time: continue without it
-        except Exception as error:
-            self.failed(error)
+            if limit > 1:  # otherwise the time was used up before the call
+                _log.warning("the listener's on_%s did not finish within revoke.timeout.ms", what)
 
     async def _release(self, partitions: Partitions, *, wait_for_records: bool) -> None:
         deadline = self._clock.monotonic_ms() + self.config.revoke_timeout_ms
@@ -450,8 +459,9 @@ class Engine:
             try:
                 async with within(self._clock, self._left(deadline)):
                     await self._commits.commit_processed(partitions)
-            except (ClientError, KafkaError, TimeoutError):
-                pass  # the next owner repeats the uncommitted records
+            except (ClientError, KafkaError, TimeoutError) as error:
+                if self._ending:
+                    _log.warning("the last commit failed, so records will be repeated: %r", error)
         gone = frozenset(name for name in partitions if name not in self.subscriptions.closing)
         if partitions - gone and self._group_managed:
             await self._notify("revoked", partitions - gone, self._left(deadline))
@@ -637,13 +647,18 @@ class Engine:
         batches, so no batch has to be split. Raises `KafkaError`.
         """
         names = list(self.subscriptions.held) if self._member is None else []
-        for topic in sorted(self.topics):  # a rebalance may assign any of their partitions
-            state = await self.cluster.topic(topic, create=self.config.allow_auto_create_topics)
-            names += [(topic, index) for index in state.partitions]
-        wanted = dict.fromkeys(names, LATEST)
-        found = await list_offsets(self.cluster, wanted, read_committed=self.config.read_committed)
+        if self._matcher is not None and not self.topics:
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "no topic matches the pattern")
+        ends = await find_ends(self.cluster, self.config, self.topics, names, self._created)
         self.read_on(self._ends_of)
-        self._ends, self._ends_of = {name: each.offset for name, each in found.items()}, reader
+        self._ends, self._ends_of, group = ends, reader, self.config.group_id
+        if group and self._member is not None and self.config.group_protocol == "consumer":
+            self._unread = {name: end for name, end in ends.items() if end}
+            self._spawn(watch_group(self.cluster, self.commits, group, self._unread, self._settled))
+
+    def _settled(self) -> dict[TopicPartition, AssignedPartition] | None:
+        member = self._member
+        return self.subscriptions.held.copy() if member is None or member.is_settled else None
 
     def read_on(self, reader: object) -> None:
         """Undo `stop_at_end`, if `reader` made the latest call of it.
@@ -655,6 +670,7 @@ class Engine:
             return
         stopped = list(filter(self._has_fetched_all, self.subscriptions.held.values()))
         self._ends = None
+        self._unread.clear()
         self.refetch(stopped)
 
     def _has_fetched_all(self, assigned: AssignedPartition) -> bool:
@@ -667,11 +683,17 @@ class Engine:
         Paused partitions are ignored, and the result is False during a rebalance. Any thread may
         read this.
         """
-        ends, member = self._ends or {}, self._member
-        was_settled = member is None or member.is_settled
-        held = list(self.subscriptions.held.values())
-        reached = all(each.paused or each.position >= ends.get(each.name, 0) for each in held)
-        return was_settled and reached and (member is None or member.is_settled)
+        ends, held = self._ends or {}, self._settled()
+        if held is None or self._unread.copy().keys() - held.keys():
+            return False
+        reached = all(at.paused or at.position >= ends.get(name, 0) for name, at in held.items())
+        return reached and self._settled() == held
+
+    def progress(self) -> object:
+        """Return the positions if there is anything to process, for `health.Monitor`."""
+        held, end = self.subscriptions.held.copy().values(), self._fetcher.core.readable_end
+        has_work = any(at.busy or (not at.paused and at.position < end(at.name)) for at in held)
+        return [at.position for at in held] if has_work else None
 
     # -- commits --
 

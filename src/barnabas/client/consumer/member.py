@@ -211,6 +211,8 @@ class MemberShell(ABC, Generic[CoreT]):
                 return
             if not await self._coordinator.answers():
                 held.close()
+            else:
+                self._cluster.outages.succeeded("Probing the coordinator")
 
     def _send_over(self, connection: Connection, effect: Send) -> None:
         def on_response(response: Message | None, error: Exception | None) -> None:

@@ -46,6 +46,17 @@ class Event(NamedTuple, Generic[K, V]):
     value: V | None
     headers: Headers
 
+    @property
+    def is_last_attempt(self) -> bool:
+        """In the `on_error` of `Consumer.process`, whether no retry follows. Elsewhere False."""
+        return isinstance(self, ExhaustedEvent)
+
+
+class ExhaustedEvent(Event[K, V]):
+    """An event whose last attempt has failed."""
+
+    __slots__ = ()
+
 
 class Buffers(NamedTuple):
     """The columns of a batch as buffers, without a Python object per record.

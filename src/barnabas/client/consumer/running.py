@@ -18,6 +18,7 @@ from barnabas.client.consumer.subscription_state import OffsetAndMetadata, Subsc
 from barnabas.client.counters import ConsumerCounters
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, OffsetAt, list_offsets
+from barnabas.client.health import Monitor
 from barnabas.client.joining import Joining
 from barnabas.client.offsets import (
     GroupMetadata,
@@ -26,6 +27,7 @@ from barnabas.client.offsets import (
     checked_partition,
     checked_partitions,
 )
+from barnabas.client.producer.settings import warn_once
 from barnabas.host import HostPorts, open_ports
 from barnabas.host.background import LoopThread, RLock, held_by_caller, process_id
 from barnabas.wire.addresses import Address
@@ -178,10 +180,13 @@ class ConsumerRuntime:
         except BaseException:
             ports.close()
             raise
+        limit_ms = setup.config.max_poll_interval_ms
+        self.monitor = Monitor(ports.clock, engine.cluster.outages, limit_ms, engine.progress)
         return engine
 
     async def close(self, *, finished: bool) -> None:
         """Auto-commit, leave the group and disconnect. The caller must then stop the thread."""
+        self.monitor.close()
         if not self.has_read:
             self.joining.closes()
         try:
@@ -273,8 +278,12 @@ class ConsumerRuntime:
         """Implement `Consumer.committed`."""
         return await self.engine.commits.committed(checked_partitions(names))
 
-    async def seek_to(self, names: Iterable[TopicPartition], at: int) -> None:
+    async def seek_to(self, names: Sequence[TopicPartition], at: int) -> None:
         """Seek these partitions to `at`, which is `BEGINNING` or `END`."""
+        if not names:
+            warn_once(
+                "the seek has no effect, because nothing is assigned yet: seek in on_assigned"
+            )
         await self.engine.seek(await self.ends(names, at))
 
     async def ends(self, names: Iterable[TopicPartition], at: int) -> dict[TopicPartition, int]:

@@ -12,12 +12,19 @@ from barnabas.client.config import ClientConfig
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.decoding import Decoder
 from barnabas.client.consumer.running import ConsumerSettings
-from barnabas.client.producer.settings import CLIENT, named
+from barnabas.client.producer.settings import CLIENT, named, warn_once
 from barnabas.serialization.conversion import conversion
 from barnabas.wire.addresses import DEFAULT, parse_addresses
 
 DESERIALIZERS: Final = ("key.deserializer", "value.deserializer")
 _LISTS: Final = frozenset({"partition.assignment.strategy"})
+_PROTOCOL_OF: Final = {
+    "group.remote.assignor": "consumer",
+    "partition.assignment.strategy": "classic",
+    "session.timeout.ms": "classic",
+    "heartbeat.interval.ms": "classic",
+}
+"""The settings that only one `group.protocol` uses."""
 _BOOLEANS: Final = {"true": True, "false": False}
 
 
@@ -73,6 +80,9 @@ def consumer_settings(
             parsed = setting.parse(name, wanted)
             if setting.owner == "client":
                 client[setting.field] = parsed
+    for name, protocol in _PROTOCOL_OF.items():
+        if given.get(name) and consumer.get("group_protocol", "classic") != protocol:
+            warn_once(f"{name} has no effect without group.protocol={protocol}")
     decoder = Decoder(key, value) if key or value else None
     return ConsumerSettings(
         addresses, ClientConfig(**client), ConsumerConfig(**consumer), decoder=decoder

@@ -12,6 +12,9 @@ from barnabas.client.errors import ClientError
 from barnabas.serialization.base import DeserializationError
 from barnabas.wire.backoff import backoff_ms
 
+OUTAGE_PAUSE_MS = 1_000
+"""The pause after a failure that is not the record's fault."""
+
 
 class Reject(Exception):
     """Raise it in a `process` handler to fail the record without retries."""
@@ -43,14 +46,21 @@ class HandlerDidNotRun(TypeError):
     """The handler returned a coroutine or a generator, so its body was never run."""
 
 
-def check_result(result: object) -> None:
-    """Raise `HandlerDidNotRun` if a handler's result is a coroutine or a generator."""
+def check_result(result: object, name: str = "the handler") -> None:
+    """Raise `HandlerDidNotRun` if a function's result is a coroutine or a generator.
+
+    A `Reject` or `RetryAfter` that was returned is raised.
+    """
+    if isinstance(result, Reject | RetryAfter):
+        raise result
     if inspect.iscoroutine(result):
         result.close()
     if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        is_handler = name == "the handler"
+        advice = "pass the `async def` function itself" if is_handler else "use a plain function"
         raise HandlerDidNotRun(
-            f"the handler returned a {type(result).__name__} instead of doing its work: pass the "
-            "`async def` function itself, and do not yield"
+            f"{name} returned a {type(result).__name__} instead of doing its work: {advice}, and "
+            "do not yield"
         )
 
 

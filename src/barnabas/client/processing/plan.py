@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
 from barnabas.client.consumer.records import Event
-from barnabas.client.handlers import runs_on_loop
+from barnabas.client.handlers import check_arguments, check_plain
 from barnabas.client.processing.failures import Retry
 from barnabas.client.processing.key_scheduler import ORDERS, Limits, Order
 
@@ -28,10 +29,7 @@ class ProcessSetup:
 
     def check(self, processes: int) -> None:
         """Raise `ValueError` or `TypeError` if the arguments are invalid with `processes`."""
-        if self.initializer is not None and (
-            not callable(self.initializer) or runs_on_loop(self.initializer)
-        ):
-            raise TypeError("initializer must be a plain function")
+        check_plain("initializer", self.initializer)
         if self.max_jobs is not None and (not isinstance(self.max_jobs, int) or self.max_jobs < 1):
             raise ValueError("max_jobs_per_process must be a whole number of 1 or more, or None")
         if not processes and self != ProcessSetup():
@@ -52,11 +50,14 @@ class ProcessingPlan:
     max_in_flight: int | None = None
     process_setup: ProcessSetup = ProcessSetup()
     until_end: bool = False
+    on_error: Callable[[Event, Exception], object] | None = None
+    is_asyncio: bool = False
+    """Whether `process` runs on the application's event loop."""
 
     def __post_init__(self) -> None:
         """Validate the fields. Raises `ValueError` or `TypeError`."""
-        if not callable(self.handler):
-            raise TypeError("the handler is not callable")
+        check_arguments("the handler", self.handler, "event")
+        check_plain("on_error", self.on_error, "event", "error")
         if not isinstance(self.retry, Retry):
             raise TypeError("retry: expected a Retry")
         if self.order not in ORDERS:
@@ -66,6 +67,9 @@ class ProcessingPlan:
         if self.max_in_flight is not None and self.max_in_flight < 1:
             raise ValueError("max_in_flight must be 1 or more")
         self.process_setup.check(self.processes)
+        if self.processes > self.concurrency:
+            text = "only %d of processes=%d can be busy: raise concurrency"
+            logging.getLogger("barnabas.client").warning(text, self.concurrency, self.processes)
 
     def limits(self, held_bytes: int) -> Limits:
         """Return the scheduler's limits. `max_in_flight` defaults to `concurrency`."""

@@ -38,6 +38,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from barnabas.client.consumer.records import ExhaustedEvent
 from barnabas.client.consumer.running import ConsumerRuntime, ConsumerSettings
 from barnabas.client.consumer.subscription_state import (
     AssignedPartition,
@@ -45,9 +46,20 @@ from barnabas.client.consumer.subscription_state import (
     OffsetAndMetadata,
 )
 from barnabas.client.errors import ClientError
+from barnabas.client.handlers import runs_on_loop
 from barnabas.client.processing.completed_ranges import NOTHING, decode
 from barnabas.client.processing.dlq_writer import DlqWriter
-from barnabas.client.processing.failures import Reject, RetryLater, Stop, as_failure, judge
+from barnabas.client.processing.failures import (
+    OUTAGE_PAUSE_MS,
+    HandlerDidNotRun,
+    Reject,
+    RetryAfter,
+    RetryLater,
+    Stop,
+    Verdict,
+    as_failure,
+    judge,
+)
 from barnabas.client.processing.key_scheduler import (
     COMMIT_MS,
     KeyScheduler,
@@ -57,11 +69,14 @@ from barnabas.client.processing.key_scheduler import (
 )
 from barnabas.client.processing.partition_queues import PartitionQueues, TakenRecords
 from barnabas.client.processing.plan import ProcessingPlan
+from barnabas.client.processing.reporting import ErrorHook, log_given_up
 from barnabas.client.processing.runners import runner_for
 from barnabas.client.processing.stopping import Stoppable
 from barnabas.client.processing.tracing import traced
 from barnabas.host import open_ports
+from barnabas.host.subprocesses.protocol import NotStarted
 from barnabas.ports import Timer
+from barnabas.serialization.base import DeserializationError
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
 
@@ -114,10 +129,14 @@ class Processor(Stoppable[None]):
         self._commit_since: int | None = None
         self._commit_not_before = 0
         self._cancelled: set[WorkItem] = set()
+        self._ended_calls = 0
+        on_loop = plan.is_asyncio or runs_on_loop(plan.handler)
+        self._hook = None if plan.on_error is None else ErrorHook(plan.on_error, on_loop=on_loop)
 
     # -- lifecycle --
 
     async def _open(self) -> None:
+        self._running.monitor.progress = self._progress
         await self._runner.open()
         if self._dlq is not None:
             await self._dlq.open()
@@ -125,6 +144,9 @@ class Processor(Stoppable[None]):
             await self._on_engine(self._engine.stop_at_end(self._plan))
             await self._running.joining.timeout(None, lambda: not self._stopping)
         await self._on_engine(self._engine.rewind(list(self._engine.subscriptions.held.values())))
+
+    def _progress(self) -> int | None:
+        return self._ended_calls if self._scheduler.running else None
 
     def _result(self) -> None:
         return None
@@ -176,6 +198,9 @@ class Processor(Stoppable[None]):
         return recalled
 
     async def _end(self) -> None:
+        self._running.monitor.progress = self._engine.progress
+        if self._hook is not None:
+            self._hook.close()
         if self._timer is not None:
             self._timer.cancel()
         if self._plan.until_end:
@@ -304,6 +329,7 @@ class Processor(Stoppable[None]):
     def _ended(self, work: WorkItem, error: BaseException | None) -> None:
         """Apply a handler's outcome: finish, retry or dead-letter the record, or stop."""
         self._on_change.set()
+        self._ended_calls += 1
         if error is None or work.part.gone:
             self._cancelled.discard(work)
             self._done(work)
@@ -313,13 +339,40 @@ class Processor(Stoppable[None]):
             self._scheduler.again(work, 0)
             return
         error = as_failure(error)
-        verdict = judge(
+        is_outage = isinstance(error, NotStarted) or (
+            isinstance(error, DeserializationError) and error.retriable
+        )
+        if is_outage and self._dlq is not None:  # a sound record must not become a dead letter
+            _log.warning("%s-%d at offset %d cannot run yet", *work.event[:3], exc_info=error)
+            work.attempts -= 1
+            self._scheduler.again(work, self._clock.monotonic_ms() + OUTAGE_PAUSE_MS)
+        elif self._hook is None or isinstance(error, Reject | RetryAfter | HandlerDidNotRun):
+            self._apply(work, self._judge(work, error), error)
+        else:
+            goes_on = isinstance(self._judge(work, error), RetryLater) or self._is_signalled()
+            event = work.event if goes_on else ExhaustedEvent._make(work.event)
+            self._hook.call(event, error, partial(self._hook_ended, work, error))
+
+    def _hook_ended(self, work: WorkItem, error: Exception, raised: BaseException | None) -> None:
+        self._on_change.set()
+        if raised is not None and not isinstance(raised, Reject | RetryAfter):
+            self._fail(raised)
+            raised = None
+        if work.part.gone or work in self._cancelled:
+            self._ended(work, error)
+        else:
+            self._apply(work, self._judge(work, raised or error), error)
+
+    def _judge(self, work: WorkItem, error: Exception) -> Verdict:
+        return judge(
             self._plan.retry,
             work.attempts,
             error,
             dead_letter=self._dlq is not None,
             below=self._ports.random.below,
         )
+
+    def _apply(self, work: WorkItem, verdict: Verdict, error: Exception) -> None:
         where = f"{work.event.topic}-{work.event.partition} at {work.event.offset}"
         if isinstance(verdict, RetryLater):
             _log.info("attempt %d at %s failed: %r", work.attempts, where, error)
@@ -328,11 +381,12 @@ class Processor(Stoppable[None]):
             _log.warning("%s failed during the stop, and will run again: %r", where, error)
             self._scheduler.again(work, 0)
         elif isinstance(verdict, Stop):
-            _log.error("attempt %d at %s failed, and was the last: %r", work.attempts, where, error)
+            text = "attempt %d at %s failed, and was the last: %r"
+            _log.error(text, work.attempts, where, error, exc_info=error)
             self._scheduler.again(work, 1 << 62)
             self._fail(error)
         else:
-            _log.warning("dead letter after attempt %d: %s: %r", work.attempts, where, error)
+            log_given_up(_log, work.event, self._engine.config.group_id, error)
             self._spawn(self._send_to_dlq(work, error))
 
     async def _send_to_dlq(self, work: WorkItem, error: BaseException) -> None:

@@ -1,5 +1,7 @@
 """Runs the handlers of `process`: on the event loop, in threads, or in processes.
 
+No call sees the context variables that another call has set.
+
 The grace time, in this file, is how long a stopping `process` waits for running handlers (see
 `stopping`).
 """
@@ -21,6 +23,7 @@ from barnabas.client.handlers import runs_on_loop
 from barnabas.client.processing.failures import check_result
 from barnabas.client.processing.plan import ProcessSetup
 from barnabas.client.processing.stopping import Interrupted
+from barnabas.client.sentry import isolated
 from barnabas.host.clock import monotonic_ms
 from barnabas.host.executor import HostExecutor
 from barnabas.host.system.lifecycle import raised_by_signal
@@ -84,7 +87,6 @@ def runner_for(
     processes: int,
     ended: Ended[W],
     setup: ProcessSetup,
-    event_type: type[tuple[Any, ...]] = Event,
     timeout_ms: int | None = None,
 ) -> Runner[W]:
     """Create the runner that suits a handler.
@@ -96,12 +98,10 @@ def runner_for(
     if runs_on_loop(handler):
         if processes:
             raise ValueError("an async handler runs on the event loop: leave out processes")
-        return CoroutineRunner(handler, loop, ended)
+        return CoroutineRunner(isolated(handler), loop, ended)
     if processes:
-        return ProcessRunner(
-            partial(_call, handler, event_type), loop, processes, ended, setup, timeout_ms
-        )
-    return ThreadRunner(handler, loop, concurrency, ended)
+        return ProcessRunner(partial(_call, handler), loop, processes, ended, setup, timeout_ms)
+    return ThreadRunner(isolated(handler), loop, concurrency, ended)
 
 
 class CoroutineRunner(Generic[W]):
@@ -216,7 +216,7 @@ class ThreadRunner(Generic[W]):
             self._threads.submit(partial(self._run, work.event), self._notifier(work))
 
     def _run(self, event: Event) -> None:
-        if (result := self._handler(event)) is not None:
+        if (result := copy_context().run(self._handler, event)) is not None:
             check_result(result)
 
     def _notifier(self, work: W) -> Callable[[object, BaseException | None], None]:
@@ -295,7 +295,9 @@ class ProcessRunner(Generic[W]):
 
     def start(self, works: Sequence[W]) -> None:
         """Submit the calls to the pool."""
-        self._pool.submit(self._job(work, tuple(work.event), work.size) for work in works)
+        self._pool.submit(
+            self._job(work, (type(work.event), *work.event), work.size) for work in works
+        )
 
     def recall(self, works: Container[W]) -> list[W]:
         """Take back those of `works` that no process has started."""
@@ -314,10 +316,11 @@ class ProcessRunner(Generic[W]):
         await self._pool.finish(lambda: grace_left_ms() > 0 or monotonic_ms() < least_ms)
 
 
-def _call(handler: Handler, event_type: Any, fields: tuple[Any, ...]) -> None:
+def _call(handler: Handler, fields: tuple[Any, ...]) -> None:
     """Call the handler, in the worker process.
 
-    The event arrives as a plain tuple, which is pickled in half the time of an `Event`.
+    The event arrives as its class and its fields in a plain tuple, which is pickled in half the time.
     """
-    if (result := handler(event_type._make(fields))) is not None:
+    event = tuple.__new__(fields[0], fields[1:])
+    if (result := copy_context().run(isolated(handler), event)) is not None:
         check_result(result)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from barnabas.client.consumer.records import Event
 from barnabas.client.handlers import runs_on_loop
 from barnabas.client.processing.runners import Handler
-from barnabas.client.tracing import attributes, created_in, error_type, tracer
+from barnabas.client.tracing import attributes, baggage_of, created_in, error_type, tracer
 
 if TYPE_CHECKING:
     from opentelemetry.trace import Tracer
@@ -42,6 +42,7 @@ def traced(handler: Handler, group_id: str | None) -> Handler:
 
 @contextmanager
 def _processing(tracer: Tracer, event: Event, group_id: str | None) -> Iterator[None]:
+    from opentelemetry import context
     from opentelemetry.trace import Link, SpanKind
 
     sent = created_in(event.headers)
@@ -50,6 +51,8 @@ def _processing(tracer: Tracer, event: Event, group_id: str | None) -> Iterator[
         "messaging.kafka.offset": event.offset,
         "messaging.consumer.group.name": group_id,
     }
+    if (baggage := baggage_of(event.headers)) is not None:
+        context.attach(baggage)  # it ends with the call, which has a context of its own
     with tracer.start_as_current_span(
         f"process {event.topic}",
         kind=SpanKind.CONSUMER,

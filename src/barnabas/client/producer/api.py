@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from barnabas.client.cluster import OTHER_LOOP, Cluster
 from barnabas.client.errors import AuthenticationFailed, BufferFull, RecordTooLarge
 from barnabas.client.offsets import GroupMetadata, Offsets, group_of
+from barnabas.client.options import ProducerOptions
 from barnabas.client.producer.arguments import K, ProducerBase, V
 from barnabas.client.producer.deliveries import NO_BATCH, Deliveries, Delivery
 from barnabas.client.producer.encoding import Encoding, Raw
@@ -29,6 +30,10 @@ from barnabas.host.background import process_id, thread_id
 from barnabas.host.fork_marker import fork_marker
 from barnabas.records.kernels.arguments import as_headers
 from barnabas.records.record import Headers
+from barnabas.serialization.base import Serializer
+
+if TYPE_CHECKING:
+    from barnabas.client.producer.arguments import FK, FV
 
 _running_loop = asyncio._get_running_loop
 
@@ -42,6 +47,8 @@ class Producer(ProducerBase[K, V]):
     Args:
         config: Settings by Kafka's names, such as `{"linger.ms": 5}`. The defaults are Kafka's,
             except for `batch.size`; see docs/python-client.md.
+        key_serializer: Turns keys into bytes: a serde or a function.
+        value_serializer: The same for values.
         **options: Settings as keywords, such as `linger_ms=5` or `value_serializer=...`.
 
     Raises:
@@ -51,6 +58,30 @@ class Producer(ProducerBase[K, V]):
         async with Producer(bootstrap_servers="localhost:9092") as producer:
             metadata = await producer.send("orders", b"value", key=b"k")
     """
+
+    if TYPE_CHECKING:  # type checkers ignore the type of `self` in an inherited constructor
+
+        @overload
+        def __init__(
+            self,
+            config: Mapping[str, object] | None = None,
+            /,
+            *,
+            key_serializer: Serializer[K] | None = None,
+            value_serializer: Serializer[V] | None = None,
+            **options: Unpack[ProducerOptions],
+        ) -> None: ...
+        @overload
+        def __init__(
+            self: Producer[FK, FV],
+            config: Mapping[str, object] | None = None,
+            /,
+            *,
+            key_serializer: Serializer[FK] | Callable[[FK], bytes] | None = None,
+            value_serializer: Serializer[FV] | Callable[[FV], bytes] | None = None,
+            **options: Unpack[ProducerOptions],
+        ) -> None: ...
+        def __init__(self, *config: Any, **options: Any) -> None: ...
 
     def _begin(self) -> None:
         self._ports: HostPorts | None = None

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Generic, overload
+from typing import TYPE_CHECKING, Any, Generic, Unpack
 
 from barnabas.client.counters import ProducerCounters
 from barnabas.client.errors import CannotConnect
+from barnabas.client.options import ProducerOptions
 from barnabas.client.producer.sender import Sender
-from barnabas.client.producer.settings import producer_settings
+from barnabas.client.producer.settings import producer_settings, without_none
 from barnabas.metrics.names import PRODUCER
 from barnabas.metrics.prometheus import Metrics
 from barnabas.ports import Buffer
@@ -19,6 +20,9 @@ if TYPE_CHECKING:  # typing.TypeVar has `default` only from Python 3.13 on
 
     K = TypeVar("K", default=Buffer)
     V = TypeVar("V", default=Buffer)
+    # What a function takes. For a lambda, that is anything.
+    FK = TypeVar("FK", bound=Any, default=Any)
+    FV = TypeVar("FV", bound=Any, default=Any)
 else:
     from typing import TypeVar
 
@@ -32,41 +36,18 @@ class ProducerBase(Generic[K, V]):
     K and V are the types of keys and values. They are bytes unless serializers are given.
     """
 
-    @overload
     def __init__(
-        self: ProducerBase[K, V],
+        self,
         config: Mapping[str, object] | None = None,
         /,
         *,
-        key_serializer: Serializer[K] | Callable[[K], bytes],
-        value_serializer: Serializer[V] | Callable[[V], bytes],
-        **options: object,
-    ) -> None: ...
-    @overload
-    def __init__(
-        self: ProducerBase[Buffer, V],
-        config: Mapping[str, object] | None = None,
-        /,
-        *,
-        value_serializer: Serializer[V] | Callable[[V], bytes],
-        **options: object,
-    ) -> None: ...
-    @overload
-    def __init__(
-        self: ProducerBase[K, Buffer],
-        config: Mapping[str, object] | None = None,
-        /,
-        *,
-        key_serializer: Serializer[K] | Callable[[K], bytes],
-        **options: object,
-    ) -> None: ...
-    @overload
-    def __init__(
-        self, config: Mapping[str, object] | None = None, /, **options: object
-    ) -> None: ...
-    def __init__(self, config: Mapping[str, object] | None = None, /, **options: object) -> None:
+        key_serializer: Serializer[K] | Callable[[K], bytes] | None = None,
+        value_serializer: Serializer[V] | Callable[[V], bytes] | None = None,
+        **options: Unpack[ProducerOptions],
+    ) -> None:
         """Parse the settings. Raises `ValueError` for an unknown or invalid one."""
-        self._settings = producer_settings(config, options)
+        serdes = without_none(key_serializer=key_serializer, value_serializer=value_serializer)
+        self._settings = producer_settings(config, {**options, **serdes})
         self._counters = ProducerCounters()
         try:
             self._begin()

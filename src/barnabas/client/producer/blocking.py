@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import logging
 import weakref
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from barnabas.client.counters import ProducerCounters
 from barnabas.client.errors import AuthenticationFailed, ClientError
 from barnabas.client.offsets import GroupMetadata, Offsets, group_of
+from barnabas.client.options import ProducerOptions
 from barnabas.client.producer import api
 from barnabas.client.producer.api import transactions_of
 from barnabas.client.producer.arguments import K, ProducerBase, V
@@ -41,7 +42,11 @@ from barnabas.host.exit_status import fail_at_exit
 from barnabas.host.system.lifecycle import ExitHook, in_exit_handler
 from barnabas.records.kernels.arguments import as_headers
 from barnabas.records.record import Headers
+from barnabas.serialization.base import Serializer
 from barnabas.wire.errors import KafkaError
+
+if TYPE_CHECKING:
+    from barnabas.client.producer.arguments import FK, FV
 
 _log = logging.getLogger("barnabas.client.producer")
 _engines: dict[Engine, AbstractContextManager[object]] = {}
@@ -63,6 +68,8 @@ class Producer(ProducerBase[K, V]):
 
     Args:
         config: Settings by Kafka's names, as for `barnabas.Producer`.
+        key_serializer: Turns keys into bytes: a serde or a function.
+        value_serializer: The same for values.
         **options: Settings as keywords.
 
     Raises:
@@ -73,6 +80,30 @@ class Producer(ProducerBase[K, V]):
         with Producer(bootstrap_servers="localhost:9092") as producer:
             metadata = producer.send("orders", b"value", key=b"k").result()
     """
+
+    if TYPE_CHECKING:  # type checkers ignore the type of `self` in an inherited constructor
+
+        @overload
+        def __init__(
+            self,
+            config: Mapping[str, object] | None = None,
+            /,
+            *,
+            key_serializer: Serializer[K] | None = None,
+            value_serializer: Serializer[V] | None = None,
+            **options: Unpack[ProducerOptions],
+        ) -> None: ...
+        @overload
+        def __init__(
+            self: Producer[FK, FV],
+            config: Mapping[str, object] | None = None,
+            /,
+            *,
+            key_serializer: Serializer[FK] | Callable[[FK], bytes] | None = None,
+            value_serializer: Serializer[FV] | Callable[[FV], bytes] | None = None,
+            **options: Unpack[ProducerOptions],
+        ) -> None: ...
+        def __init__(self, *config: Any, **options: Any) -> None: ...
 
     def _begin(self) -> None:
         """Start the engine and connect. Raises `CannotConnect`."""

@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Generator, Iterable, Sequence
+from inspect import CO_COROUTINE
+from types import FunctionType
 from typing import Any, Final, NamedTuple, Self
 
 from barnabas.client.errors import DeliveryFailed
+from barnabas.client.processing.failures import check_result
 from barnabas.client.producer.accumulator import Piece
 from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.refusals import record_error
@@ -81,14 +84,19 @@ class _Result:
     def add_done_callback(self, callback: Callable[[Self], object]) -> None:
         """Call `callback` with this result when it is done, or immediately if it already is.
 
-        Exceptions from the callback are logged, so that other callbacks still run.
+        Exceptions from the callback are logged, so that other callbacks still run. Raises
+        `TypeError` for a coroutine function, which nothing would await.
         """
+        if type(callback) is FunctionType and callback.__code__.co_flags & CO_COROUTINE:
+            raise TypeError("the callback must be a plain function: with asyncio, await the result")
         if removed := getattr(self, "_removed", None):
             self._removed = [each for each in removed if each != callback]
 
         def call(_: object) -> None:
             if callback not in getattr(self, "_removed", ()):
-                callback(self)
+                result = callback(self)
+                if result is not None:
+                    check_result(result, "the callback")
 
         self._when_done(self._scheduled(call))
 

@@ -157,6 +157,9 @@ def producer_settings(
         if field in client:
             producer[field] = client[field]
     producer["compression_level"] = levels.get(producer.get("compression", Codec.NONE).name.lower())
+    if levels and producer["compression_level"] is None:
+        codec = min(levels)
+        warn_once(f"compression.{codec}.level has no effect without compression.type={codec}")
     producer.setdefault(
         "enable_idempotence",
         producer.get("acks", -1) == -1
@@ -226,16 +229,24 @@ def named(
         found[name] = value
     security = client_security(found)
     for sentence in unused_by_client(found, security):
-        _warn_once(sentence)
+        warn_once(sentence)
     found = {name: value for name, value in found.items() if name not in CLIENT_NAMES}
     settings = unsupported_configs.settled(librdkafka_names.translated(found), unsupported)
+    has_levels = str(settings.get("compression.type")).lower() in ("gzip", "lz4", "zstd")
+    if str(found.get(librdkafka_names.LEVEL, -1)) != "-1" and not has_levels:
+        warn_once("compression.level has no effect unless compression.type is gzip, lz4 or zstd")
     return {**settings, "security.protocol": security}
 
 
 @lru_cache(64)
-def _warn_once(sentence: str) -> None:
+def warn_once(sentence: str) -> None:
     """Log a warning only once, because a program may create many clients with the same settings."""
     logging.getLogger("barnabas.client").warning("%s", sentence)
+
+
+def without_none(**keywords: object) -> dict[str, object]:
+    """Return the keyword arguments that are not None."""
+    return {name: value for name, value in keywords.items() if value is not None}
 
 
 def setting_name(keyword: str) -> str:

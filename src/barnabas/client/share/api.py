@@ -36,6 +36,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
 
     Args:
         *what: Topic names, and optionally a dict of settings by Kafka's names.
+        key_deserializer: Turns the bytes of keys into objects: a serde or a function.
+        value_deserializer: The same for values.
         **options: Settings as keywords. `group_id` is required; see docs/queues.md for the rest.
 
     Raises:
@@ -200,6 +202,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         initializer: Callable[[], object] | None = None,
         max_jobs_per_process: int | None = None,
         until_empty: bool = False,
+        max_per_second: float | None = None,
     ) -> Processed:
         """Call a handler for each record, and renew the record's lock while it runs.
 
@@ -223,7 +226,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
                 one call at a time, and may block. It may raise `Reject` or `RetryAfter` to decide
                 about a record that is still held. Any other exception ends `process`. Without
                 `on_error`, a record that cannot be deserialized ends `process`, and the other
-                errors are logged.
+                errors are logged. If `event.is_last_attempt`, the job is about to be given up.
             timeout_ms: How long one call may run before it fails with `TimeoutError`. A coroutine
                 is then cancelled and a process is killed. A thread cannot be stopped, and runs on.
             initializer: Called without arguments in each new process, before the handler's module
@@ -231,6 +234,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
             max_jobs_per_process: Replace a process after this many calls. It needs `processes`.
             until_empty: Return when no job is running here and none is due. Jobs that wait for a
                 delay stay in the queue, and so do those that other workers hold.
+            max_per_second: The most jobs that this worker starts in a second, evenly spaced.
+                Retries count too. The jobs that must wait stay available to other workers.
 
         Raises:
             DeserializationError: See `on_error`. The record was released.
@@ -251,6 +256,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
             timeout_ms,
             setup,
             until_empty,
+            max_per_second,
             is_asyncio=True,
         )
         self._processor = ShareProcessor(self._reading(), plan)

@@ -34,6 +34,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
 
     Args:
         *what: Topic names, and optionally a dict of settings by Kafka's names.
+        key_deserializer: Turns the bytes of keys into objects: a serde or a function.
+        value_deserializer: The same for values.
         **options: Settings as keywords. `group_id` is required.
 
     Raises:
@@ -141,12 +143,22 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         initializer: Callable[[], object] | None = None,
         max_jobs_per_process: int | None = None,
         until_empty: bool = False,
+        max_per_second: float | None = None,
     ) -> Processed:
         """As `barnabas.ShareConsumer.process`. A second Ctrl-C ends the wait for handlers."""
         if self._processor is not None:
             raise RuntimeError("process() is already running")
         running, setup = self._reading(), ProcessSetup(initializer, max_jobs_per_process)
-        plan = SharePlan(handler, concurrency, processes, on_error, timeout_ms, setup, until_empty)
+        plan = SharePlan(
+            handler,
+            concurrency,
+            processes,
+            on_error,
+            timeout_ms,
+            setup,
+            until_empty,
+            max_per_second,
+        )
 
         def create() -> ShareProcessor:
             self._processor = ShareProcessor(running, plan)

@@ -38,7 +38,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import shlex
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
@@ -49,11 +48,18 @@ from barnabas.client.background_tasks import cancel_all
 from barnabas.client.cluster import Cluster
 from barnabas.client.counters import ShareCounters
 from barnabas.client.errors import AuthenticationFailed, ClientError, broker_error, is_denial
+from barnabas.client.processing.reporting import log_given_up
 from barnabas.client.share.held_back import ALONE, HeldBackLog
 from barnabas.client.share.holdings import Holdings, Lease, pop_many
 from barnabas.client.share.membership import Membership
 from barnabas.client.share.plain_brokers import GroupFacts, LocalDelays, describe_group
-from barnabas.client.share.records import RELEASE, ShareEvent, Unpacker
+from barnabas.client.share.records import (
+    RELEASE,
+    LastAttempt,
+    ShareEvent,
+    Unpacker,
+    with_last_attempts,
+)
 from barnabas.client.share.session import Ranges, Session
 from barnabas.client.share.settings import ShareSettings
 from barnabas.client.share.sources import Sources
@@ -140,12 +146,13 @@ class ShareEngine:
         self._setup = setup
         self._config = setup.config
         self._cluster = Cluster(ports, setup.addresses, setup.client)
+        self.outages = self._cluster.outages
         self._membership = Membership(self._cluster, setup, self._reassigned)
         self.sources = Sources(self._cluster, self._membership, setup.topics)
         self._holdings = Holdings()
         self._suspects = Suspects(self._holdings)
         self._held_back = HeldBackLog(self.clock, setup.config.group_id)
-        self._delays = LocalDelays(ports, self._holdings, self._run_again)
+        self._delays = LocalDelays(ports, self._holdings, self._run_again, self.acknowledge)
         self._deferred: list[ShareEvent] = []
         """Records that arrived while a suspect waited or ran, and are offered when it has ended.
 
@@ -207,6 +214,10 @@ class ShareEngine:
                 return False
         return self.sources.is_complete and not self.ready and not self._suspects.is_active
 
+    def progress(self) -> int | None:
+        """Return when the application last took records, or None while it waits for some."""
+        return None if self.waiting and self._offered_ms <= self._taken_ms else self._taken_ms
+
     def wake(self) -> None:
         """Schedule a call of `_turn`."""
         if not self._woken:
@@ -239,8 +250,12 @@ class ShareEngine:
         """Undo `take` for records that the application has not seen."""
         self.ready.extendleft(reversed(events))
 
-    def acknowledge(self, event: ShareEvent[Any, Any], verdict: Verdict) -> None:
-        """Queue an acknowledgement."""
+    def acknowledge(
+        self, event: ShareEvent[Any, Any], verdict: Verdict, cause: BaseException | None = None
+    ) -> None:
+        """Queue an acknowledgement. If it gives the job up, that is logged with `cause`."""
+        if verdict.gives_up(event):
+            log_given_up(_log, event, self._config.group_id, cause)
         self.decided.append(_Decision(event, verdict))
         self.linger()
 
@@ -302,7 +317,7 @@ class ShareEngine:
         """
         self.closing = True
         try:
-            await self.flush()
+            await self.end_processing()
             with suppress(TimeoutError):
                 async with within(self.clock, self._setup.client.request_timeout_ms):
                     while any(each.busy and not each.ended for each in self._sessions.values()):
@@ -334,6 +349,8 @@ class ShareEngine:
             holdings.hand_back(taken, now, uncounted())
         elif len(taken) == 1 and not self._suspects.is_active:
             holdings.hand_back(taken, now, with_error(RELEASE, error))
+            if taken[0].is_last_attempt:
+                log_given_up(_log, taken[0], self._config.group_id, error)
 
     async def _disconnect(self) -> None:
         self.closing = True
@@ -422,9 +439,7 @@ class ShareEngine:
                 if (
                     lease is None
                     or lease.session.extended
-                    or not self._delays.keep(
-                        lease, event.offset, verdict, self._facts or GroupFacts()
-                    )
+                    or not self._delays.keep(lease, event.offset, verdict)
                 ):
                     refused += holdings.settle([event], verdict, now)
         if refused:
@@ -506,8 +521,12 @@ class ShareEngine:
                 self._offer(lease, [event])
 
     def _run_again(self, events: list[ShareEvent]) -> None:
-        self.confirmed[RELEASE] += len(events)
-        self._offer_if_held(events)
+        for event in events:
+            if (lease := self._holdings.holds(event)) and self._delays.is_due(lease, event):
+                # A job in `kept` has waited for its due time, so no handler has released it.
+                self.confirmed[RELEASE] += event.offset not in lease.kept
+                lease.kept.discard(event.offset)
+                self._offer(lease, [event])
         self._turn()
 
     def _watch_ready(self) -> None:
@@ -657,6 +676,7 @@ class ShareEngine:
                 await self.clock.sleep(self._cluster.pause_ms(self._failed_fetches[session.node]))
         else:
             self._failed_fetches.pop(session.node, None)
+            self.outages.succeeded(f"Fetching from node {session.node}")
         session.asked = 0
 
     def _note_emptiness(self, session: Session, began_ms: int | None) -> None:
@@ -678,16 +698,8 @@ class ShareEngine:
             facts = GroupFacts(told[0], bool(told[1]))
         else:
             facts = await describe_group(self._cluster, group_id)
-        if self._facts is None and not facts.keeps_jobs:
-            command = ["barnabas", "queues", "create", self._setup.topics[0], "--group", group_id]
-            _log.warning(
-                "share group %r %s no dead letters that keep a job, so one that is rejected or fails "
-                "%d times is dropped. To keep them, run: %s",
-                group_id,
-                "may have" if facts.keeps_jobs is None else "has",
-                facts.delivery_limit,
-                shlex.join(command),
-            )
+        if self._facts is None:
+            facts.warn_of_drops(group_id, self._setup.topics[0])
         self._facts = facts
 
     def _report(self, node: int, problems: list[Exception]) -> None:
@@ -699,6 +711,7 @@ class ShareEngine:
         """
         self.sources.stale = True
         self._failed_fetches[node] += 1
+        self.outages.failed(f"Fetching from node {node}", problems[0])
         persists = self._failed_fetches[node] % _REPORTED_AFTER == 0
         for error in problems:
             code = error.code if isinstance(error, KafkaError) else ErrorCode.NETWORK_EXCEPTION
@@ -727,7 +740,7 @@ class ShareEngine:
         topic = self._cluster.metadata.names.get(topic_id)
         if topic is None:  # the topic was deleted
             return
-        events, unused, damage = self._unpacker.unpack(
+        events, unused, damage, has_due_times = self._unpacker.unpack(
             (topic, part.partition_index), part.records or b"", part.acquired_records
         )
         for first, last, kind in unused:
@@ -738,16 +751,22 @@ class ShareEngine:
         if not events:
             return
         self._counters.acquired += len(events)
+        limit = (self._facts or GroupFacts()).delivery_limit
+        if part.unknown_tags:
+            events = with_last_attempts(events, part.unknown_tags)
+        elif not session.extended and any(r.delivery_count >= limit for r in part.acquired_records):
+            events = [LastAttempt._make(e) if e.delivery_count >= limit else e for e in events]
         lease = Lease(session, partition, expires_ms, events)
         self._holdings.add(lease)
+        if has_due_times and not (events := [e for e in events if self._delays.is_due(lease, e)]):
+            return
         if session.extended:
             tag = find_tag(part.acquired_records[0].unknown_tags, SUSPECT)
             is_suspect = tag is not None and not self._suspects.is_active
         else:
             # Apache Kafka does not say why earlier deliveries failed. It does deliver a record
             # singly at its last attempt, so treat that delivery as a suspect.
-            is_last = events[0].delivery_count >= (self._facts or GroupFacts()).delivery_limit
-            is_suspect = self.processing and is_last
+            is_suspect = self.processing and events[0].is_last_attempt
         if is_suspect:
             lease.kept.update(lease.events)
             self._suspects.waiting += events

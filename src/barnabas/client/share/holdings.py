@@ -7,6 +7,7 @@ acknowledgement chosen for a record (see `verdicts`).
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -14,6 +15,8 @@ from itertools import repeat, starmap
 from operator import is_, itemgetter
 from typing import Any, Final, TypeVar
 
+from barnabas.client.errors import ClientError
+from barnabas.client.processing.reporting import log_given_up
 from barnabas.client.share.records import ShareEvent
 from barnabas.client.share.session import Outgoing, Session
 from barnabas.client.share.verdicts import UNSEEN, Verdict
@@ -59,6 +62,13 @@ class Lease:
     def is_lost(self, now_ms: int) -> bool:
         """Whether the locks have expired, or have ended with their session."""
         return self.expires_ms <= now_ms or self.session.ended
+
+
+def report_unfinished(lease: Lease | None, event: ShareEvent) -> None:
+    """Log an error if handing back a job that has not failed makes its broker give it up."""
+    if event.is_last_attempt and lease is not None and not lease.session.extended:
+        text = "the job has not failed, but this broker counts handing it back as its last attempt"
+        log_given_up(logging.getLogger("barnabas.client"), event, None, ClientError(text))
 
 
 class Holdings:
@@ -176,6 +186,8 @@ class Holdings:
         for event in events:
             if lease := self.holds(event):
                 self.remove(event)
+                if not verdict.is_failure:
+                    report_unfinished(lease, event)
                 if not lease.is_lost(now_ms):
                     ranges = lease.session.unused.setdefault((lease.partition, verdict), [])
                     ranges.append((event.offset, event.offset))

@@ -67,12 +67,14 @@ class Membership:
             try:
                 await self._heartbeat()
                 failures = 0
+                self._cluster.outages.succeeded("The heartbeat")
             except AuthenticationFailed:
                 raise
             except (ClientError, KafkaError) as error:
                 if isinstance(error, KafkaError) and not error.code.retriable:
                     raise
                 failures += 1
+                self._cluster.outages.failed("The heartbeat", error)
                 if failures == 5:
                     _log.warning("group %r: heartbeats fail: %s", self._coordinator.group_id, error)
 

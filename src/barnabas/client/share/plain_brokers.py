@@ -12,29 +12,23 @@ A job is a record of a share group, and a verdict is the acknowledgement chosen 
 from __future__ import annotations
 
 import logging
+import shlex
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
 from barnabas.client.cluster import Cluster
-from barnabas.client.errors import ClientError
-from barnabas.client.share.holdings import Holdings, Lease
-from barnabas.client.share.records import ShareEvent
-from barnabas.client.share.verdicts import RELEASED, Verdict
+from barnabas.client.consumer.coordinator import group_configs
+from barnabas.client.share.holdings import Holdings, Lease, report_unfinished
+from barnabas.client.share.records import REJECT, ShareEvent
+from barnabas.client.share.timing import wait_ms
+from barnabas.client.share.verdicts import RELEASED, Verdict, postponed, with_error
 from barnabas.ports import Ports, Timer
-from barnabas.wire.errors import KafkaError
-from barnabas.wire.messages.describe_configs_request import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-)
-from barnabas.wire.messages.describe_configs_response import DescribeConfigsResponse
 from barnabas.wire.share_tags import BACK_OFF_MS, BACK_OFF_MULTIPLIER
 
 _log = logging.getLogger("barnabas.client")
 MAX_BACK_OFF_MS: Final = 300_000
-_GROUP_RESOURCE: Final = 32
-_TIMEOUT_MS: Final = 5_000
 _COPYING: Final = (
     "errors.deadletterqueue.copy.record.enable",
     "barnabas.share.dead.letter.whole.record",
@@ -51,16 +45,23 @@ class GroupFacts(NamedTuple):
     delivery_limit: int = 5
     keeps_jobs: bool | None = None
 
+    def warn_of_drops(self, group_id: str, topic: str) -> None:
+        """Warn unless the group keeps the jobs that it gives up."""
+        if not self.keeps_jobs:
+            _log.warning(
+                "share group %r %s no dead letters that keep a job, so one that is rejected or fails "
+                "%d times is dropped. To keep them, run: %s",
+                group_id,
+                "may have" if self.keeps_jobs is None else "has",
+                self.delivery_limit,
+                shlex.join(["barnabas", "queues", "create", topic, "--group", group_id]),
+            )
+
 
 async def describe_group(cluster: Cluster, group_id: str) -> GroupFacts:
     """Read the facts from the group's configs. Returns the defaults if they cannot be read."""
-    request = DescribeConfigsRequest([DescribeConfigsResource(_GROUP_RESOURCE, group_id, None)])
-    with suppress(ClientError, KafkaError, ValueError):
-        connection = await cluster.any_connection()
-        response = await connection.request(
-            request, DescribeConfigsResponse, timeout_ms=_TIMEOUT_MS
-        )
-        if found := {c.name: c.value or "" for each in response.results for c in each.configs}:
+    with suppress(ValueError):
+        if found := await group_configs(cluster, group_id):
             copies = any(found.get(name, "").lower() == "true" for name in _COPYING)
             return GroupFacts(
                 int(found.get("share.delivery.count.limit") or GroupFacts().delivery_limit),
@@ -77,17 +78,40 @@ class LocalDelays:
     """
 
     def __init__(
-        self, ports: Ports, holdings: Holdings, on_due: Callable[[list[ShareEvent]], None]
+        self,
+        ports: Ports,
+        holdings: Holdings,
+        on_due: Callable[[list[ShareEvent]], None],
+        acknowledge: Callable[[ShareEvent, Verdict, Exception], None],
     ) -> None:
         self._ports = ports
         self._holdings = holdings
         self._on_due = on_due
+        self._acknowledge = acknowledge
         self._waiting: dict[int, tuple[ShareEvent, Timer]] = {}
 
     def __len__(self) -> int:
         return sum(self._holdings.holds(event) is not None for event, _ in self._waiting.values())
 
-    def keep(self, lease: Lease, offset: int, verdict: Verdict, facts: GroupFacts) -> bool:
+    def is_due(self, lease: Lease, event: ShareEvent) -> bool:
+        """Whether a job may start. If not, it now waits at its broker if possible, or else here.
+
+        A job whose due time cannot be read is rejected.
+        """
+        clock = self._ports.clock
+        try:
+            delay_ms = wait_ms(event.headers, event.timestamp, clock.wall_ms())
+        except ValueError as error:
+            self._acknowledge(event, with_error(REJECT, error), error)
+            return False
+        if delay_ms and lease.session.extended:
+            self._holdings.hand_back([event], clock.monotonic_ms(), postponed(delay_ms))
+        elif delay_ms:
+            lease.kept.add(event.offset)
+            self.keep(lease, event.offset, postponed(delay_ms))
+        return not delay_ms
+
+    def keep(self, lease: Lease, offset: int, verdict: Verdict) -> bool:
         """Start the delay that `verdict` requires, and return True.
 
         Returns False if the verdict needs no delay, so that the caller should send it now.
@@ -95,10 +119,9 @@ class LocalDelays:
         event, delay_ms = lease.events[offset], verdict.postponed_ms
         attempts = event.delivery_count - lease.reruns.get(offset, 0)
         if delay_ms is None:
-            if verdict.kind != RELEASED.kind or attempts >= facts.delivery_limit:
-                _log.warning("gave up %s-%d at offset %d after attempt %d", *event[:3], attempts)
-                return False
-            if not verdict.backs_off:
+            if not verdict.is_failure:
+                report_unfinished(lease, event)
+            if event.is_last_attempt or not verdict.backs_off:
                 return False
             delay_ms = min(MAX_BACK_OFF_MS, BACK_OFF_MS * BACK_OFF_MULTIPLIER ** (attempts - 1))
             delay_ms += self._ports.random.below(delay_ms // 4)
@@ -123,4 +146,6 @@ class LocalDelays:
         for _, timer in waiting:
             timer.cancel()
         held = [event for event, _ in waiting if self._holdings.holds(event)]
+        for event in held:
+            report_unfinished(self._holdings.holds(event), event)
         self._holdings.settle(held, RELEASED, self._ports.clock.monotonic_ms())

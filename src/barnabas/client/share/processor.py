@@ -28,15 +28,23 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple, TypeAlias, cast
 
 from barnabas.client.consumer.decoding import Decoder, SchemaLookupNeeded
-from barnabas.client.handlers import runs_on_loop
-from barnabas.client.processing.failures import HandlerDidNotRun, Reject, RetryAfter, as_failure
+from barnabas.client.handlers import check_plain, runs_on_loop
+from barnabas.client.processing.failures import (
+    OUTAGE_PAUSE_MS,
+    HandlerDidNotRun,
+    Reject,
+    RetryAfter,
+    as_failure,
+)
 from barnabas.client.processing.plan import ProcessingPlan, ProcessSetup
+from barnabas.client.processing.reporting import ErrorHook
 from barnabas.client.processing.runners import Handler, runner_for
 from barnabas.client.processing.stopping import Stoppable
 from barnabas.client.processing.tracing import traced
@@ -49,9 +57,9 @@ from barnabas.client.share.records import (
     ShareEvent,
 )
 from barnabas.client.share.running import ShareRuntime, deserialized
+from barnabas.client.share.timing import RateLimit
 from barnabas.client.share.verdicts import UNSEEN, Verdict, failed, postponed, uncounted, with_error
 from barnabas.host import open_ports
-from barnabas.host.executor import HostExecutor
 from barnabas.host.subprocesses.protocol import NotStarted
 from barnabas.ports import Timer
 from barnabas.serialization.base import DeserializationError
@@ -59,9 +67,11 @@ from barnabas.wire.share_tags import MAX_DELAY_MS
 
 _log = logging.getLogger("barnabas.client")
 ShareHandler: TypeAlias = Callable[[ShareEvent[Any, Any]], Any]
-OnError: TypeAlias = Callable[[ShareEvent[Any, Any], Exception], object]
-OUTAGE_PAUSE_MS: Final = 1_000
-"""How long a job keeps its concurrency slot after an outage, which slows down the retries."""
+OnError: TypeAlias = Callable[[ShareEvent[bytes, bytes], Exception], object]
+STALL_MS: Final = 100
+"""If a job's time limit fires this late, the worker was suspended or its event loop was blocked."""
+MAX_STALLS: Final = 3
+"""How often a job gets that time back. There is a limit because the job itself may be blocking."""
 SPARE_THREADS: Final = 64
 """How many timed-out handlers may keep running before they count against `concurrency`."""
 
@@ -77,19 +87,17 @@ class SharePlan:
     timeout_ms: int | None = None
     process_setup: ProcessSetup = field(default_factory=ProcessSetup)
     until_empty: bool = False
+    max_per_second: float | None = None
     is_asyncio: bool = False
-    """Whether `process` runs on the application's event loop.
-
-    `on_error` must then run there too, because it may use objects that belong to that loop.
-    """
+    """Whether `process` runs on the application's event loop."""
 
     def __post_init__(self) -> None:
         ProcessingPlan(cast(Handler, self.handler), self.concurrency, processes=self.processes)
         self.process_setup.check(self.processes)
-        if self.on_error is not None and (
-            not callable(self.on_error) or runs_on_loop(self.on_error)
-        ):
-            raise TypeError("on_error must be a plain function")
+        check_plain("on_error", self.on_error, "event", "error")
+        rate = self.max_per_second
+        if rate is not None and not (isinstance(rate, int | float) and 0 < rate < math.inf):
+            raise ValueError(f"max_per_second must be a number above 0, or None, not {rate!r}")
         if self.timeout_ms is not None:
             if not isinstance(self.timeout_ms, int | float):
                 raise TypeError(f"timeout_ms: expected a number, not {self.timeout_ms!r}")
@@ -111,7 +119,7 @@ class Processed(NamedTuple):
 
 
 class _Undecodable(Exception):
-    """Wraps the `DeserializationError` of the record itself, to tell it from a handler's error."""
+    """Its cause is the `DeserializationError` of the record itself, and not a handler's error."""
 
 
 class _Job:
@@ -133,7 +141,7 @@ def _decoded(decoder: Decoder, event: ShareEvent, *, may_block: bool) -> ShareEv
     try:
         return deserialized(decoder, event, may_block=may_block)
     except DeserializationError as error:
-        raise _Undecodable(error) from None
+        raise _Undecodable from error
 
 
 class _Function:
@@ -196,7 +204,6 @@ class ShareProcessor(Stoppable[Processed]):
             plan.processes,
             self._ended,
             plan.process_setup,
-            ShareEvent,
             plan.timeout_ms,
         )
         self._ports = open_ports(loop)
@@ -204,8 +211,10 @@ class ShareProcessor(Stoppable[Processed]):
         self._running = running
         self._engine = running.engine
         self._plan = plan
-        self._on_error = plan.on_error
-        self._on_error_thread = None if on_loop or plan.is_asyncio else HostExecutor(loop, 1)
+        on_loop |= plan.is_asyncio
+        self._hook = None if plan.on_error is None else ErrorHook(plan.on_error, on_loop=on_loop)
+        self._rate = None if plan.max_per_second is None else RateLimit(plan.max_per_second)
+        self._rate_timer: Timer | None = None
         self._failed: set[_Job] = set()
         """Jobs whose verdict waits for `on_error`, or for the pause after an outage."""
         self._busy_ms = self._clock.monotonic_ms()
@@ -234,6 +243,9 @@ class ShareProcessor(Stoppable[Processed]):
     def _free(self) -> int:
         """Return how many more jobs could start now. It is negative if jobs wait for a process."""
         places = min(self._plan.concurrency, self._runner.capacity)
+        if self._rate is not None and self._plan.processes:
+            # Jobs that queued up in the pool would later start in a burst.
+            places = min(places, self._plan.processes)
         return (
             places
             - len(self._jobs)
@@ -247,14 +259,28 @@ class ShareProcessor(Stoppable[Processed]):
         if self._stopping:
             return
         self._engine.withdraw(self)
-        self._start(self._engine.take(max(0, self._free())))
+        if (free := self._free()) > 0:
+            self._start(self._engine.take(self._admitted(free)))
         is_busy, until_empty = bool(self._jobs or self._failed), self._plan.until_empty
         if until_empty and self._is_empty(is_busy):
             self.stop()
-        elif (free := self._free()) > 0:
+        elif (free := self._admitted(self._free())) > 0:
             self._engine.want(self, Demand(free, self.wake, is_busy, until_empty))
         if self._plan.processes and self._jobs and self._timer is None:
             self._timer = self._clock.call_later(HAND_BACK_MS, self._hand_back_surplus)
+
+    def _admitted(self, free: int) -> int:
+        """Return how many of `free` jobs the rate limit admits. If none, schedule another turn."""
+        if self._rate is None:
+            return free
+        now_ms = self._clock.monotonic_ms()
+        if not (allowed := self._rate.allowed(now_ms)):
+            if self._rate_timer is not None:
+                self._rate_timer.cancel()
+            # A turn each second shows the health check that the worker is not stuck.
+            wait_ms = math.ceil(min(self._rate.next_ms - now_ms, 1_000))
+            self._rate_timer = self._clock.call_later(wait_ms, self.wake)
+        return min(free, allowed)
 
     def _is_empty(self, is_busy: bool) -> bool:
         """Whether the queue is empty, for `until_empty`.
@@ -274,6 +300,7 @@ class ShareProcessor(Stoppable[Processed]):
         """
         jobs, overdue, new = self._jobs, self._overdue, []
         timeout_ms = None if self._plan.processes else self._plan.timeout_ms
+        ends_ms = 0 if timeout_ms is None else self._clock.monotonic_ms() + timeout_ms
         for fresh in map(_Job, events):
             job = jobs.setdefault(fresh.key, overdue.pop(fresh.key, fresh) if overdue else fresh)
             if job is fresh:
@@ -281,7 +308,11 @@ class ShareProcessor(Stoppable[Processed]):
             else:
                 job.event = fresh.event
             if timeout_ms is not None and job.timer is None:
-                job.timer = self._clock.call_later(timeout_ms, partial(self._timed_out, job))
+                job.timer = self._clock.call_later(
+                    timeout_ms, partial(self._timed_out, job, ends_ms)
+                )
+        if self._rate is not None:
+            self._rate.started(len(new))
         self._runner.start(new)
 
     def _hand_back_surplus(self) -> None:
@@ -315,17 +346,17 @@ class ShareProcessor(Stoppable[Processed]):
             await self._runner.settle()
             await self._running.call(self._engine.end_processing())
         self._report_failures()
-        if (thread := self._on_error_thread) is not None:
-            await self._within_grace(lambda: not thread.unfinished)
+        if self._hook is not None:
+            await self._within_grace(self._hook.is_idle)
 
     async def _end(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
+        for timer in filter(None, (self._timer, self._rate_timer)):
+            timer.cancel()
         try:
             await self._runner.close(self._grace_left_ms)
         finally:
-            if self._on_error_thread is not None:
-                self._on_error_thread.close(wait=False)
+            if self._hook is not None:
+                self._hook.close()
             self._ports.close()
 
     # -- handlers that have ended --
@@ -349,9 +380,15 @@ class ShareProcessor(Stoppable[Processed]):
         else:
             self._judge(job, as_failure(raised))
 
-    def _timed_out(self, job: _Job) -> None:
+    def _timed_out(self, job: _Job, ends_ms: int, stalls: int = 0) -> None:
         if self._runner.recall({job}):  # never started: another handler blocked the loop
             self._conclude(job, UNSEEN)
+            return
+        now_ms = self._clock.monotonic_ms()
+        if now_ms - ends_ms >= STALL_MS and stalls < MAX_STALLS:
+            more_ms = min(now_ms - ends_ms, self._plan.timeout_ms or 0)
+            again = partial(self._timed_out, job, now_ms + more_ms, stalls + 1)
+            job.timer = self._clock.call_later(more_ms, again)
             return
         self._overdue[job.key] = job
         self._counted.add(job)
@@ -362,7 +399,7 @@ class ShareProcessor(Stoppable[Processed]):
             text = "%d threads run on after their time limit; with processes=N they would be killed"
             _log.warning(text, len(self._overdue))
 
-    def _conclude(self, job: _Job, verdict: Verdict) -> None:
+    def _conclude(self, job: _Job, verdict: Verdict, cause: Exception | None = None) -> None:
         if job in self._failed:
             self._failed.remove(job)
         else:
@@ -370,7 +407,7 @@ class ShareProcessor(Stoppable[Processed]):
         if job.timer is not None:
             job.timer.cancel()
             job.timer = None
-        self._engine.acknowledge(job.event, verdict)
+        self._engine.acknowledge(job.event, verdict, cause)
         self._on_change.set()
 
     def _judge(self, call: _Job, error: Exception) -> None:
@@ -388,23 +425,30 @@ class ShareProcessor(Stoppable[Processed]):
         if isinstance(error, RetryAfter) and error.delay_ms > MAX_DELAY_MS:
             error = ValueError(f"RetryAfter({error.delay_ms}) is more than 24 days")
         is_outage = isinstance(error, NotStarted)
+        if is_undecodable := isinstance(error, _Undecodable):
+            error = cast(DeserializationError, error.__cause__)
+            is_outage = error.retriable
         if isinstance(error, Reject):
-            self._conclude(job, with_error(REJECT, error))
+            self._conclude(job, with_error(REJECT, error), error)
         elif isinstance(error, RetryAfter):
             self._conclude(job, postponed(error.delay_ms))
         elif isinstance(error, HandlerDidNotRun):
             self._fail(error)
             self._conclude(job, UNSEEN)
-        elif self._on_error is not None:
-            if isinstance(error, _Undecodable):
-                error, is_outage = error.args[0], error.args[0].retriable
-            self._call_on_error(job.event, error, partial(self._count, job, error, is_outage))
-        elif isinstance(error, _Undecodable):
-            self._fail(cause := error.args[0])
-            self._conclude(job, UNSEEN if cause.retriable else with_error(RELEASE, cause))
+        elif self._hook is not None:
+            event = job.event
+            if event.is_last_attempt and (is_outage or self._is_signalled()):
+                event = ShareEvent._make(event)  # this failure will not count
+            self._call_on_error(event, error, partial(self._count, job, error, is_outage))
+        elif is_undecodable:
+            self._fail(error)
+            self._conclude(job, UNSEEN if is_outage else with_error(RELEASE, error), error)
         else:
-            text = "the handler failed for %s-%d at offset %d, delivery %d"
-            _log.warning(text, *job.event[:3], job.event.delivery_count, exc_info=error)
+            if is_outage:
+                _log.warning("%s-%d at offset %d cannot run yet", *job.event[:3], exc_info=error)
+            elif not job.event.is_last_attempt or self._is_signalled():
+                text = "the handler failed for %s-%d at offset %d, delivery %d"
+                _log.warning(text, *job.event[:3], job.event.delivery_count, exc_info=error)
             self._count(job, error, is_outage, None)
 
     def _count(self, job: _Job, error: Exception, is_outage: bool, chosen: Verdict | None) -> None:
@@ -416,11 +460,11 @@ class ShareProcessor(Stoppable[Processed]):
         if job not in self._failed:  # already released: `on_error` outlasted the grace time
             return
         if chosen is not None:
-            self._conclude(job, chosen)
+            self._conclude(job, chosen, error)
         elif self._is_signalled():
             self._conclude(job, uncounted())
         elif not is_outage or self._stopping:
-            self._conclude(job, UNSEEN if is_outage else failed(error))
+            self._conclude(job, UNSEEN if is_outage else failed(error), error)
         else:
             verdict = UNSEEN if self._engine.hands_back_for_free else postponed(0)
             job.timer = self._clock.call_later(
@@ -430,13 +474,9 @@ class ShareProcessor(Stoppable[Processed]):
     def _call_on_error(
         self, event: ShareEvent, error: Exception, then: Callable[[Verdict | None], None]
     ) -> None:
-        """Call `on_error`, and pass the verdict that it chooses, or None, to `then`.
+        """Call `on_error`, and pass the verdict that it chooses, or None, to `then`."""
 
-        It runs on the event loop if the application's code runs there. Otherwise it runs in a
-        thread, where it may block.
-        """
-
-        def done(_result: object, raised: BaseException | None) -> None:
+        def done(raised: BaseException | None) -> None:
             self._on_change.set()
             if isinstance(raised, Reject):
                 then(with_error(REJECT, raised if raised.args else error))
@@ -447,24 +487,16 @@ class ShareProcessor(Stoppable[Processed]):
                     self._fail(raised)
                 then(None)
 
-        call = partial(cast(OnError, self._on_error), event, error)
-        if self._on_error_thread is not None:
-            self._on_error_thread.submit(call, done)
-            return
-        try:
-            call()
-        except BaseException as raised:
-            done(None, raised)
-        else:
-            done(None, None)
+        assert self._hook is not None
+        self._hook.call(event, error, done)
 
     def _report_failures(self) -> None:
         failures = [self._engine.failures.popleft() for _ in range(len(self._engine.failures))]
         self._unconfirmed += len(failures)
         causes = {(event.topic, event.partition, event.offset): why for event, why in failures}
-        if self._on_error is not None:
+        if self._hook is not None:
             for event, why in failures:
                 error = AcknowledgementFailed({(event.topic, event.partition, event.offset): why})
-                self._call_on_error(event, error, lambda _: None)
+                self._call_on_error(ShareEvent._make(event), error, lambda _: None)
         elif causes:
             _log.warning("%s", AcknowledgementFailed(causes))

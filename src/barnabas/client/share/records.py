@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Final, Generic, NamedTuple, TypeAlias
 
 from barnabas.client.consumer.records import Batch, K, V
 from barnabas.client.consumer.unpacking import decoded
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
+from barnabas.client.share.timing import DUE
 from barnabas.records.batch import BatchHeader, iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Headers
 from barnabas.wire.messages.share_fetch_response import AcquiredRecords
 from barnabas.wire.partitions import TopicPartition
 from barnabas.wire.primitives import Buffer
+from barnabas.wire.private_tags import find_tag
+from barnabas.wire.share_tags import LAST_ATTEMPTS, OFFSET_RANGE
 
 GAP: Final = 0
 ACCEPT: Final = 1
@@ -43,6 +47,28 @@ class ShareEvent(NamedTuple, Generic[K, V]):
     headers: Headers
     delivery_count: int
     timestamp_type: str
+
+    @property
+    def is_last_attempt(self) -> bool:
+        """Whether the job is given up if this attempt fails."""
+        return isinstance(self, LastAttempt)
+
+
+class LastAttempt(ShareEvent[K, V]):
+    """A job's last attempt. It is a class and not a field, so other events pay nothing for it."""
+
+    __slots__ = ()
+
+
+def with_last_attempts(events: list[ShareEvent], tags: bytes) -> list[ShareEvent]:
+    """Mark the events that the tagged fields of their partition name as last attempts."""
+    payload = find_tag(tags, LAST_ATTEMPTS)
+    if payload and not len(payload) % OFFSET_RANGE.size:
+        offsets = [event.offset for event in events]
+        for first, last in OFFSET_RANGE.iter_unpack(payload):
+            part = slice(bisect_left(offsets, first), bisect_right(offsets, last))
+            events[part] = [LastAttempt(*event) for event in events[part]]
+    return events
 
 
 class AcknowledgementFailed(ClientError):
@@ -95,6 +121,8 @@ class Unpacked(NamedTuple):
     events: list[ShareEvent]
     unused: list[AckRange]
     error: ClientError | None
+    has_due_times: bool
+    """Whether any of the events may have the header `DUE`."""
 
 
 class Unpacker:
@@ -107,6 +135,7 @@ class Unpacker:
     def __init__(self, max_inflated_bytes: int) -> None:
         self._limit = max_inflated_bytes
         self._last: tuple[tuple[TopicPartition, BatchHeader], Batch] | None = None
+        self._has_due_times = False
 
     def unpack(
         self, name: TopicPartition, data: Buffer, acquired: Sequence[AcquiredRecords]
@@ -120,6 +149,7 @@ class Unpacker:
         events: list[ShareEvent] = []
         unused: list[AckRange] = []
         error: ClientError | None = None
+        has_due_times = False
         left = sorted(
             ((r.first_offset, r.last_offset, r.delivery_count) for r in acquired), reverse=True
         )
@@ -128,6 +158,7 @@ class Unpacker:
                 if not left or left[-1][0] > header.last_offset:
                     continue
                 batch = self._batch(FetchedBatch(*name, data, at, header, header.base_offset, True))
+                has_due_times |= self._has_due_times
                 while left and left[-1][0] <= header.last_offset:
                     first, last, count = left.pop()
                     if last > header.last_offset:
@@ -142,7 +173,7 @@ class Unpacker:
         except CorruptRecord as damage:
             error = ClientError(f"{name[0]}-{name[1]} has a damaged batch: {damage}")
         unused += [AckRange(first, last, RELEASE) for first, last, _ in left]
-        return Unpacked(events, unused, error)
+        return Unpacked(events, unused, error, has_due_times)
 
     def _batch(self, fetched: FetchedBatch) -> Batch | None:
         """Decode a batch, or return None for a transaction marker.
@@ -154,6 +185,8 @@ class Unpacker:
         key = (fetched.topic, fetched.partition), fetched.header  # the header includes the CRC
         if self._last is None or self._last[0] != key:
             self._last = key, decoded(fetched, self._limit)
+            headers = self._last[1].headers
+            self._has_due_times = any(headers) and DUE in dict(chain.from_iterable(headers))
         return self._last[1]
 
 

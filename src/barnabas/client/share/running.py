@@ -8,16 +8,19 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar, Unpack
 
 from barnabas.client.consumer.decoding import Decoder, SchemaLookupNeeded
 from barnabas.client.consumer.records import Event, K, V
 from barnabas.client.counters import ShareCounters
 from barnabas.client.errors import ClientError
+from barnabas.client.health import Health, Monitor
 from barnabas.client.joining import Joining
 from barnabas.client.open_consumers import OpenConsumer
+from barnabas.client.options import ShareOptions
+from barnabas.client.producer.settings import without_none
 from barnabas.client.share.engine import ShareEngine
 from barnabas.client.share.records import (
     REJECT,
@@ -32,7 +35,7 @@ from barnabas.host import open_ports
 from barnabas.host.background import LoopThread, process_id
 from barnabas.metrics.names import SHARE_FETCH
 from barnabas.metrics.prometheus import Metrics
-from barnabas.serialization.base import DeserializationError
+from barnabas.serialization.base import DeserializationError, Deserializer
 
 _log = logging.getLogger("barnabas.client")
 T = TypeVar("T")
@@ -50,7 +53,7 @@ def deserialized(decoder: Decoder, event: ShareEvent, *, may_block: bool) -> Sha
     """
     decode = decoder.decoded if may_block else decoder.decode
     plain = Event._make(event[: len(Event._fields)])
-    return ShareEvent(*decode(plain), event.delivery_count, event.timestamp_type)
+    return type(event)(*decode(plain), event.delivery_count, event.timestamp_type)
 
 
 class ShareRuntime:
@@ -61,6 +64,7 @@ class ShareRuntime:
         self.in_threads: set[object] = set()
         """The records whose handler is running in a thread, even from an earlier `process`."""
         self.inherited = False
+        self._raised: BaseException | None = None
         self.thread = LoopThread("barnabas-share-consumer", lambda: ClientError(CLOSED))
         try:
             self.engine = self.thread.call(self._open())
@@ -91,6 +95,8 @@ class ShareRuntime:
         except BaseException:
             self._ports.close()
             raise
+        limit_ms = self.setup.config.max_poll_interval_ms
+        self.monitor = Monitor(engine.clock, engine.outages, limit_ms, engine.progress)
         return engine
 
     def close(self, error: BaseException | None = None) -> None:
@@ -105,6 +111,10 @@ class ShareRuntime:
             self.thread.stop()
 
     async def _close(self, error: BaseException | None) -> None:
+        self.monitor.close()
+        # The consumer's own errors are not failures of the job that the application holds.
+        if error is self._raised or error is self.engine.fatal:
+            error = None
         if not self.has_read:
             self.joining.closes()
         try:
@@ -133,14 +143,15 @@ class ShareRuntime:
                 event, cause = self.engine.failures.popleft()
                 failures[event.topic, event.partition, event.offset] = cause
         if failures:
-            raise AcknowledgementFailed(failures)
+            self._raised = AcknowledgementFailed(failures)
+            raise self._raised
 
     def raise_errors(self) -> None:
         """Raise the engine's fatal error, or its next error from fetching or heartbeats."""
         if self.engine.fatal is not None:
             raise self.engine.fatal
         try:
-            error = self.engine.errors.popleft()
+            error = self._raised = self.engine.errors.popleft()
         except IndexError:
             return
         raise error
@@ -165,9 +176,10 @@ class ShareRuntime:
                 events.append(deserialized(decoder, event, may_block=may_block))
         except (DeserializationError, SchemaLookupNeeded) as error:
             if not events and isinstance(error, DeserializationError) and not error.retriable:
-                engine.acknowledge(taken.pop(0), with_error(RELEASE, error))
+                engine.acknowledge(taken.pop(0), with_error(RELEASE, error), error)
             engine.put_back(taken[len(events) :])
             if not events:
+                self._raised = error
                 raise
         except BaseException:
             engine.put_back(taken)
@@ -220,8 +232,17 @@ class Portions:
 class ShareConsumerBase(Generic[K, V]):
     """The base of both share consumers. Keys (K) and values (V) are bytes unless deserialized."""
 
-    def __init__(self, *what: object, **options: object) -> None:
-        self._setup = share_settings(what, options)
+    def __init__(
+        self,
+        *what: str | Mapping[str, object] | Iterable[str],
+        key_deserializer: Deserializer[K] | Callable[[bytes], K] | None = None,
+        value_deserializer: Deserializer[V] | Callable[[bytes], V] | None = None,
+        **options: Unpack[ShareOptions],
+    ) -> None:
+        serdes = without_none(
+            key_deserializer=key_deserializer, value_deserializer=value_deserializer
+        )
+        self._setup = share_settings(what, {**options, **serdes})
         self._running: ShareRuntime | None = None
         self._counters = ShareCounters()
         self._begin()
@@ -295,7 +316,7 @@ class ShareConsumerBase(Generic[K, V]):
         Example:
             consumer.release(event)
         """
-        self._engine_for(event).acknowledge(event, with_error(RELEASE, error))
+        self._engine_for(event).acknowledge(event, with_error(RELEASE, error), error)
 
     def reject(self, event: ShareEvent[K, V], error: BaseException | None = None) -> None:
         """Never deliver `event` again. It goes to the group's dead letter topic, if there is one.
@@ -305,7 +326,7 @@ class ShareConsumerBase(Generic[K, V]):
         Example:
             consumer.reject(event)
         """
-        self._engine_for(event).acknowledge(event, with_error(REJECT, error))
+        self._engine_for(event).acknowledge(event, with_error(REJECT, error), error)
 
     def renew(self, event: ShareEvent[K, V]) -> None:
         """Keep renewing the lock of `event` in the background, until it is acknowledged.
@@ -321,6 +342,20 @@ class ShareConsumerBase(Generic[K, V]):
         Once it has joined the group, these are all partitions of its topics.
         """
         return list(self._core().engine.sources.names)
+
+    def health(self) -> Health:
+        """Return whether the consumer can do its work, for a probe. It sends no request.
+
+        It is unhealthy if it does not run, has failed for good, has had requests fail for 10 s, or
+        has made no progress with its records for `max.poll.interval.ms`. Any thread may call it.
+
+        Example:
+            status = 200 if consumer.health() else 503
+        """
+        running = self._running
+        if running is None or running.inherited or not running.thread.alive:
+            return Health(False, "the consumer is not running")
+        return running.monitor.health(running.engine.fatal)
 
     def metrics(self) -> Metrics:
         """Return the numbers of acquired records, and of confirmed and failed acknowledgements.

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from barnabas.client.processing.dead_letters import describe_error
-from barnabas.client.share.records import ACCEPT, RELEASE, RENEW
+from barnabas.client.share.records import ACCEPT, RELEASE, RENEW, ShareEvent
 from barnabas.wire import share_tags
 from barnabas.wire.private_tags import UNSEEN_RECORDS, encode_tag
 
@@ -22,6 +22,11 @@ class Verdict(NamedTuple):
     tags: bytes = b""
     backs_off: bool = False
     postponed_ms: int | None = None
+    is_failure: bool = False
+
+    def gives_up(self, event: ShareEvent[Any, Any]) -> bool:
+        """Whether this verdict ends the job of `event` without success."""
+        return self.is_failure and (self.kind != RELEASE or event.is_last_attempt)
 
 
 def uncounted(delay_ms: int = 0) -> Verdict:
@@ -42,7 +47,8 @@ def failed(error: BaseException) -> Verdict:
 
     The record is delivered again after a backoff, even if the group's config sets no delay.
     """
-    return Verdict(RELEASE, encode_tag(share_tags.BACK_OFF) + _error_tag(error), backs_off=True)
+    tags = encode_tag(share_tags.BACK_OFF) + _error_tag(error)
+    return Verdict(RELEASE, tags, backs_off=True, is_failure=True)
 
 
 def with_error(kind: int, error: BaseException | None) -> Verdict:
@@ -52,7 +58,7 @@ def with_error(kind: int, error: BaseException | None) -> Verdict:
     """
     if error is not None and not isinstance(error, BaseException):
         raise TypeError(f"error: expected an exception, not {type(error).__name__}")
-    return Verdict(kind, b"" if error is None else _error_tag(error))
+    return Verdict(kind, b"" if error is None else _error_tag(error), is_failure=True)
 
 
 def _error_tag(error: BaseException) -> bytes:

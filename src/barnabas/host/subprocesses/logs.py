@@ -4,6 +4,9 @@ A spawned process does not inherit the logging configuration. It has only what i
 again. So the child copies the parent's log levels. For each logger that has handlers in the parent,
 it also installs a handler that sends the records to the parent. Only the parent then writes to a
 log file, which keeps log rotation safe.
+
+A record keeps its structure: a message that is a dict, its arguments, its extra fields and its
+exception. Formatters such as structlog's run in the parent, and need them.
 """
 
 from __future__ import annotations
@@ -11,10 +14,16 @@ from __future__ import annotations
 import logging
 import os
 import pickle
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import NamedTuple, TypeAlias
+from contextvars import copy_context
+from types import TracebackType
+from typing import Any, NamedTuple, TypeAlias, cast
 
+from barnabas.host.subprocesses.exceptions import PackedError, pack_error
+
+_STRUCTLOG = "structlog.contextvars"
 _Destination: TypeAlias = tuple[str, str | None]
 """Identifies a handler across processes: the name of its class, and its file if it has one."""
 
@@ -29,10 +38,16 @@ class LoggerSetup(NamedTuple):
 
 
 class Logged(NamedTuple):
-    """A log record sent by a child. `logger` names the parent's logger whose handlers get it."""
+    """A log record sent by a child. `logger` names the parent's logger whose handlers get it.
 
-    logger: str
+    If `logger` is None, the record is only for the parent's observer (see `is_observed`).
+    """
+
+    logger: str | None
     attributes: dict[str, object]
+    error: PackedError | None
+    variables: dict[str, object]
+    """What the job has bound with `structlog.contextvars`."""
 
 
 def _destination(handler: logging.Handler) -> _Destination:
@@ -55,10 +70,21 @@ def logging_setup() -> list[LoggerSetup]:
 def handle(logged: Logged) -> None:
     """In the parent: pass a child's log record to the handlers of the logger that it names."""
     record = logging.makeLogRecord(logged.attributes)
+    if logged.error is not None:
+        error = logged.error.unpack()
+        record.exc_info = type(error), error, error.__traceback__
+    if logged.logger is None:
+        silent = logging.Logger(record.name)
+        silent.addHandler(logging.NullHandler())
+        silent.callHandlers(record)
+        return
+    context = copy_context()
+    if structlog := sys.modules.get(_STRUCTLOG):
+        context.run(structlog.bind_contextvars, **logged.variables)
     for handler in logging.getLogger(logged.logger).handlers:
         try:
             if record.levelno >= handler.level:
-                handler.handle(record)
+                context.run(handler.handle, record)
         except Exception:
             handler.handleError(record)
 
@@ -88,30 +114,98 @@ def forward(setup: list[LoggerSetup], send: Callable[[Logged], None]) -> None:
             logger.addHandler(_Forwarder(each.name, send))
 
 
+def is_observed() -> bool:
+    """Whether a library such as Sentry's sees all records, by wrapping `Logger.callHandlers`."""
+    return getattr(logging.Logger.callHandlers, "__globals__", None) is not vars(logging)
+
+
+def forward_to_observer(send: Callable[[Logged], None]) -> None:
+    """In the child: send each record to the parent's observer, unless this process has its own."""
+    original, forwarder = logging.Logger.callHandlers, _Forwarder(None, send)
+
+    def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
+        original(self, record)
+        if logging.Logger.callHandlers is call_handlers:
+            forwarder.emit(record)
+
+    if not is_observed():
+        logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign]
+
+
 class _Forwarder(logging.Handler):
-    def __init__(self, logger: str, send: Callable[[Logged], None]) -> None:
+    def __init__(self, logger: str | None, send: Callable[[Logged], None]) -> None:
         super().__init__()
         self._logger, self._send, self._pid = logger, send, os.getpid()
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
             if os.getpid() != self._pid:  # a forked child has no connection to the parent
-                logging.StreamHandler().emit(record)
+                if self._logger is not None:
+                    logging.StreamHandler().emit(record)
                 return
-            self.format(record)  # sets `message`, and `exc_text` from the traceback
-            plain = vars(record) | {"msg": record.message, "args": None, "exc_info": None}
-            self._send(Logged(self._logger, {name: _portable(v) for name, v in plain.items()}))
+            self._send(_logged(self._logger, record))
         except Exception:
             self.handleError(record)
 
 
-def _portable(value: object) -> object:
-    """A copy of `value` if it can be pickled, otherwise its repr.
+def _logged(logger: str | None, record: logging.LogRecord) -> Logged:
+    fields = vars(record) | {"exc_info": None}
+    if isinstance(record.msg, dict):
+        if record.msg.get("exc_info") is True:  # structlog means the exception being handled
+            fields["msg"] = record.msg | {"exc_info": sys.exception()}
+    elif not isinstance(record.msg, str) or not _is_plain(record.args):
+        # A copy of an object may print differently, so the message is made here.
+        fields |= {"msg": record.getMessage(), "args": None}
+    error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
+    structlog = sys.modules.get(_STRUCTLOG)
+    return Logged(
+        logger,
+        _portable(fields),
+        None if error is None else pack_error(error),
+        _portable(structlog.get_contextvars()) if structlog else {},
+    )
 
-    A log call's `extra` may contain anything, such as a connection.
+
+def _is_plain(value: object, depth: int = 4) -> bool:
+    if depth and type(value) in (dict, list, tuple):
+        members = cast("Iterable[object]", value.items() if isinstance(value, dict) else value)
+        return all(_is_plain(each, depth - 1) for each in members)
+    return value is None or type(value) in (str, bytes, int, float, bool)
+
+
+class _Call(NamedTuple):
+    """Unpickles as the result of `function(*arguments)`."""
+
+    function: Callable[..., object]
+    arguments: tuple[object, ...]
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self.function, self.arguments
+
+
+def _portable(value: Any, depth: int = 4) -> Any:
+    """Return what unpickles as a copy of `value`, with a repr for each part that can't be copied.
+
+    A log call may be given anything, such as a connection. An error while the parent unpickles it
+    would end the connection, and count against the running job.
     """
-    if value is None or type(value) in (str, int, float, bool):
+    if _is_plain(value, 0):
         return value
+    if depth and type(value) is dict:
+        return {k if _is_plain(k) else str(k): _portable(v, depth - 1) for k, v in value.items()}
+    if depth and type(value) in (list, tuple):
+        if len(value) == 3 and isinstance(value[2], TracebackType):  # from `sys.exc_info()`
+            return _portable(value[1])
+        return type(value)(_portable(each, depth - 1) for each in value)
+    if isinstance(value, BaseException):
+        return _Call(PackedError.unpack, (pack_error(value),))
     with suppress(Exception):
-        return pickle.loads(pickle.dumps(value))
+        pickle.loads(data := pickle.dumps(value))
+        return _Call(_unpickled, (data, object.__repr__(value)))
     return repr(value)
+
+
+def _unpickled(data: bytes, otherwise: str) -> object:
+    with suppress(Exception):
+        return pickle.loads(data)
+    return otherwise

@@ -22,7 +22,6 @@ import signal
 import socket
 import threading
 import time
-import traceback
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -33,7 +32,7 @@ from struct import Struct
 from typing import Any, NamedTuple
 
 from barnabas.host.subprocesses import logs
-from barnabas.host.subprocesses.exceptions import pickle_error
+from barnabas.host.subprocesses.exceptions import PackedError, pack_error
 from barnabas.host.subprocesses.protocol import frame, frames
 
 TICKET = Struct(">I")
@@ -56,14 +55,15 @@ class Program(NamedTuple):
     loggers: list[logs.LoggerSetup]
     initializer: Callable[[], object] | None
     function: bytes
+    is_observed: bool
+    """The result of `logs.is_observed` in the parent."""
 
 
 class Failed(NamedTuple):
-    """A call that raised: its index in the report, the pickled exception, and the traceback."""
+    """A call that raised: its index in the report, and the exception."""
 
     at: int
-    error: bytes
-    trace: str
+    error: PackedError
 
 
 class Report(NamedTuple):
@@ -73,14 +73,6 @@ class Report(NamedTuple):
     seconds: float
     """The total duration of these calls."""
     failed: list[Failed]
-
-
-class RemoteError(Exception):
-    """An error from a pool's process, as text.
-
-    It replaces an exception that can't be pickled. It is also attached as the `__cause__` of an
-    exception from that process, to carry the traceback.
-    """
 
 
 class _Reporter:
@@ -95,7 +87,7 @@ class _Reporter:
     def add(self, seconds: float, error: BaseException | None = None) -> None:
         with self._lock:
             if error is not None:
-                self._failed.append(_failed(self._calls, error))
+                self._failed.append(Failed(self._calls, pack_error(error)))
             self._calls += 1
             self._seconds += seconds
         if self._seconds >= REPORT_S:
@@ -122,6 +114,8 @@ def _load(program: Program, reporter: _Reporter) -> Any:
         program.initializer()
     function = pickle.loads(program.function)
     logs.forward(program.loggers, reporter.write)
+    if program.is_observed:
+        logs.forward_to_observer(reporter.write)
     return function
 
 
@@ -224,12 +218,3 @@ def _tickets(source: socket.socket, on_idle: Callable[[], None]) -> Iterator[int
             if not data:
                 return
             yield TICKET.unpack(data)[0]
-
-
-def _failed(at: int, error: BaseException) -> Failed:
-    try:
-        trace = traceback.format_exception(error)
-    except Exception:
-        # Formatting can fail, for example if the exception has a custom `__getattr__`.
-        trace = traceback.format_tb(error.__traceback__)
-    return Failed(at, pickle_error(error, RemoteError), "".join(trace))

@@ -41,9 +41,7 @@ from barnabas.host.subprocesses import logs
 from barnabas.host.subprocesses.process_main import (
     TICKET,
     TICKETS,
-    Failed,
     Program,
-    RemoteError,
     Report,
     kill_group,
     serve,
@@ -226,7 +224,8 @@ class ProcessPool:
             worker.kill()
 
     def _start(self) -> None:
-        program = Program(logs.logging_setup(), self._initializer, pickle.dumps(self._function))
+        function = pickle.dumps(self._function)
+        program = Program(logs.logging_setup(), self._initializer, function, logs.is_observed())
         first_frame = pickle.dumps(program)
         ours, theirs = socket.socketpair()
         tickets = socket.socketpair()
@@ -315,7 +314,7 @@ class ProcessPool:
         errors = {failed.at: failed for failed in report.failed}
         for at, job in enumerate(jobs):
             failed = errors.get(at)
-            self._ended(job.token, None if failed is None else _error(failed))
+            self._ended(job.token, None if failed is None else failed.error.unpack())
         self._next()
 
     def lost(self, worker: _Worker, cause: Exception | None = None) -> None:
@@ -340,7 +339,9 @@ class ProcessPool:
             elif self._waiting:
                 # Fail one call. Otherwise we would restart the process for ever without reporting
                 # anything.
-                self._ended(self._waiting.popleft().token, NotStarted(f"{text} as it started"))
+                error = NotStarted(f"{text} as it started")
+                error.__cause__ = worker.load_error
+                self._ended(self._waiting.popleft().token, error)
         elif worker.jobs:
             *unreported, running = worker.jobs
             self._waiting.extendleft(reversed(unreported))
@@ -387,6 +388,7 @@ class _Worker(asyncio.Protocol):
         calls_left: int,
     ) -> None:
         self.calls_left = calls_left
+        self.load_error: BaseException | None = None
         self._pool = pool
         self.process = process
         self.pid = cast(int, process.pid)
@@ -485,7 +487,8 @@ class _Worker(asyncio.Protocol):
     def _reported(self, report: Report) -> None:
         if not self.ready:
             if report.failed:
-                self._pool.is_ready(_error(report.failed[0]))
+                self.load_error = report.failed[0].error.unpack()
+                self._pool.is_ready(self.load_error)
             else:
                 self.ready = True
                 self._pool.is_ready(None)
@@ -510,15 +513,3 @@ class _Worker(asyncio.Protocol):
         elif self.connecting is not None:
             self.connecting.cancel()
         self.process.join(JOIN_S)
-
-
-def _error(failed: Failed) -> BaseException:
-    try:
-        error = pickle.loads(failed.error)
-    except Exception as other:
-        error = RemoteError(f"{other!r} while an exception was unpickled")
-    assert isinstance(error, BaseException)
-    cause = RemoteError(f"in the process of the handler:\n{failed.trace}")
-    # Bypasses a frozen dataclass's __setattr__.
-    BaseException.__setattr__(error, "__cause__", cause)
-    return error

@@ -1,0 +1,68 @@
+"""Consumers and workers answer a probe."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
+
+import pytest
+
+import barnabas
+from barnabas.client import health
+from barnabas.sync import Consumer
+from barnabas.testing import Broker
+from tests.client.share.jobs import Queue, take
+from tests.support.served import FAST
+from tests.support.waiting import eventually
+
+
+def member(queue, **options):
+    settings = {**queue.settings, "auto.offset.reset": "earliest", "heartbeat.interval.ms": 100}
+    return Consumer(queue.name, settings, group_id="readers", **options)
+
+
+def test_an_outage_is_unhealthy_while_it_lasts(monkeypatch):
+    monkeypatch.setattr(health, "OUTAGE_MS", 200)
+    monkeypatch.setattr(health, "FORGET_MS", 1_000)
+    with Broker(FAST) as broker:
+        queue = Queue(broker, 1)
+        with queue.consumer() as worker, member(queue) as reader, Consumer(queue.settings) as alone:
+            alone.assign([(queue.name, 0)])
+            clients = (worker, reader, alone)
+            eventually(lambda: all(each.health() for each in clients))
+            broker.stop()
+            eventually(lambda: all("keeps failing" in each.health().reason for each in clients))
+            broker.start()
+            eventually(lambda: all(each.health() for each in clients))
+    for each in (*clients, barnabas.Consumer()):
+        assert each.health() == (False, "the consumer is not running")
+
+
+def test_one_failing_node_counts_only_while_it_is_still_tried():
+    outages = health.Outages(SimpleNamespace(monotonic_ms=lambda: now))
+    for now in range(0, 60_000, 1_000):
+        if now <= 20_000:
+            outages.failed("Fetching", "refused")
+        outages.succeeded("The heartbeat")
+        assert bool(outages.lasting()) == (10_000 <= now < 35_000)
+
+
+@pytest.mark.parametrize("create", [Queue.consumer, member])
+def test_a_stuck_application_is_unhealthy_and_an_idle_one_is_not(create):
+    began, go = threading.Event(), threading.Event()
+    with Broker(FAST, clock="virtual") as broker, broker.on_its_clock():
+        queue = Queue(broker, 2)
+
+        def later():
+            broker.advance(15)
+            return consumer.health()
+
+        with ThreadPoolExecutor(1) as pool, create(queue, max_poll_interval_ms=10_000) as consumer:
+            take(consumer, 1)
+            eventually(lambda: "no progress" in later().reason)
+            pool.submit(consumer.process, lambda _: began.set() or go.wait(), concurrency=1)
+            try:
+                eventually(began.is_set)
+                eventually(lambda: "no progress" in later().reason)
+            finally:
+                go.set()
+            eventually(lambda: later() and later())
