@@ -14,6 +14,7 @@ from barnabas.sql import session as sessions
 from barnabas.sync import Producer
 from barnabas.testing import Broker
 from tests.sql.querying import send
+from tests.support.sets import in_release
 
 COUNT = 2_000
 
@@ -168,6 +169,31 @@ def test_a_peek_shows_each_value_as_its_record_has_it(broker, session, kinds):
     assert result.warnings
     for row, value in zip(result.table().to_pylist(), kinds[:2], strict=True):
         assert all(same(row.get(name), value.get(name)) for name in "ab")
+
+
+@pytest.mark.parametrize("unread", ["007", 0.5, *in_release(True, 2**70)])
+def test_a_peek_returns_only_rows_that_the_full_query_has(broker, session, unread):
+    topic, codes = f"g{uuid.uuid4().hex}", [*range(700), unread, *range(300)]
+    values = [{"n": n, "code": code, "o": {"code": code}} for n, code in enumerate(codes)]
+    with Producer(bootstrap_servers=broker.bootstrap_servers, batch_size=500) as producer:
+        producer.send_many(topic, [json.dumps(each).encode() for each in values], partition=0)
+    for condition in (
+        "code = '007'",
+        "code > '9' and n > 5",
+        "o.code between '2' and '10'",
+        "code // 2 = 1 and n & 1 = 1" if unread == 0.5 else "code in ('01', '02')",
+    ):
+        for key in list(session._spools):
+            session._drop(key)
+        sql = f"select n from {topic} where {condition}"
+        some, every = run(session, f"{sql} limit 1")[0], run(session, sql)[0]
+        assert some == every[:1], condition
+
+
+def test_a_peek_warns_that_a_struct_may_lack_fields(broker, session):
+    send(broker, "structs", [{"o": {"a": "x" * 10_000}, "n": 1}] * 200)
+    assert session.execute("select n from structs limit 1").warnings == []
+    assert "summarize" in session.execute("select o from structs limit 1").warnings[0]
 
 
 def test_a_quoted_name_is_a_file_unless_a_topic_has_it(broker, session, tmp_path, monkeypatch):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from copy import copy, deepcopy
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias
 
@@ -43,6 +43,8 @@ alias of DECIMAL, and its scale is never increased.
 _DECIMAL: Final = re.compile(r"(DECIMAL|NUMERIC)\(38,(\d+)\)")
 _SMALL: Final = Annotated[int, msgspec.Meta(ge=_EXACT_IN_A_DOUBLE[0], le=_EXACT_IN_A_DOUBLE[-1])]
 _WIDER: Final = {frozenset(("BIGINT", each)): each for each in ("DOUBLE", LARGE)}
+WIDENS_TO: Final = {"DOUBLE": ("BIGINT",), "VARCHAR": ("BIGINT", LARGE, "DOUBLE", "BOOLEAN")}
+"""For each scalar type, the types that one more value can turn into it."""
 _SCALARS: Final = {bool: "BOOLEAN", int: "BIGINT", float: "DOUBLE", str: "VARCHAR"}
 _AS_IN_JSON: Final = ("BOOLEAN", "BIGINT", "VARCHAR")
 _CHECKS: Final[dict[str, Any]] = {
@@ -239,13 +241,24 @@ def _optional(known: Type) -> Any:
     return Any if known == "JSON" else _check(known) | None
 
 
-def with_fractions(known: Type) -> Type:
-    """Return the type with each BIGINT changed to DOUBLE, as if a fraction had been seen there."""
+def scalars(known: Type, path: FieldPath = ()) -> Iterator[tuple[FieldPath, str]]:
+    """Yield the path and the type of each scalar within a type."""
     if isinstance(known, dict):
-        return {name: with_fractions(each) for name, each in known.items()}
+        for name, each in known.items():
+            yield from scalars(each, (*path, name))
+    elif isinstance(known, list):
+        yield from scalars(known[0], path)
+    elif known is not None:
+        yield path, known
+
+
+def retyped(known: Type, path: FieldPath, types: Declared) -> Type:
+    """Return the type of the field at `path`, with other `types` for some of its scalars."""
+    if isinstance(known, dict):
+        return {name: retyped(each, (*path, name), types) for name, each in known.items()}
     if isinstance(known, list):
-        return [with_fractions(known[0])]
-    return "DOUBLE" if known == "BIGINT" else known
+        return [retyped(known[0], path, types)]
+    return types.get(path, known)
 
 
 def structure(known: Type, path: FieldPath, declared: Declared) -> Any:

@@ -6,24 +6,32 @@ DISTINCT, inner joins and unions, but no aggregate, window or ORDER BY. Once eac
 full number of rows, the rest of the topic is not needed.
 
 The column types are then inferred from the records read so far, and hold those exactly. But an
-unread record could still turn a column of integers into DOUBLE, and so change the result of
-`n // 2`. A query that computes anything is therefore run with both types, and is answered early
-only if the results are equal.
+unread record could still turn integers into DOUBLE, or any scalar into VARCHAR, and so change the
+result of `n // 2` or `n = '007'`. A query that computes or compares is therefore run with those
+types too, and is answered early only if the results are equal.
+
+An unread object can even turn text into JSON. Nearly every function of text would then give another
+result, so that case gets a warning instead.
 """
 
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 import duckdb
 import pyarrow as pa
 
+from barnabas.sql.inference import WIDENS_TO, FieldPath
 from barnabas.sql.views import first_query, nodes, parse, unparse, whole_number
 
 _Node = dict[str, Any]
+Scalars = dict[tuple[str, FieldPath], str]
+"""The types of scalar fields, by topic and path."""
 _MAX_BYTES: Final = 64 << 20
 """The size limit of an early result, which is held in memory.
 
@@ -73,15 +81,21 @@ class Peek:
     seed: float = 0.0
     """The seed that makes `random()` give the same values when the query is run a second time."""
 
-    def rows(self, cursor: Any, fields: set[str], widen: Callable[[], None]) -> Rows | None:
+    def is_provisional(self, early: Rows) -> bool:
+        """Whether unread records could still add columns or struct fields, or change a type."""
+        return self.lists_columns or self.computes or any("STRUCT" in str(t) for t in early.types)
+
+    def rows(
+        self, cursor: Any, fields: set[str], inferred: Scalars, widen: Callable[[Scalars], None]
+    ) -> Rows | None:
         """Return the query's result if the records copied so far are enough, and otherwise None.
 
-        `fields` are the names of the known fields, in lower case. `widen` changes the views'
-        integer columns to DOUBLE.
+        `fields` are the names of the known fields, in lower case. `inferred` are the types that
+        unread records could change, and `widen` replaces some of them in the views.
         """
         if not self.aliases <= fields:
             return None
-        # Use a transaction, so that both runs get the same now(), and the rollback undoes `widen`.
+        # Use a transaction, so that all runs get the same now(), and the rollback undoes `widen`.
         cursor.begin()
         try:
             for sql in self.ungrouped:
@@ -90,7 +104,7 @@ class Peek:
             if found is None or not all(_is_full(cursor, each, found[0]) for each in self.limits):
                 return None
             table, types = found
-            if self.computes and not self._is_same_if_wider(cursor, table, widen):
+            if self.computes and not self._is_stable(cursor, table, inferred, widen):
                 return None
         except _FAILURES:  # for example, a field that no record has had yet
             return None
@@ -102,14 +116,36 @@ class Peek:
         cursor.execute(f"select setseed({self.seed})").fetchall()
         return _result(cursor, self.sql)
 
-    def _is_same_if_wider(self, cursor: Any, table: Any, widen: Callable[[], None]) -> bool:
-        widen()
-        try:
-            wider = self._run(cursor)
-        except duckdb.BinderException:
-            # The query is invalid with DOUBLE columns, so the result with integers is the only one
-            # that it can have.
-            return True
+    def _is_stable(
+        self, cursor: Any, table: Any, inferred: Scalars, widen: Callable[[Scalars], None]
+    ) -> bool:
+        """Whether the query also gives `table` with wider types.
+
+        Each field that it names is widened alone, and then all are together. A type with which the
+        query is invalid is left out, because the full query then has no rows to differ from.
+        """
+        words = set(re.findall(r"\w+", self.sql.lower()))
+
+        def is_named(name: str) -> bool:
+            # The column of a field whose name is taken has a suffix.
+            return all(words & {w, f"{w}_1"} for w in re.findall(r"\w+", name.lower()))
+
+        for wider, narrow in WIDENS_TO.items():
+            groups: dict[object, Scalars] = {}
+            for (topic, path), kind in inferred.items():
+                if kind in narrow and (self.lists_columns or is_named(path[0])):
+                    groups.setdefault(is_named(path[-1]) and (topic, path), {})[topic, path] = wider
+            valid: Scalars = {}
+            for types in (*groups.values(), valid) if len(groups) > 1 else groups.values():
+                widen(types)
+                with suppress(duckdb.BinderException):
+                    if not self._gives(cursor, table):
+                        return False
+                    valid |= types
+        return True
+
+    def _gives(self, cursor: Any, table: Any) -> bool:
+        wider = self._run(cursor)
         if wider is None:
             return False
         # DuckDB returns the rows of a join or a DISTINCT in any order, so also compare them sorted.
@@ -158,11 +194,18 @@ def peek(cursor: Any, sql: str, topics: Collection[str]) -> Peek | None:
     if finder.query(finder.root, {}) is not _UnreadEffect.NOTHING:
         return None
     describes = any(each.get("show_type") in ("DESCRIBE", "SHOW") for each in every)
-    computes = any(each.get("class") in ("FUNCTION", "CAST", "OPERATOR") for each in every)
+    computes = any(map(_depends_on_types, every))
     finder.peek.seed = cursor.execute("select random()").fetchall()[0][0]
     finder.peek.computes = computes and not describes
     finder.peek.lists_columns = any(each.get("class") == "STAR" for each in every)
     return finder.peek
+
+
+def _depends_on_types(node: _Node) -> bool:
+    """Whether this node does more with values than pass them on."""
+    return node.get("class") not in (None, "COLUMN_REF", "CONSTANT", "STAR") or any(
+        map(node.get, ("where_clause", "using_columns", "setop_type", "orders"))
+    )
 
 
 def _depends_on_all_columns(node: _Node, rows: set[str]) -> bool:

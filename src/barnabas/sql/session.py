@@ -37,8 +37,8 @@ from barnabas.serialization.registry.schemas import RegistryError
 from barnabas.sql import text_numbers, views
 from barnabas.sql.copying import Copy, Progress
 from barnabas.sql.errors import NoFields, SqlError, UnknownTopic
-from barnabas.sql.inference import MAX_COLUMNS
-from barnabas.sql.peeks import Peek, Rows, peek
+from barnabas.sql.inference import MAX_COLUMNS, Declared, scalars
+from barnabas.sql.peeks import Peek, Rows, Scalars, peek
 from barnabas.sql.spool import THREADS, Spool
 from barnabas.sync import Admin, Consumer
 
@@ -80,15 +80,14 @@ class _Query:
     times: TimeRange
     keep_unparsed: bool
 
-    def show(self, spool: Spool, *, wide: bool = False) -> str:
+    def show(self, spool: Spool, *, wide: Declared | None = None) -> str:
         """Create the view through which the query reads a spool, under the topic's name.
 
-        Returns the SQL that selects the spool's stored rows. With `wide`, integer columns are
-        DOUBLE.
+        Returns the SQL that selects the spool's stored rows. `wide` replaces some inferred types.
         """
         spool.finish()
         tail, name = f"tail of {spool.topic}", views.identifier(spool.topic)
-        if not wide:
+        if wide is None:
             self.cursor.register(tail, spool.tail())
         rows = views.stored_rows(spool, tail, self.times)
         view = views.view(spool, rows, self.sql, keep_unparsed=self.keep_unparsed, wide=wide)
@@ -127,13 +126,18 @@ class _Query:
                 self.show(spool)
             fields = {name.lower() for spool in spools for name in spool.schema.fields}
             samples = [s for s, each in zip(spools, copies, strict=True) if not each.is_complete]
-            if early := found.rows(self.cursor, fields, partial(self._widen, samples)):
+            types = {
+                (s.topic, path): kind for s in samples for path, kind in scalars(s.schema.fields)
+            }
+            if early := found.rows(self.cursor, fields, types, partial(self._widen, samples)):
                 return spools, early
             step *= 4
 
-    def _widen(self, spools: list[Spool]) -> None:
+    def _widen(self, spools: list[Spool], types: Scalars) -> None:
         for spool in spools:
-            self.show(spool, wide=True)
+            self.show(
+                spool, wide={p: kind for (topic, p), kind in types.items() if topic == spool.topic}
+            )
 
 
 @dataclass(frozen=True)
@@ -281,7 +285,7 @@ class Session:
             found = peek(cursor, sql, topics)
             spools, early = query.fetch(copies, found)
             unparsed = query.show_all(spools, warnings)
-            if found is not None and found.lists_columns:
+            if found and early and found.is_provisional(early):
                 warnings += [_sampled(each) for each in copies if not each.is_complete]
             ordered = text_numbers.ordered_columns(cursor, sql)
             for spool in spools:

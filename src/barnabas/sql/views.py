@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from barnabas.client.positions import TimeRange
 from barnabas.sql.errors import SqlError
-from barnabas.sql.inference import structure, with_fractions
+from barnabas.sql.inference import Declared, retyped, structure
 from barnabas.sql.spool import Spool
 
 _METADATA: Final = {
@@ -222,12 +222,13 @@ def renamed_fields(spool: Spool, sql: str) -> dict[str, str]:
     }
 
 
-def view(spool: Spool, rows: str, sql: str, *, keep_unparsed: bool, wide: bool = False) -> str:
+def view(
+    spool: Spool, rows: str, sql: str, *, keep_unparsed: bool, wide: Declared | None = None
+) -> str:
     """Return SQL that presents `rows` with a column for each field.
 
     Fields that `sql` mentions are extracted separately from the others, so that DuckDB can skip the
-    others. With `wide`, integer columns that a later record could turn into DOUBLE are given that
-    type.
+    others. `wide` replaces the inferred types of some fields.
     """
     text = sql.lower()
     groups: dict[str, dict[str, Any]] = {}
@@ -236,7 +237,7 @@ def view(spool: Spool, rows: str, sql: str, *, keep_unparsed: bool, wide: bool =
         known = spool.schema.fields[name]
         group = f"{'used' if name.lower() in text else 'unused'}{copy}"
         if wide:
-            known = with_fractions(known)
+            known = retyped(known, (name,), wide)
         groups.setdefault(group, {})[name] = structure(known, (name,), spool.schema.declared)
         columns.append(f"struct_extract({group}, {literal(name)}) as {identifier(column)}")
     metadata = _METADATA | {"_key": f"_key::{key_type(spool)}"}
