@@ -18,6 +18,7 @@ from barnabas.connect import ConfigError
 from barnabas.connect.testing import SourceHarness
 from barnabas.sync import Admin, Producer
 from tests.connect.commands import barnabas
+from tests.connect.connectors.sql_checks import sql
 from tests.connect.workers import TOLERANT, collected, produce, unique
 from tests.support.paths import REPOSITORY
 from tests.support.topics import create_topic
@@ -26,9 +27,22 @@ from tests.support.waiting import eventually
 PAGE = (REPOSITORY / "docs" / "connect.md").read_text()
 
 
-def example(name):
+def example(name, page=PAGE):
     """The block of the page whose first line is the comment `# name`."""
-    return re.search(rf"```\w+\n(# {re.escape(name)}\n.*?)```", PAGE, re.DOTALL)[1]
+    return re.search(rf"```\w+\n(# {re.escape(name)}\n.*?)```", page, re.DOTALL)[1]
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+def test_the_recipe_for_databases_copies_a_table(address, tmp_path):
+    page = (REPOSITORY / "docs" / "connect-databases.md").read_text()
+    (tmp_path / "tables.yaml").write_text(example("tables.yaml", page))
+    shop, copy = (f"jdbc:sqlite:{tmp_path}/{name}.db" for name in ("shop", "copy"))
+    sql(shop, "CREATE TABLE orders (id integer PRIMARY KEY, item text DEFAULT 'tea')")
+    sql(shop, "INSERT INTO orders VALUES (1, 'milk'), (2, NULL)")
+    done = barnabas(tmp_path, "run", "tables.yaml", "-b", address, "--until-idle=3", "--no-rest")
+    assert done.returncode == 0, done.stderr
+    assert sql(copy, "SELECT * FROM orders") == [(1, "milk"), (2, None)]
 
 
 @pytest.mark.slow

@@ -1,13 +1,16 @@
 """A connector keeps its form of output, whoever ran it; a new one under a Java name has Java's."""
 
 import json
+import re
 
 import pytest
 
+from barnabas.connect import forms
 from barnabas.connect.runtime import config_store
 from barnabas.sync import Admin
 from tests.connect.connectors.sql_checks import sql
 from tests.connect.workers import LocalWorker, distributed, produce, unique
+from tests.support.paths import REPOSITORY
 from tests.support.topics import create_topic
 from tests.support.waiting import eventually
 
@@ -23,6 +26,18 @@ def source(tmp_path):
     sql(url, "CREATE TABLE t (id integer PRIMARY KEY)", "INSERT INTO t VALUES (1)")
     config = {"name": "c", "connector.class": "JdbcSource", "connection.url": url}
     return config | {"mode": "incrementing", "topic.prefix": unique("p")}
+
+
+def test_built_in_plugins_know_the_forms_only_through_their_tables():
+    folder = REPOSITORY / "src/barnabas/connect"
+    parts = ("connectors", "converters", "transforms")
+    texts = {path: path.read_text() for part in parts for path in (folder / part).rglob("*.py")}
+    direct = re.compile(r"java_form|OUTPUT_FORM|earlier_form|java_default=(?!forms)")
+    assert [path.name for path, text in texts.items() if direct.search(text)] == []
+    code = "".join(texts.values()) + (folder / "changes.py").read_text()
+    for table in forms._Table.__subclasses__():
+        rows = [f".{name}" for name, row in vars(table).items() if isinstance(row, forms._Only)]
+        assert [each for each in (*rows, *table.java_defaults) if each not in code] == []
 
 
 def form_in(worker, config=None):

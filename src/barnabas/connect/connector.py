@@ -217,6 +217,10 @@ class SinkContext(Context):
     """
     subscribed: Callable[[], Sequence[str]] = field(default=tuple, kw_only=True)
     """Fetches all topics that match `topics.regex`, including those that other tasks read."""
+    next_offset: Callable[[TopicPartition], int | None] = field(
+        default=lambda _: None, kw_only=True
+    )
+    """Returns how far a partition has been read, including transaction markers. Call it in `tick`."""
     renamed: Callable[[Record], str] = field(default=lambda r: r.topic, kw_only=True)
     """Returns the topic to which the transforms would route a record.
 

@@ -1,4 +1,4 @@
-"""Compiles the regular expressions in configs, and makes valid topic names.
+"""Compiles the regular expressions in configs, makes topic names, and splits table names.
 
 The expressions use RE2's syntax, so that no pattern can take exponential time.
 """
@@ -113,3 +113,11 @@ def _by_best_engine(text: str) -> Any:
     except re2.error as error:
         reason = error.args[0]
         raise ValueError(reason.decode() if isinstance(reason, bytes) else reason) from None
+
+
+def name_parts(text: str) -> list[str]:
+    """Split a qualified name such as `shop."Sales.EU".orders` into its parts, without quotes."""
+    found = re.findall(r'"((?:[^"]|"")+)"|`((?:[^`]|``)+)`|([^.]+)', text)
+    return [
+        double.replace('""', '"') + back.replace("``", "`") + bare for double, back, bare in found
+    ]

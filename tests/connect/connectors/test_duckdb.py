@@ -82,15 +82,27 @@ def test_a_table_of_the_user_keeps_its_types(database):
     assert query(database, "SELECT * FROM test") == [(1, Decimal("1.25"), date(2024, 2, 1), [1])]
 
 
+@pytest.mark.parametrize("start", ["", "{}."])
+def test_foreign_keys_are_dropped_in_the_named_schema_only(database, start):
+    tables = "CREATE TABLE @.p (id int PRIMARY KEY); CREATE TABLE @.test (p int REFERENCES @.p);"
+    query(database, "CREATE SCHEMA raw;" + tables.replace("@", "raw") + tables.replace("@", "main"))
+    name = start.format(*query(database, "SELECT current_database()")[0]) + "Raw.${topic}"
+    with sink_of(database, {"table.name.format": name, "foreign.keys.drop": True}) as sink:
+        sink.put([{"p": 1}])
+        sink.commit()
+    keys = "SELECT schema_name FROM duckdb_constraints() WHERE constraint_type = 'FOREIGN KEY'"
+    assert (query(database, "FROM raw.test"), query(database, keys)) == ([(1,)], [("main",)])
+
+
 def test_names_are_quoted(database):
     odd = 'x"; DROP TABLE t; --'
     with sink_of(database, {"table.name.format": "a.${topic}"}) as sink:
         sink.put([Record(odd, {odd: 1, "select": "it's"})])
         sink.commit()
     names = query(
-        database, "SELECT table_name, column_name FROM duckdb_columns() WHERE table_name LIKE 'a.%'"
+        database, "SELECT table_name, column_name FROM duckdb_columns() WHERE schema_name = 'a'"
     )
-    assert names == [(f"a.{odd}", odd), (f"a.{odd}", "select")]
+    assert names == [(odd, odd), (odd, "select")]
 
 
 @pytest.mark.processes

@@ -1,4 +1,4 @@
-"""One OpenSearch node on loopback, with a small heap and no module but HTTP."""
+"""One OpenSearch node on loopback, with a small heap and only the modules that a test names."""
 
 import json
 import os
@@ -28,7 +28,8 @@ rootLogger.appenderRef.out.ref = out
 class OpenSearch:
     """`with OpenSearch() as server:`. It does not run as root, so root starts it as `nobody`."""
 
-    def __init__(self):
+    def __init__(self, *modules):
+        self._modules = ("transport-netty4", *modules)
         if not (INSTALLED / ".made").exists():
             absent(f"OpenSearch in {INSTALLED}")
         self._port = free_port()
@@ -40,7 +41,8 @@ class OpenSearch:
         self._home = home = Path(tempfile.mkdtemp(prefix="opensearch-"))
         for name in ("config", "plugins", "tmp", "data", "logs", "bin", "lib", "extensions"):
             (home / name).mkdir()
-        shutil.copytree(PROGRAM / "modules/transport-netty4", home / "modules/transport-netty4")
+        for name in self._modules:
+            shutil.copytree(PROGRAM / "modules" / name, home / "modules" / name)
         settings = {
             "network.host": "127.0.0.1",
             "http.port": self._port,

@@ -19,6 +19,7 @@ from barnabas.connect.connectors.stores import local_path
 from barnabas.connect.connectors.warehouse import WarehouseSink, table_settings
 from barnabas.connect.errors import ConfigError, ConnectError, DataError, Unavailable, require
 from barnabas.connect.records import Batch
+from barnabas.host.clock import wall_ms
 
 DELETED: Final = "_deleted"
 
@@ -107,6 +108,10 @@ class DltSink(WarehouseSink):
         The pipeline's working folder is temporary. Records that were not loaded are read from Kafka
         again.
         """
+        if len(self.table_parts("topic")) > 1:
+            self.context.log.warning(
+                "dlt turns the dots of table.name.format into _. To choose a schema, set dataset."
+            )
         self._folder = tempfile.TemporaryDirectory(prefix="barnabas-dlt-")
         name = re.sub(r"\W", "_", self.context.name, flags=re.ASCII)[:40].lower()
         self._name = f"connect_{name}_{self.context.task_id}"
@@ -167,9 +172,22 @@ class DltSink(WarehouseSink):
             )
             for name, rows in tables.items()
         ]
-        if resources:
+        if not resources:
+            return
+        try:
             with _explained():
                 self._pipeline.run(resources, schema=self._schema()).raise_on_failed_jobs()
+        except ConnectError as error:
+            if "DatabaseUndefinedRelation" not in str(error):
+                raise
+            # dlt looks for missing tables only when it stores a schema with a new hash.
+            with self._pipeline.destination_client(self._name) as client:
+                client.schema.tables[next(iter(tables))]["x-created-again"] = wall_ms()
+                client.schema = _dlt().Schema.from_dict(client.schema.to_dict())
+                client.update_stored_schema()
+            raise Unavailable(
+                f"a table was dropped, and is created again: {', '.join(tables)}"
+            ) from None
 
     def _rows(self, table: str, batch: Batch, columns: DltColumns) -> Iterator[tuple[Row, object]]:
         """Yield each valid row with its identity, and report the invalid rows.

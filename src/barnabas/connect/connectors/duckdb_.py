@@ -169,12 +169,17 @@ class DuckDbSink(WarehouseSink):
                     _store(db, context.name, name, context.position(name, offset))
 
             tables = DuckDbTables(db, context, self.orphans, store)
+            names = {}
+            for topic in {batch.topic for batch in batches}:
+                name, earlier = map(tables.name, (self.table_parts(topic), [self.table_of(topic)]))
+                keeps = name != earlier and tables.describe(earlier) is not None
+                names[topic] = self.keep_table(earlier, name) if keeps else name
             if self.config["foreign.keys.drop"]:
-                tables.drop_foreign_keys({self.table_id(batch.topic) for batch in batches})
+                tables.drop_foreign_keys({name.lower() for name in names.values()})
             loader = Loader(tables, self.rules, context, self.adjustments)
             try:
                 for batch in unstored(batches, stored):
-                    if (table := self.table_of(batch.topic)).lower() != OFFSETS_TABLE:
+                    if (table := names[batch.topic]).lower() != OFFSETS_TABLE:
                         loader.load(table, batch)
                         continue
                     for record in batch:

@@ -32,6 +32,7 @@ from barnabas.connect.connectors.warehouse import (
     net_changes,
 )
 from barnabas.connect.errors import DataError, MismatchError, require
+from barnabas.connect.patterns import name_parts
 from barnabas.connect.schema import Schema
 
 duckdb: Any = require("duckdb", "duckdb")
@@ -65,13 +66,25 @@ _CREATED: Final = {
     "bytes": "BLOB",
     **{kind: kind.upper() for kind in ("boolean", "uuid", "json", "date", "time", "interval")},
 }
-_OF_SCHEMA: Final = "database_name = current_database() AND schema_name = current_schema()"
-_OF_TABLE: Final = f"lower(table_name) = lower(?) AND {_OF_SCHEMA}"
+_OF_FILE: Final = "database_name = current_database()"
+_OF_TABLE: Final = (
+    f"lower(schema_name) = lower($1) AND lower(table_name) = lower($2) AND {_OF_FILE}"
+)
 
 
 def quoted(name: str) -> str:
     """Quote any text as an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'
+
+
+def _joined(schema: str, table: str) -> str:
+    """Return the shortest name of a table that `_split` reads back."""
+    parts = [table] if schema.lower() == "main" else [schema, table]
+    return ".".join(quoted(each) if re.search('[."`]', each) else each for each in parts)
+
+
+def _split(table: str) -> list[str]:
+    return ["main", *(name_parts(table) or [""])][-2:]
 
 
 def _type(kind: Any) -> Type:
@@ -115,7 +128,8 @@ def _sql_type(kind: Type) -> str:
 class DuckDbTables(Transactions):
     """Implements `exact.tables.Target` for an open DuckDB file.
 
-    No other process can change the file while it is open, so table descriptions are cached.
+    No other process can change the file while it is open, so table descriptions are cached. The
+    methods take the table names that `name` returns.
     """
 
     case_sensitive = False
@@ -126,9 +140,22 @@ class DuckDbTables(Transactions):
         """`store` is a function that writes offsets within the current transaction."""
         super().__init__(context, orphans)
         self._db, self._store = db, store
+        self._database: str = db.execute("SELECT current_database()").fetchall()[0][0]
         self._tables: dict[str, Table | None] = {}
         self.stored_offsets: Offsets = {}
         """The offsets that this object's transactions have committed so far."""
+
+    def name(self, parts: Sequence[str]) -> str:
+        """Resolve a qualified name. It may begin with the database, unless a schema has that name."""
+        *qualifiers, table = parts
+        if qualifiers and qualifiers[0].lower() == self._database.lower():
+            query = f"FROM duckdb_schemas() WHERE lower(schema_name) = lower(?) AND {_OF_FILE}"
+            if qualifiers[1:] or not self._db.execute(query, qualifiers).fetchall():
+                del qualifiers[0]
+        return _joined(".".join(qualifiers) or "main", table)
+
+    def _sql_name(self, table: str) -> str:
+        return ".".join(map(quoted, (self._database, *_split(table))))
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
@@ -148,8 +175,8 @@ class DuckDbTables(Transactions):
                 "SELECT column_name, comment, column_default IS NOT NULL, is_nullable "
                 f"FROM duckdb_columns() WHERE {_OF_TABLE} ORDER BY column_index"
             )
-            found = self._db.execute(query, [table]).fetchall()
-            kinds = self._db.sql(f"SELECT * FROM {quoted(table)}").types if found else []
+            found = self._db.execute(query, _split(table)).fetchall()
+            kinds = self._db.sql(f"SELECT * FROM {self._sql_name(table)}").types if found else []
             created = self._created(table) if any(row[2] for row in found) else ""
             columns = [
                 Column(
@@ -170,7 +197,16 @@ class DuckDbTables(Transactions):
             f"SELECT sql FROM duckdb_tables() WHERE {_OF_TABLE} "
             f"UNION ALL SELECT sql FROM duckdb_indexes() WHERE {_OF_TABLE}"
         )
-        return " ".join(row[0] or "" for row in self._db.execute(query, [table, table]).fetchall())
+        return " ".join(row[0] or "" for row in self._db.execute(query, _split(table)).fetchall())
+
+    def _foreign_keys(self) -> list[tuple[str, str, str]]:
+        """Return each foreign key's table and referenced table in lower case, and its SQL."""
+        query = (
+            "SELECT lower(schema_name), lower(table_name), lower(referenced_table), constraint_text "
+            f"FROM duckdb_constraints() WHERE constraint_type = 'FOREIGN KEY' AND {_OF_FILE}"
+        )
+        found = self._db.execute(query).fetchall()
+        return [(_joined(s, child), _joined(s, parent), text) for s, child, parent, text in found]
 
     def drop_foreign_keys(self, tables: set[str]) -> None:
         """Remove the foreign keys from and to `tables`, whose names must be in lower case.
@@ -178,11 +214,7 @@ class DuckDbTables(Transactions):
         DuckDB can't drop a constraint. Each table that has such a key is therefore dropped and
         rebuilt from a copy, and so is every table that refers to a rebuilt one.
         """
-        query = (
-            "SELECT lower(table_name), lower(referenced_table), constraint_text "
-            f"FROM duckdb_constraints() WHERE constraint_type = 'FOREIGN KEY' AND {_OF_SCHEMA}"
-        )
-        keys = self._db.execute(query).fetchall()
+        keys = self._foreign_keys()
         parents = {child: {p for c, p, _ in keys if c == child != p} for child, _, _ in keys}
         copied: dict[str, list[str]] = {}
         for name in TopologicalSorter(parents).static_order():
@@ -199,10 +231,10 @@ class DuckDbTables(Transactions):
                 columns = ", ".join(quoted(c.name) for c in table.columns if not c.generated)
                 copy = quoted(f"connect {name}")
                 self._db.execute(
-                    f"CREATE TEMP TABLE {copy} AS SELECT {columns} FROM {quoted(name)}"
+                    f"CREATE TEMP TABLE {copy} AS SELECT {columns} FROM {self._sql_name(name)}"
                 )
-                self._db.execute(f"DROP TABLE {quoted(name)}")
-                created[name] += f"INSERT INTO {quoted(name)} ({columns}) FROM {copy}"
+                self._db.execute(f"DROP TABLE {self._sql_name(name)}")
+                created[name] += f"INSERT INTO {self._sql_name(name)} ({columns}) FROM {copy}"
             for name, dropped in copied.items():
                 for text in dropped:
                     what = text or "the foreign key to itself"
@@ -218,9 +250,11 @@ class DuckDbTables(Transactions):
             f"UNION ALL SELECT column_name, comment FROM duckdb_columns() WHERE {_OF_TABLE}"
         )
         statements = ""
-        for column, text in self._db.execute(query, [table, table]).fetchall():
+        for column, text in self._db.execute(query, _split(table)).fetchall():
             what = (
-                f"COLUMN {quoted(table)}.{quoted(column)}" if column else f"TABLE {quoted(table)}"
+                f"COLUMN {self._sql_name(table)}.{quoted(column)}"
+                if column
+                else f"TABLE {self._sql_name(table)}"
             )
             statements += f"COMMENT ON {what} IS {duckdb.ConstantExpression(text)};" if text else ""
         return statements
@@ -240,11 +274,13 @@ class DuckDbTables(Transactions):
         after deleting rows from it.
         """
         self.commit()
-        known, name = self.describe(table), quoted(table)
+        known, name = self.describe(table), self._sql_name(table)
         new = [f"{quoted(column.name)} {column.type}" for column in alteration.added]
         try:
             with self._transaction():
                 if known is None:
+                    schema = f"{quoted(self._database)}.{quoted(_split(table)[0])}"
+                    self._db.execute(f"CREATE SCHEMA IF NOT EXISTS {schema}")
                     self._db.execute(f"CREATE TABLE {name} ({', '.join(new)})")
                 else:
                     for column in alteration.widened:
@@ -322,8 +358,7 @@ class DuckDbTables(Transactions):
 
     @cached_property
     def _referenced(self) -> set[str]:
-        query = "SELECT lower(referenced_table) FROM duckdb_constraints()"
-        return {row[0] for row in self._db.execute(query).fetchall()}
+        return {parent for _, parent, _ in self._foreign_keys()}
 
     def _in_place(self, name: str, table: Table, net: NetChange, same: str) -> NetChange:
         """Turn the upserts of existing rows into updates.
@@ -334,7 +369,7 @@ class DuckDbTables(Transactions):
         keys = keys_of(net, net.rows)
         arrays = {n: to_array(values, table.by_name[n].type) for n, values in keys.items()}
         self._db.register("connect rows", pa.table(arrays | {"connect at": range(len(net.rows))}))
-        query = f'SELECT r."connect at" FROM "connect rows" r SEMI JOIN {quoted(name)} t ON {same}'
+        query = f'SELECT r."connect at" FROM "connect rows" r SEMI JOIN {self._sql_name(name)} t ON {same}'
         found = {row[0] for row in self._db.execute(query).fetchall()}
         return net._replace(
             removed=[each for each in net.removed if each.action == "delete"],
@@ -346,7 +381,7 @@ class DuckDbTables(Transactions):
         )
 
     def _apply(self, name: str, net: NetChange) -> None:
-        table, target = self.describe(name), quoted(name)
+        table, target = self.describe(name), self._sql_name(name)
         assert table is not None
         same = " AND ".join(
             f"t.{quoted(n)} = r.{quoted(n)}::{table.by_name[n].type}" for n in net.key

@@ -357,6 +357,7 @@ class IcebergSink(WarehouseSink):
         if config[_UPSERT] or config[_CDC]:
             self.rules = replace(self.rules, mode="upsert", key_mode="record_value")
         self._has_warned_of_route = False
+        self._names: dict[str, str] = {}
         self._evolution = Evolution(create, add, f"{_CREATE}=true", f"{_EVOLVE}=true")
         self._checked: set[tuple[tuple[str, ...], TopicPartition]] = set()
 
@@ -444,7 +445,14 @@ class IcebergSink(WarehouseSink):
         """
         if self.config["iceberg.tables"]:
             return ",".join(self.config["iceberg.tables"])
-        return "".join(c if c.isalnum() or c in "_-" else "_" for c in super().table_of(topic))
+        if topic not in self._names:
+            names = super().table_of(topic), *self.table_parts(topic)
+            earlier, *parts = (re.sub(r"[^\w-]", "_", each) for each in names)
+            name = ".".join(parts)
+            if name != earlier and self._catalog.table_exists(identifier_of(self.config, earlier)):
+                name = self.keep_table(earlier, name)
+            self._names[topic] = name
+        return self._names[topic]
 
     def table_id(self, topic: str) -> str:
         """Return the name that is compared to detect two topics colliding in one table.

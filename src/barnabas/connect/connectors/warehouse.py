@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -28,6 +29,7 @@ from barnabas.connect.connectors.exact.rows import RowRules, TableOwners
 from barnabas.connect.connectors.exact.tables import Change
 from barnabas.connect.connectors.object_store import estimated_bytes
 from barnabas.connect.errors import ConfigError, DataError
+from barnabas.connect.patterns import name_parts
 from barnabas.connect.records import Batch, batched
 from barnabas.host.clock import monotonic_ms
 from barnabas.wire.partitions import TopicPartition
@@ -92,6 +94,7 @@ class WarehouseSink(Sink):
         self._batches: list[Batch] = []
         self._count = self._bytes = 0
         self._since = 0.0
+        self._warn_once = cache(context.log.warning)
         self.orphans = Orphans()
         self.adjustments = Adjustments(config[ADJUSTMENTS.name], context.log)
         self._owners = TableOwners(
@@ -135,6 +138,23 @@ class WarehouseSink(Sink):
         name: str = self.config["table.name.format"].replace("${topic}", topic)
         return name
 
+    def table_parts(self, topic: str) -> list[str]:
+        """Split a topic's table name as the SQL sink does: the topic's own dots separate nothing."""
+        parts = name_parts(self.config["table.name.format"])
+        return [part.replace("${topic}", topic) for part in parts] or [""]
+
+    def keep_table(self, earlier: str, named: str) -> str:
+        """Warn that rows still go to a table that a release up to 0.3.0 made, and return it.
+
+        Those releases took all of `table.name.format` for one name.
+        """
+        self._warn_once(
+            "Rows go on to the existing table %s, although table.name.format names %s. To change "
+            "that, stop the connector and move the table.",
+            *(earlier, named),
+        )
+        return earlier
+
     def table_id(self, topic: str) -> str:
         """Return the name of a topic's table, normalised as the target compares names."""
         return self.table_of(topic)
@@ -145,7 +165,7 @@ class WarehouseSink(Sink):
         A buffer that is already full is written before the batch is added. If that write fails and
         `put` is retried, the batch is still added only once.
         """
-        self._owners.check(batch.topic, self.rules)
+        self._owners.check(batch.topic, keyed=self.rules.keyed)
         if self._is_full():
             self.flush()
         if not self._batches:

@@ -127,7 +127,9 @@ class BadRecords:
         place = f"a record for {record.topic}"
         if record.origin is not None:
             place = f"{record.origin[0]}-{record.origin[1]} at offset {record.offset}"
-        text = self._secrets.redact(f"{failure.stage} failed on {place}: {reason}")
+        # A search of the log for failures should not find records that the task tolerates.
+        verb = "rejected" if self.tolerant else "failed on"
+        text = self._secrets.redact(f"{failure.stage} {verb} {place}: {reason}")
         if failure.stage not in (KEY, VALUE) and self._had_micros(record):
             text += f" (its times have microseconds; {microseconds.SETTING}=ignore cuts them)"
         topic = self._config[DEAD_LETTER_TOPIC]

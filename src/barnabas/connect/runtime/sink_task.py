@@ -116,6 +116,7 @@ class SinkTask:
         self._context.report = self._report
         self._bad = BadRecords(spec, self._context, runner.counters, self._others_pass)
         self._context.end_offset = self._end_offset
+        self._context.next_offset = self._next_offset
         self._context.locate = self._locate
         self._context.timestamp_before = self._timestamp_before
         self._context.last_commit = self._last_commit
@@ -344,6 +345,11 @@ class SinkTask:
 
     def _end_offset(self, name: TopicPartition) -> int | None:
         return self._consumer.end_offsets(name).get(name)
+
+    def _next_offset(self, name: TopicPartition) -> int | None:
+        with suppress(NotAssigned):
+            return self._consumer.position(name)
+        return None
 
     def _locate(self, topic: str, position: Position) -> Verdict:
         if self._admin is None:

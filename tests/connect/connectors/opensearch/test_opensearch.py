@@ -15,7 +15,7 @@ import pytest
 from barnabas.admin import NewTopic
 from barnabas.connect import ConnectError, Record, RetriableError, Schema
 from barnabas.sync import Admin, Producer
-from tests.connect.connectors.opensearch.fronts import front, unreliable
+from tests.connect.connectors.opensearch.fronts import forward, front, unreliable
 from tests.connect.connectors.opensearch.posted import POSTED
 from tests.connect.connectors.opensearch.sinks import (
     AIVEN,
@@ -324,6 +324,176 @@ def test_a_topic_that_is_created_again_stops_the_task(
         assert {"n": 3} not in server.documents(topic).values()
         worker.create(topic, config | advice)
         eventually(lambda: {"n": 3} in server.documents(topic).values())
+
+
+def dated(topic, key):
+    value = {"at": datetime(2026, 1, 1, tzinfo=UTC)}
+    return [Record(topic, value, key, Schema.struct({"at": Schema.TIMESTAMP}), timestamp=NOON)]
+
+
+@pytest.mark.parametrize("mode", ["keys", "upsert", "stream"])
+def test_an_index_that_is_deleted_under_buffered_records_gets_its_mapping(
+    server, topic, mode, caplog
+):
+    name = f"logs-app-{topic}" if mode == "stream" else topic
+    with harness(server.url, topic, config_of(mode, CONFLUENT)) as sink:
+        sink.put(dated(topic, "a"))
+        sink.commit()
+        sink.put(dated(topic, "b"))
+        server.ask("DELETE", f"/_data_stream/{name}" if mode == "stream" else f"/{name}")
+        sink.commit()
+    assert (server.mapping(name)["at"], len(server.hits(name))) == ({"type": "date"}, 1)
+    assert f"{name} was deleted" in caplog.text
+
+
+@pytest.mark.parametrize("alias", [False, True])
+def test_a_target_that_is_deleted_during_a_request_stops_the_task(server, topic, alias):
+    def respond(method, path, *rest):
+        if path.startswith("/_bulk"):
+            server.ask("DELETE", f"/{topic}")
+        return forward(server, method, path, *rest)
+
+    config = {"external.resource.usage": "alias_index"}
+    config["topic.to.external.resource.mapping"] = f"{topic}:{topic}-alias"
+    server.ask("PUT", f"/{topic}", {"aliases": {f"{topic}-alias": {}}})
+    message = "does not exist" if alias else "Delete it"
+    with front(respond) as url, pytest.raises(ConnectError, match=message):
+        write(url, topic, dated(topic, "a"), config if alias else {})
+    assert server.send("GET", f"/{topic}-alias").status == 404
+    server.send("DELETE", f"/{topic}")
+    write(server.url, topic, dated(topic, "a"))
+    assert server.mapping(topic) == {"at": {"type": "date"}}
+
+
+@pytest.mark.parametrize("mode", ["keys", "upsert"])
+def test_abandoned_requests_that_arrive_late_change_nothing(server, topic, seed, mode):
+    draw, late = random.Random(seed), []
+
+    def respond(*request):
+        if request[1].startswith("/_bulk") and draw.random() < 0.4:
+            return late.append(request)
+        if late and draw.random() < 0.2:
+            forward(server, *draw.choice(late))
+        return forward(server, *request)
+
+    # The server remembers a delete only this long, and the machine may be slow.
+    server.ask("PUT", f"/{topic}", {"settings": {"gc_deletes": "1h"}})
+    pairs, config = changes(draw, 40, 6), {"max.retries": 1000, "batch.size": 4}
+    with front(respond) as url:
+        assert write(url, topic, keyed(topic, *pairs), config_of(mode, CONFLUENT) | config) == []
+    for request in reversed(late):
+        forward(server, *request)
+    assert server.documents(topic) == expected(mode, topic, pairs)
+
+
+def test_upserts_merge_and_are_refused_as_the_servers_own_updates_are(server, topic, seed):
+    draw = random.Random(seed)
+    fields = {"n": [1, 2, None, "bad"], "l": [[], [1], [2, 3]]}
+    fields["o"] = [None, {}, {"a": 1}, {"b": {"c": 2}}, {"b": {"d": None}}, [{"a": 3}], "bad"]
+    pairs = [("a", {"n": 0, "o": {"a": 0}})] + [
+        (draw.choice("abc"), {n: draw.choice(fields[n]) for n in draw.sample(sorted(fields), 2)})
+        for _ in range(40)
+    ]
+    bad, refused = write(server.url, topic, keyed(topic, *pairs), UPSERT[CONFLUENT]), []
+    for at, (key, value) in enumerate(pairs):
+        body = json.dumps({"doc": value, "doc_as_upsert": True})
+        got = server.send(
+            "POST", f"/{topic}2/_update/{key}", body, {"Content-Type": "application/json"}
+        )
+        refused += [at] * (got.status == 400)
+    assert server.documents(topic) == server.documents(f"{topic}2")
+    assert [offset for offset, _ in bad] == refused
+
+
+def test_an_upsert_keeps_the_digits_of_fields_that_it_does_not_have(server, topic):
+    stored = b' {\n"o": {\n"n": 1234567890123456.7892}}\n'
+    server.send("PUT", f"/{topic}/_doc/k", stored, {"Content-Type": "application/json"})
+    write(server.url, topic, keyed(topic, ("k", {"x": 1})), UPSERT[CONFLUENT])
+    found = json.loads(server.send("GET", f"/{topic}/_source/k").data, parse_float=str)
+    assert found == {"o": {"n": "1234567890123456.7892"}, "x": 1}
+
+
+def test_upserts_without_the_right_to_read_go_on_with_a_warning(server, topic, caplog):
+    with front(lambda *r: (403, b"") if r[1] == "/_mget" else forward(server, *r)) as url:
+        write(url, topic, keyed(topic, ("k", {"a": 1}), ("k", {"b": 2})), UPSERT[CONFLUENT])
+    assert server.documents(topic) == {"k": {"a": 1, "b": 2}}
+    assert "round decimals" in caplog.text
+
+
+def routed(replacement):
+    config = NO_KEY | {"transforms": "r", "transforms.r.type": "RegexRouter"}
+    return config | {"transforms.r.regex": ".+", "transforms.r.replacement": replacement}
+
+
+@pytest.mark.parametrize("subscription", [{}, {"topics": "", "topics.regex": ".*"}])
+def test_ids_change_only_for_topics_that_would_share_them(server, topic, subscription):
+    names = [topic, f"{topic}-v2"]
+    for to in (names[1], "x$0"):
+        write(
+            server.url, ",".join(names), [Record(n, {}) for n in names], routed(to) | subscription
+        )
+    assert len(server.documents(names[1])) == 2
+    assert list(server.documents(f"x{topic}*")) == [f"x{name}+0+0" for name in names]
+
+
+def test_two_connectors_that_route_to_one_name_stop_and_the_advice_works(server, topic):
+    for _ in range(2):
+        write(server.url, "web", [{"n": 1}], routed(topic))
+    with pytest.raises(ConnectError, match=r"topic\.index\.map"):
+        write(server.url, "api", [{"n": 2}], routed(topic))
+    write(server.url, "api", [{"n": 2}], NO_KEY | {"topic.index.map": f"api:{topic}"})
+    write(server.url, "web", [{"n": 3}], routed(topic) | {"on.topic.restore": "resume"})
+    assert list(server.documents(topic).values()) == [{"n": 2}, {"n": 3}]
+
+
+def test_topics_that_differ_in_case_share_an_index_only_on_request(server, topic):
+    both, records = f"{topic},{topic.upper()}", keyed(topic.upper(), ("k", {}))
+    with pytest.raises(ConnectError, match=r"each other.*topic\.index\.map"):
+        write(server.url, both, records)
+    write(server.url, both, records, {"topic.index.map": f"{topic.upper()}:{topic}"})
+    assert server.documents(topic) == {"k": {}}
+
+
+def test_a_version_that_is_the_offset_of_the_last_marker_is_a_conflict(
+    server, topic, address, standalone
+):
+    write(server.url, topic, keyed(topic, ("a", {}), ("b", {})))
+    with Producer(bootstrap_servers=address, transactional_id=topic) as producer:
+        producer.init_transactions()
+        with producer.transaction():
+            producer.send(topic, b'{"n": 1}', key=b"b")
+    config = PLAIN_JSON | {"connector.class": AIVEN, "connection.url": server.url, "topics": topic}
+    with standalone() as worker:
+        worker.create(topic, config)
+        assert "the version 1" in worker.wait_for(topic, "FAILED")[0]["trace"]
+
+
+@pytest.mark.release
+def test_a_document_that_a_pipeline_refuses_is_one_bad_record(caplog):
+    processors = [
+        {"script": {"source": "ctx.size = ctx.text.length()"}},
+        {"fail": {"if": "ctx.text == null", "message": "text is required"}},
+        {"json": {"field": "n"}},
+        {"convert": {"field": "n", "type": "integer"}},
+        {"date": {"field": "n", "formats": ["UNIX"]}},
+        {"grok": {"field": "n", "patterns": ["%{INT:i}"]}},
+        {"dissect": {"field": "text", "pattern": "%{a} %{b}"}},
+        {"dissect": {"field": "n", "pattern": "%{a}2%{b}"}},
+        {"sort": {"field": "list"}},
+        {"join": {"field": "list", "separator": ","}},
+        {"bytes": {"field": "size"}},
+    ]
+    good = {"text": "a b", "n": "123", "list": [1], "size": "1kb"}
+    pairs = ("a", good), ("b", {"n": "{x", "list": [1, "a", None], "size": "x"}), ("c", good)
+    with OpenSearch("ingest-common", "lang-painless", "lang-mustache") as server:
+        for processor in processors:
+            name = unique("t")
+            server.ask("PUT", f"/_ingest/pipeline/{name}", {"processors": [processor]})
+            server.ask("PUT", f"/{name}", {"settings": {"default_pipeline": name}})
+            bad = write(server.url, name, keyed(name, *pairs))
+            assert ([at for at, _ in bad], list(server.documents(name))) == ([1], ["a", "c"])
+        assert write(server.url, name, keyed(name, ("a", good)), UPSERT[CONFLUENT]) == []
+    assert "ingest pipeline" in caplog.text
 
 
 @pytest.fixture

@@ -192,14 +192,19 @@ class TableOwners:
     """
 
     def __init__(
-        self, config: Config, context: SinkContext, names: Callable[[str], tuple[str, str]]
+        self,
+        config: Config,
+        context: SinkContext,
+        names: Callable[[str], tuple[str, str]],
+        kind: str = "table",
+        setting: str = "table.name.format",
     ) -> None:
         """`names` returns two names for a topic's table.
 
         The first is the name that the config gives. The second is that name as the database
-        compares it, for example in lower case.
+        compares it, for example in lower case. `kind` and `setting` word the error.
         """
-        self._names = names
+        self._names, self._kind, self._setting = names, kind, setting
         self._unchecked: Iterator[str] = (
             context.renamed(Record(topic, None)) for topic in _all_topics(config, context)
         )
@@ -208,12 +213,12 @@ class TableOwners:
         """
         self._owners: dict[str, tuple[str, str]] = {}
 
-    def check(self, topic: str, rules: RowRules) -> None:
+    def check(self, topic: str, *, keyed: bool) -> None:
         """Raise `ConnectError` if two differently named tables are the same in the database.
 
         Rows that are only appended can't collide, so nothing is checked for them.
         """
-        if not rules.keyed:
+        if not keyed:
             return
         for each in (*self._unchecked, topic):
             try:
@@ -224,6 +229,6 @@ class TableOwners:
             other, others_name = self._owners.setdefault(table, (each, asked))
             if others_name != asked:
                 raise ConnectError(
-                    f"the rows of {other} and {each} would replace each other in the table {table}; "
-                    "rename one topic with RegexRouter, or name one table in table.name.format"
+                    f"the rows of {other} and {each} would replace each other in the {self._kind} {table}; "
+                    f"rename one topic with RegexRouter, or name one {self._kind} in {self._setting}"
                 )

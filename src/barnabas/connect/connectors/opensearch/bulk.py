@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -20,8 +21,13 @@ _DOCUMENT_ERROR_TYPES: Final = (
     "x_content",
     "illegal_argument",
     "action_request_valid",
+    "script",
 )
 """Substrings of the error types that a single bad document can cause."""
+_PIPELINE_ERROR: Final = re.compile(
+    "processor|find_match|json|date_time|number_format|arithmetic|class_cast|null_pointer|_bounds"
+)
+"""The error types with which an ingest pipeline refuses a document, often with the status 500."""
 _INDEX_ERROR_PHRASES: Final = ("no write index", "op_type of create", "pipeline with id")
 """Phrases that mark an error as a problem of the index, even if its type is one of the above.
 
@@ -50,19 +56,21 @@ class Refused:
 
 def is_malformed(refusal: Refusal) -> bool:
     """Return whether an error is the document's fault, so that other documents can be written."""
+    if refusal.status in (400, 500) and _PIPELINE_ERROR.search(refusal.type):
+        return True
     if refusal.status != 400 or any(text in refusal.reason for text in _INDEX_ERROR_PHRASES):
         return refusal.status == _TOO_LARGE
     return any(part in refusal.type for part in _DOCUMENT_ERROR_TYPES)
 
 
-def send(client: Client, writes: Sequence[Write]) -> list[Refused] | None:
-    """Send a bulk request, and return the writes that failed.
+def send(client: Client, writes: Sequence[Write], options: str) -> list[Refused] | None:
+    """Send a bulk request with `options` in its URL, and return the writes that failed.
 
     Returns None if the server refused the entire request because it is too large, or because one of
     its several documents is malformed. The caller must then send fewer at a time. Raises
     `RetriableError` if it is unknown which writes succeeded.
     """
-    response = client.request("POST", _PATH, b"".join([write.lines for write in writes]))
+    response = client.request("POST", _PATH + options, b"".join([write.lines for write in writes]))
     if (refusal := response.refusal) is not None:
         if not is_malformed(refusal):
             raise ConnectError(f"the server refuses a bulk request: {refusal}")
@@ -85,22 +93,26 @@ def send(client: Client, writes: Sequence[Write]) -> list[Refused] | None:
     return failed
 
 
-def to_repeat(writes: Sequence[Write], failed: Sequence[Refused]) -> set[int]:
+def to_repeat(writes: Sequence[Write], failed: Sequence[Refused], *, upsert: bool) -> set[int]:
     """Return the positions of the writes that must be sent again.
 
     These are the writes that failed transiently, and all later writes to the same documents.
     Without the later ones, the retry would put an old update on top of a newer one.
     """
-    places = {each.at for each in failed if _is_retriable(each)}
+    places = {each.at for each in failed if _is_retriable(each.refusal, upsert=upsert)}
     documents = set()
     for at, write in enumerate(writes if places else ()):
-        if write.id is not None and (at in places or (write.index, write.id) in documents):
-            documents.add((write.index, write.id))
+        if write.id is not None and (at in places or write.place in documents):
+            documents.add(write.place)
             places.add(at)
     return places
 
 
-def _is_retriable(refused: Refused) -> bool:
-    """Return whether a retry may succeed. A 409 for an update only means a concurrent write."""
-    refusal = refused.refusal
-    return refusal.passes or (refusal.status == 409 and refused.write.action == "update")
+def _is_retriable(refusal: Refusal, *, upsert: bool) -> bool:
+    """Return whether a retry may succeed.
+
+    For an upsert, a 409 only means a concurrent write. A retry creates a missing index first.
+    """
+    if refusal.type == "index_not_found_exception":
+        return True
+    return (refusal.passes and not is_malformed(refusal)) or (upsert and refusal.status == 409)

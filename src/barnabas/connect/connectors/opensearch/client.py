@@ -64,6 +64,7 @@ class Response(NamedTuple):
 
     body: Any
     refusal: Refusal | None
+    data: bytes = b""
 
     @property
     def status(self) -> int:
@@ -91,7 +92,7 @@ class Client:
 
     def __init__(self, config: Config, options: Options, context: Context) -> None:
         self._urllib3 = require("urllib3", "opensearch")
-        self._config, self._options = config, options
+        self._config, self._options, self._log = config, options, context.log
         self._addresses = addresses(config[URL])
         self._at = context.task_id % len(self._addresses)
         self._read_s: float | None = config["read.timeout.ms"] / 1000 or None
@@ -120,6 +121,10 @@ class Client:
         """Disconnect."""
         self._pool.clear()
 
+    def wait_longest(self) -> None:
+        """Use the longest read timeout from now on, for requests that are not safe to abandon."""
+        self._read_s = self._read_s and max(self._read_s, _LONGEST_READ_S)
+
     def request(self, method: str, path: str, body: object = None) -> Response:
         """Send a request. `body` is sent as JSON, unless it is the bytes of a bulk request.
 
@@ -134,7 +139,8 @@ class Client:
         for _ in self._addresses[1:]:
             try:
                 return self._send(method, path, body, headers)
-            except RetriableError:
+            except RetriableError as error:
+                self._log.warning("Trying the next server, because %s", error)
                 self._at = (self._at + 1) % len(self._addresses)
         return self._send(method, path, body, headers)
 
@@ -166,7 +172,7 @@ class Client:
             )
         self._logged_in = True
         if got.status < 300:
-            return Response(found, None)
+            return Response(found, None, got.data)
         text = got.data[:_MAX_REASON].decode(errors="replace") or got.reason
         refusal = Refusal.of(got.status, found.get("error", text) if type(found) is dict else text)
         if refusal.passes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from json.encoder import encode_basestring
@@ -26,6 +27,7 @@ from barnabas.connect.schema import DATE_NAME, DECIMAL_NAME, TIME_NAME, TIMESTAM
 
 _MAX_ID_BYTES: Final = 512
 _NOT_IN_A_NAME: Final = re.compile(r'[\\/*?"<>|\s,#]')
+_UPDATE: Final = '{"doc_as_upsert":true,"doc":'
 _TYPES: Final = {
     "int8": "byte",
     "int16": "short",
@@ -60,6 +62,25 @@ class Write:
     ids: str
     action: str
     lines: bytes
+    mapped_schema: Schema | None = None
+    """The schema that a new index gets its mapping from."""
+
+    @property
+    def place(self) -> tuple[str, str]:
+        """The document's index and id."""
+        return self.index, self.id or ""
+
+    @property
+    def source(self) -> bytes:
+        """The record's value as JSON. It is empty for a delete."""
+        body = self.lines.partition(b"\n")[2][:-1]
+        return body[len(_UPDATE) : -1] if self.action == "update" else body
+
+
+def action_line(action: str, index: str, name: str | None, more: str) -> str:
+    """Return the first line of a bulk action. `more` has further fields, each after a comma."""
+    named = "" if name is None else f',"_id":{encode_basestring(name)}'
+    return f'{{"{action}":{{"_index":{encode_basestring(index)}{named}{more}}}}}\n'
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,29 +151,68 @@ def mapping_of(schema: Schema) -> dict[str, Any]:
 class Documents:
     """Turns a task's records into the writes of bulk requests."""
 
-    def __init__(self, config: Config, options: Options) -> None:
-        self._config, self._options = config, options
+    def __init__(self, config: Config, options: Options, renamed: Callable[[Record], str]) -> None:
+        self._config, self._options, self._renamed = config, options, renamed
+        self.topics: Sequence[str] = ()
+        """All topics of the connector, including those of other tasks."""
         self._plain = JsonWriter()
         self._mapped = _MappedWriter(compact_maps=config["compact.map.entries"])
 
     def rule(self, batch: Batch) -> Rule:
         """Decide how to write a batch. Raises `ConnectError` if its topic has no index to go to."""
-        config, options, topic = self._config, self._options, batch.topic
-        ignores_key = options.ignores_all_keys or topic in config["topic.key.ignore"]
+        config, topic, ids = self._config, batch.topic, self._ids(batch.topic)
         mapped = not (config["schema.ignore"] or topic in config["topic.schema.ignore"])
         schema = batch.value_schema
-        source, partition = batch.origin or (topic, batch.partition)
-        # A transform may route several topics to the same name. Records of different topics could
-        # then get the same id, which is `topic+partition+offset`. In that case the ids use the
-        # original topic.
-        merged = len(config["topics"]) != 1 and source not in topic
         return Rule(
             self._index(topic),
-            options.ids if ignores_key else BY_KEY,
-            f"{source if merged else topic}+{partition}+",
+            ids,
+            self._id_prefix(batch) if ids == BY_OFFSET else "",
             None if schema is None else (self._mapped if mapped else self._plain)(schema),
             schema if mapped and schema and schema.type == "struct" else None,
         )
+
+    def _ids(self, topic: str) -> str:
+        ignores_key = self._options.ignores_all_keys or topic in self._config["topic.key.ignore"]
+        return self._options.ids if ignores_key else BY_KEY
+
+    def _id_prefix(self, batch: Batch) -> str:
+        """Return what precedes the offset in ids. No two of the connector's partitions share it.
+
+        Java's ids have the routed topic's name, which a router can give to several topics. Ids must
+        also stay as they are in existing indices, so they differ from Java's only where needed.
+        """
+
+        def label(source: str, routed: str) -> str:
+            return routed if len(self._config["topics"]) == 1 or source in routed else source
+
+        def route(source: str) -> str:
+            return self._renamed(batch.record(0).replace(topic=source))
+
+        source, partition = batch.origin or (batch.topic, batch.partition)
+        name = label(source, batch.topic)
+        others = [each for each in self.topics if each != source and each in name]
+        # If the transformed record no longer shows its own route, the others' can't be known.
+        if others and (
+            (name != source and route(source) != name)
+            or any(label(each, route(each)) == name for each in others)
+        ):
+            name += f"+{source}"
+        return f"{name}+{partition}+"
+
+    def names(self, topic: str) -> tuple[str, str]:
+        """Return the name that the config gives a topic's index, and its real name.
+
+        Raises `DataError` for a topic whose documents can't replace others by accident.
+        """
+        options = self._options
+        if (
+            options.stream
+            or options.existing
+            or topic in options.names
+            or self._ids(topic) != BY_KEY
+        ):
+            raise DataError(topic)
+        return topic, self._index(topic)
 
     def _index(self, topic: str) -> str:
         options = self._options
@@ -178,22 +238,19 @@ class Documents:
                 return None
             action, body = "delete", ""
         elif options.upsert:
-            action, body = "update", f'{{"doc":{self._body(rule, record)},"doc_as_upsert":true}}\n'
+            action, body = "update", f"{_UPDATE}{self._body(rule, record)}}}\n"
         else:
             action, body = "create" if options.stream else "index", self._body(rule, record) + "\n"
-        name = _id(rule, record)
-        head = f'"_index":{encode_basestring(rule.index)}'
-        if name is not None:
-            head += f',"_id":{encode_basestring(name)}'
+        name, more = _id(rule, record), ""
         if action == "update":
-            head += ',"retry_on_conflict":5'
+            more = ',"retry_on_conflict":5'
         elif rule.ids == BY_KEY and action != "create":
-            head += self._version(record)
+            more = self._version(record)
         try:
-            lines = f'{{"{action}":{{{head}}}}}\n{body}'.encode()
+            lines = (action_line(action, rule.index, name, more) + body).encode()
         except UnicodeEncodeError:
             raise Malformed("the text has a lone surrogate, which UTF-8 can't hold") from None
-        return Write(record, rule.index, name, rule.ids, action, lines)
+        return Write(record, rule.index, name, rule.ids, action, lines, rule.mapped_schema)
 
     def _version(self, record: Record) -> str:
         """Return the version fields, which keep a replayed record from replacing a later one.
@@ -202,8 +259,7 @@ class Documents:
         version type `external`, which also refuses an equal offset. This sink uses `external_gte`,
         because in a topic that was created again the same offset is a different record.
 
-        The server allows no external version on an update. In upsert mode the documents therefore
-        have none, and deletes must not have one either.
+        In upsert mode, `upserts.py` adds the conditions.
         """
         header = self._options.version_header
         if self._options.upsert:

@@ -1,20 +1,63 @@
-"""Creates missing indices, data streams and mappings. Existing ones are never changed."""
+"""Creates missing indices, data streams and mappings. Existing ones are never changed.
+
+A bulk request makes the server create a missing index, with a guessed mapping. An index can be
+deleted at any time, so it is looked up before every request. For an alias, the request itself
+forbids the creation. For other targets the server has no such option, so they are looked up again
+afterwards, and the task fails if the server has created one wrongly in between.
+"""
 
 from __future__ import annotations
 
+import logging
+import re
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
-from barnabas.connect.connectors.opensearch.client import Client, Response
-from barnabas.connect.connectors.opensearch.documents import Rule, is_index_name, mapping_of
+import msgspec
+
+from barnabas.connect.connectors.opensearch import bulk
+from barnabas.connect.connectors.opensearch.client import Client, Refusal, Response
+from barnabas.connect.connectors.opensearch.documents import Write, is_index_name, mapping_of
 from barnabas.connect.connectors.opensearch.settings import TIMESTAMP, URL, Options
 from barnabas.connect.converters.mapping import remember
-from barnabas.connect.errors import ConnectError
+from barnabas.connect.errors import ConnectError, RetriableError
+from barnabas.connect.schema import Schema
 
 _TEMPLATE_PRIORITY: Final = 200
 _MAX_HITS: Final = 5000
 """The most ids in one search: half of the 10,000 results that a server allows by default."""
+_FACTS: Final = "*.settings.index.uuid,*.settings.index.*_pipeline,*.data_stream"
+
+
+class Unreadable(ConnectError):
+    """Documents can't be read back as they were written. The message says why."""
+
+
+class Stored(
+    msgspec.Struct, rename={name: f"_{name}" for name in ("source", "seq_no", "primary_term")}
+):
+    """The result of reading a document. `source` is its exact JSON, or empty."""
+
+    found: bool = False
+    source: msgspec.Raw = msgspec.Raw()
+    seq_no: int = 0
+    primary_term: int = 0
+    error: Any = None
+
+
+class _Target(NamedTuple):
+    """What a name stood for at one moment. Without permission to look, all fields are empty."""
+
+    uuids: frozenset[str] = frozenset()
+    kind: str = ""
+    """Either "index", "alias" or "stream"."""
+    has_pipeline: bool = False
+
+
+def _field_types(mapping: dict[str, Any]) -> object:
+    fields = {name: _field_types(each) for name, each in mapping.get("properties", {}).items()}
+    return fields or mapping.get("type", "object")
 
 
 def _checked(response: Response, what: str) -> Any:
@@ -25,15 +68,23 @@ def _checked(response: Response, what: str) -> Any:
 
 
 class Indices:
-    """Prepares a task's indices, and looks up documents in them.
+    """Prepares a task's indices, writes to them, and looks up documents in them.
 
     Every method may raise `RetriableError`, and is then safe to call again.
     """
 
-    def __init__(self, client: Client, options: Options) -> None:
-        self._client, self._options = client, options
-        self._mapped: dict[str, bool] = {}
-        """The indices that exist, and whether each is known to have a mapping."""
+    def __init__(self, client: Client, options: Options, log: logging.Logger) -> None:
+        self._client, self._options, self._log = client, options, log
+        self._can_require_alias = False
+        self._seen: dict[str, _Target] = {}
+        """The last look-up of each name, to notice that its index has been deleted."""
+        self._mapped: dict[frozenset[str], bool] = {}
+        """The UUIDs of indices that have a mapping. An index can't lose its mapping."""
+        self._targets: dict[str, _Target] = {}
+        """The targets of the current request."""
+        self._schemas: dict[str, Schema | None] = {}
+        self._unconfirmed: set[str] = set()
+        """The targets that the last request could have created wrongly."""
 
     def check_server(self) -> None:
         """Raise `ConnectError` unless the server is OpenSearch, or Elasticsearch 7 or later.
@@ -47,24 +98,77 @@ class Indices:
         version = body.get("version") if isinstance(body, dict) else None
         if not isinstance(version, dict):
             raise ConnectError(f"{URL} names neither OpenSearch nor Elasticsearch. Check its port.")
-        major = str(version.get("number")).partition(".")[0]
-        if "distribution" not in version and major.isdecimal() and int(major) < 7:
-            raise ConnectError(f"Elasticsearch {major} is too old: the sink needs 7 or later")
+        number = [int(each) for each in re.findall("[0-9]+", str(version.get("number")))]
+        if "distribution" not in version and number and number[0] < 7:
+            raise ConnectError(f"Elasticsearch {number[0]} is too old: the sink needs 7 or later")
+        self._can_require_alias = "distribution" in version or number >= [7, 10]
 
-    def prepare(self, rule: Rule) -> None:
-        """Make sure that the rule's index exists, and has a mapping if the records have a schema."""
-        name = rule.index
-        if name not in self._mapped:
-            if not is_index_name(name):
-                raise ConnectError(f"{name!r} can't be the name of an index")
-            # A user with only write permission gets 403 here. The first write then shows whether
-            # the index exists.
-            if self._client.request("HEAD", f"/{quote(name)}").status == 404:
+    def _look_up(self, name: str) -> _Target | None:
+        """Return what `name` stands for now, or None if it does not exist."""
+        if not is_index_name(name):
+            raise ConnectError(f"{name!r} can't be the name of an index")
+        response = self._client.request("GET", f"/{quote(name)}?filter_path={_FACTS}")
+        if response.refusal or not isinstance(found := response.body, dict):
+            return None if response.status == 404 else _Target()
+        settings = [each["settings"]["index"] for each in found.values() if "settings" in each]
+        is_stream = any("data_stream" in each for each in found.values())
+        return _Target(
+            frozenset(each["uuid"] for each in settings),
+            "index" if name in found else "stream" if is_stream else "alias" if settings else "",
+            any(k.endswith("_pipeline") and v != "_none" for s in settings for k, v in s.items()),
+        )
+
+    def prepare(self, writes: Sequence[Write]) -> None:
+        """Make sure that the writes' indices exist, and have a mapping if there is a schema."""
+        self._confirm()  # of a request whose response was lost
+        self._targets = {}
+        schemas: dict[str, Schema | None] = {}
+        for write in writes:
+            schemas[write.index] = schemas.get(write.index) or write.mapped_schema
+        for name, schema in schemas.items():
+            if (target := self._look_up(name)) is None:
                 self._create(name)
-            remember(self._mapped, name, False)
-        if rule.mapped_schema is not None and not self._mapped[name]:
-            self._map(name, mapping_of(rule.mapped_schema)["properties"])
-            self._mapped[name] = True
+                if self._seen.pop(name, None):
+                    self._log.warning(
+                        "%s was deleted. The new one lacks the earlier records.", name
+                    )
+                target = self._look_up(name) or _Target()
+            if schema is not None and not (target.uuids and target.uuids in self._mapped):
+                self._map(name, mapping_of(schema)["properties"])
+                remember(self._mapped, target.uuids, True)
+            remember(self._seen, name, target)
+            self._targets[name] = target
+        self._schemas = schemas
+
+    def send(self, writes: Sequence[Write]) -> list[bulk.Refused] | None:
+        """Send prepared writes. Returns as `bulk.send` does."""
+        self._unconfirmed = {
+            name
+            for name, target in self._targets.items()
+            if target.uuids
+            and (self._schemas[name] or self._options.existing or target.kind != "index")
+        }
+        aliases = self._can_require_alias and all(t.kind == "alias" for t in self._targets.values())
+        failed = bulk.send(self._client, writes, "&require_alias=true" if aliases else "")
+        self._confirm()
+        return failed
+
+    def _confirm(self) -> None:
+        """Fail if the last request may have created an index that the sink would not have."""
+        for name in self._unconfirmed:
+            before, now, schema = self._targets[name], self._look_up(name), self._schemas[name]
+            if now is None or now.kind in ("", "alias") or now.uuids & before.uuids:
+                continue
+            is_wrong = bool(self._options.existing) or now.kind != before.kind
+            if schema is not None:
+                found = map(_field_types, self._mappings(name))
+                is_wrong |= _field_types(mapping_of(schema)) not in found
+            if is_wrong:
+                raise ConnectError(
+                    f"{name} was deleted and created again during a write, so the server may have "
+                    "guessed its mapping. Delete it, unless you created it, and restart the task."
+                )
+        self._unconfirmed = set()
 
     def _create(self, name: str) -> None:
         request, options = self._client.request, self._options
@@ -97,15 +201,21 @@ class Indices:
         if not (response.refusal and "already exists" in response.refusal.reason):
             _checked(response, f"create the index template {name}")
 
+    def _mappings(self, name: str, new: object = None) -> list[dict[str, Any]]:
+        """Return the mappings of the indices behind `name`, or add the mapping `new` to them."""
+        response = self._client.request("PUT" if new else "GET", f"/{quote(name)}/_mapping", new)
+        if response.status == 404:
+            raise RetriableError(f"{name} has just been deleted")
+        found = _checked(response, f"give {name} a mapping (schema.ignore skips that)") or {}
+        return [] if new else [index.get("mappings", {}) for index in found.values()]
+
     def _map(self, name: str, properties: dict[str, Any]) -> None:
-        path, what = f"/{quote(name)}/_mapping", f"give {name} a mapping (schema.ignore skips that)"
         built_in = {TIMESTAMP, self._options.time_field} if self._options.stream else set()
-        for index in (_checked(self._client.request("GET", path), what) or {}).values():
-            mappings = index.get("mappings", {})
+        for mappings in self._mappings(name):
             if mappings.get("properties", {}).keys() - built_in or "dynamic_templates" in mappings:
                 return
         wanted = {field: kind for field, kind in properties.items() if field not in built_in}
-        _checked(self._client.request("PUT", path, {"properties": wanted}), what)
+        self._mappings(name, {"properties": wanted})
 
     def existing(self, name: str, ids: Sequence[str]) -> set[str]:
         """Return those of `ids` that a search finds in any index behind `name`.
@@ -125,13 +235,21 @@ class Indices:
             found.update(hit["_id"] for hit in hits.get("hits", ()))
         return found
 
-    def sources(self, places: Sequence[tuple[str, str]]) -> list[Any]:
-        """Fetch the document for each pair of index and id.
-
-        An entry is None if the document does not exist, or the user may not read it.
-        """
+    def read(self, places: Sequence[tuple[str, str]]) -> list[Stored]:
+        """Fetch the document for each pair of index and id. Raises `Unreadable`."""
+        if any(self._targets.get(index, _Target()).has_pipeline for index in dict(places)):
+            raise Unreadable("it has an ingest pipeline")
         docs = [{"_index": index, "_id": name} for index, name in places]
         response = self._client.request("POST", "/_mget", {"docs": docs})
-        if response.refusal is not None:
-            return [None] * len(places)
-        return [each.get("_source") for each in response.body["docs"]]
+        try:
+            found = msgspec.json.decode(response.data, type=dict[str, list[Stored]])["docs"]
+        except (ValueError, KeyError):
+            raise Unreadable(str(response.refusal or "the response has no documents")) from None
+        for each in found:
+            if each.error:
+                _, kind, reason = Refusal.of(0, each.error)
+                lasts = re.match("security|illegal_argument|routing_missing", kind)
+                raise (Unreadable if lasts else RetriableError)(f"{kind}: {reason}")
+            if each.found and not each.source:
+                raise Unreadable("it keeps no _source")
+        return found

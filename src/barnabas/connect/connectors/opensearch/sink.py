@@ -5,7 +5,7 @@ restart therefore replays some records, and loses none. What makes a replay harm
 ids:
 
 - With ids from keys, the offset is the document's version, so an old record can't replace a newer
-  one (see `versions.py`). Upserts have no version, and are simply applied again in order.
+  one (see `versions.py`). Upserts are applied again in order (see `upserts.py`).
 - With ids from offsets, a replayed record gets the same id as before, and adds no document.
 - A data stream detects a repeated id only in its newest index. After a start or a failure, the task
   therefore searches for ids made from offsets before it writes them.
@@ -20,6 +20,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Final
 
@@ -27,10 +28,11 @@ import msgspec
 
 from barnabas.connect.config import Config
 from barnabas.connect.connector import ON_RESTORE, Context, Offsets, Sink
-from barnabas.connect.connectors.opensearch import bulk
+from barnabas.connect.connectors.exact.rows import TableOwners
+from barnabas.connect.connectors.opensearch import bulk, upserts
 from barnabas.connect.connectors.opensearch.client import Client, tls_context
 from barnabas.connect.connectors.opensearch.documents import Documents, Malformed, Rule, Write
-from barnabas.connect.connectors.opensearch.indices import Indices
+from barnabas.connect.connectors.opensearch.indices import Indices, Unreadable
 from barnabas.connect.connectors.opensearch.settings import (
     AIVEN,
     BY_KEY,
@@ -88,8 +90,12 @@ class _SearchSink(Sink):
         config = self.config
         self._options = options = self.read_options(config)
         self._client = Client(config, options, self.context)
-        self._documents = Documents(config, options)
-        self._indices = Indices(self._client, options)
+        self._documents = Documents(config, options, self.context.renamed)
+        self._owners = TableOwners(
+            config, self.context, self._documents.names, "index", "topic.index.map"
+        )
+        self._warn_once = cache(self.context.log.warning)
+        self._indices = Indices(self._client, options, self.context.log)
         self._versions = Versions()
         self._buffer: list[Write] = []
         self._bytes = self._oldest_ms = self._skipped = 0
@@ -115,6 +121,8 @@ class _SearchSink(Sink):
     def open(self, partitions: Sequence[TopicPartition]) -> None:
         """Find the partitions that were created again or restored, if ids are made of offsets."""
         context = self.context
+        if self._ignores_keys and self.config.raw.get("transforms"):
+            self._documents.topics = self.config["topics"] or context.subscribed()
         for name in partitions if self._ignores_keys else ():
             commit = context.last_commit(name)
             if commit is not None and context.locate is not None:
@@ -157,6 +165,8 @@ class _SearchSink(Sink):
             except RetriableError:
                 # The worker retries the flush of a commit, but it does not retry a tick.
                 self.context.request_commit()
+        for blocked in () if self._buffer else self._versions.overdue(self.context.next_offset):
+            self._conflict(blocked.write, blocked.version)
 
     def flush(self) -> None:
         """Send everything in the buffer."""
@@ -165,6 +175,8 @@ class _SearchSink(Sink):
 
     def pre_commit(self, offsets: Offsets) -> Offsets:
         """Hold back the offsets at records whose version conflict is still undecided."""
+        for blocked in self._versions.overdue(offsets.get):
+            self._conflict(blocked.write, blocked.version)
         return self._versions.safe(offsets)
 
     def _take(self, batch: Batch) -> None:
@@ -177,7 +189,7 @@ class _SearchSink(Sink):
             except DataError as error:
                 invalid.append((record, error))
         if writes:
-            self._indices.prepare(rule)
+            self._owners.check(batch.topic, keyed=rule.ids == BY_KEY)
             self._check_offsets(rule, writes)
         if not self._buffer:
             self._oldest_ms = monotonic_ms()
@@ -263,12 +275,14 @@ class _SearchSink(Sink):
 
         Returns False if the server refused the request as a whole, and fewer writes must be sent.
         """
-        assert self._client is not None
+        self._indices.prepare(self._buffer[:count])
         writes = self._not_in_streams(self._buffer[:count])
-        failed = bulk.send(self._client, writes) if writes else []
+        self._check_routed_ids(writes)
+        send = self._upsert if self._options.upsert else self._indices.send
+        failed = send(writes) if writes else []
         if failed is None:
             return False
-        again = bulk.to_repeat(writes, failed)
+        again = bulk.to_repeat(writes, failed, upsert=self._options.upsert)
         final = self._not_repeated([each for each in failed if each.at not in again])
         self._replace(count, [writes[at] for at in sorted(again)])
         end_of = cache(self.context.end_offset)
@@ -282,6 +296,56 @@ class _SearchSink(Sink):
                 f"{first.write.index} can't take {len(again)} documents now: {first.refusal}"
             )
         return True
+
+    def _upsert(self, writes: list[Write]) -> list[bulk.Refused] | None:
+        """Apply upserts, through the server's own updates if an index can't be read."""
+        assert self._client is not None
+        try:
+            return upserts.send(self._indices, writes)
+        except Unreadable as error:
+            if len({write.index for write in writes}) > 1:
+                return None
+            self._warn_once(
+                "Upserts to %s round decimals to doubles, and one that times out after two minutes "
+                "can undo a newer one. The sink can't merge the documents itself: %s",
+                *(writes[0].index, str(error)),
+            )
+        self._client.wait_longest()
+        return self._indices.send(writes)
+
+    def _check_routed_ids(self, writes: list[Write]) -> None:
+        """Fail if an id that is named after a routed topic belongs to a different document.
+
+        Another connector may route its topic to the same name. Offsets overlap in long runs, so
+        only the first write of each partition is compared.
+        """
+        if not self._documents.topics or self.config[ON_RESTORE.name] == "resume":
+            return
+        firsts = {(write.index, write.record.origin): write for write in reversed(writes)}
+        routed = [
+            write
+            for (_, origin), write in firsts.items()
+            if (write.ids, write.action) == (BY_OFFSET, "index")
+            and origin
+            and not write.place[1].startswith(f"{origin[0]}+")
+        ]
+        for write, equal in zip(
+            routed, self._equal(routed, [w.place for w in routed]), strict=True
+        ):
+            if equal is False:
+                raise ConnectError(
+                    f"{write.index} has another document with the id {write.id}. If another topic "
+                    "is routed there, use topic.index.map instead of the router. To replace such "
+                    f"documents, set {ON_RESTORE.name}=resume."
+                )
+
+    def _equal(self, writes: list[Write], places: list[tuple[str, str]]) -> list[bool | None]:
+        """Compare each write with the document in its place. None means that none can be read."""
+        decode = msgspec.json.decode
+        with suppress(Unreadable):
+            pairs = zip(writes, self._indices.read(places) if places else (), strict=True)
+            return [decode(s.source) == decode(w.source) if s.found else None for w, s in pairs]
+        return [None] * len(writes)
 
     def _not_in_streams(self, writes: list[Write]) -> list[Write]:
         """Leave out the writes whose ids a data stream already has.
@@ -317,11 +381,9 @@ class _SearchSink(Sink):
         """
         taken = [f for f in failed if (f.write.action, f.refusal.status) == ("create", 409)]
         repeated = {each.at for each in taken if each.write.ids == BY_OFFSET}
-        if keyed := [each for each in taken if each.at not in repeated]:
-            stored = self._indices.sources([(each.index, each.write.id or "") for each in keyed])
-            for each, source in zip(keyed, stored, strict=True):
-                if source == msgspec.json.decode(each.write.lines.partition(b"\n")[2]):
-                    repeated.add(each.at)
+        keyed = [each for each in taken if each.at not in repeated]
+        equal = self._equal([f.write for f in keyed], [(f.index, f.write.id or "") for f in keyed])
+        repeated |= {each.at for each, same in zip(keyed, equal, strict=True) if same}
         return [each for each in failed if each.at not in repeated]
 
     def _refused(
@@ -346,7 +408,7 @@ class _SearchSink(Sink):
             if version is None or (end is not None and version >= end):
                 self._conflict(write, version)
             else:
-                self._versions.wait(write, version)
+                self._versions.wait(write, version, end)
 
     def _conflict(self, write: Write, version: int | None) -> None:
         method = "write.method" if "write.method" in self.config else "index.write.method"
@@ -386,7 +448,7 @@ class ElasticsearchSink(_SearchSink):
 
     The index has the topic's name in lower case. A document's id is the record's key, and its
     version is the record's offset. A tombstone is a bad record unless `behavior.on.null.values` says
-    otherwise.
+    otherwise. The limits of `OpenSearchSink` apply too.
     """
 
     settings = CONFLUENT
@@ -399,6 +461,20 @@ class OpenSearchSink(_SearchSink):
     The index has the topic's name in lower case. A document's id is the record's key, and its
     version is the record's offset. Tombstones are skipped unless `behavior.on.null.values` says
     otherwise.
+
+    With an ingest pipeline, an alias of several indices, or no right to read, the sink warns and
+    uses the server's updates, which can arrive late and round decimals.
+
+    A request that is delayed beyond `index.gc_deletes` (60 s) can bring back a deleted document. A
+    task that was frozen during a rebalance can apply old upserts.
+
+    If an alias rolls over between a write and its repeat, the document is in both indices. The same
+    holds for a data stream that uses keys as ids. Updates and tombstones reach only an alias's
+    write index, so don't roll over an alias whose documents change.
+
+    Repeated records are not conflicts. To recognise one, the task reads on to the document's later
+    record, and does not commit past the record until then. It checks up to 100,000 records at a
+    time, and treats any more as repeats, with a warning.
     """
 
     settings = AIVEN

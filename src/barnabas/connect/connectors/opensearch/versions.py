@@ -7,16 +7,20 @@ The server refuses new records in the same way if the stored version came from e
 deleted topic, from the key's earlier partition, or from another writer. Ignoring those refusals
 would lose records.
 
-The partition's content tells the two cases apart. A record that is blocked by version N is a replay
-only if the record at offset N has the same id. The blocked record therefore waits until the task
-has read offset N. No offset commit moves past it in the meantime.
+The partition's content tells the two cases apart. A record that is blocked by version N waits, and
+no offset commit moves past it, until one of these happens:
+
+- The task writes the same document from offset N or later. The record was a replay, or is outdated.
+- The record at offset N is for another document. The conflict is real.
+- The task has read all that the partition had when the record was refused. The conflict is real:
+  offset N held no record to write, and not because compaction preferred a later one.
 """
 
 from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Final, NamedTuple
 
@@ -39,6 +43,8 @@ class Blocked(NamedTuple):
 
     write: Write
     version: int
+    end: int
+    """The partition's end offset when the write was refused."""
 
 
 def current_version(reason: str) -> int | None:
@@ -52,15 +58,18 @@ class Versions:
 
     def __init__(self) -> None:
         self._waiting: dict[TopicPartition, dict[int, list[Blocked]]] = {}
+        self._blockers: dict[tuple[TopicPartition | None, tuple[str, str]], int] = {}
+        """The version for which each partition's records of a document wait."""
         self._count = 0
         self._warned: set[TopicPartition] = set()
 
-    def wait(self, write: Write, version: int) -> None:
-        """Keep a refused write until the task has read the record at offset `version`."""
+    def wait(self, write: Write, version: int, end: int | None = None) -> None:
+        """Keep a refused write until it is decided, at the latest at the offset `end`."""
         if self._count < MAX_WAITING and write.record.origin is not None:
             light = replace(write, record=write.record.replace(value=None), lines=b"")
             waiting = self._waiting.setdefault(write.record.origin, {})
-            waiting.setdefault(version, []).append(Blocked(light, version))
+            waiting.setdefault(version, []).append(Blocked(light, version, end or version + 1))
+            self._blockers[write.record.origin, write.place] = version
             self._count += 1
         elif write.record.origin is not None and write.record.origin not in self._warned:
             self._warned.add(write.record.origin)
@@ -72,35 +81,49 @@ class Versions:
                 write.record.offset,
             )
 
-    def conflicts(self, sent: Iterable[Write]) -> Iterator[Blocked]:
-        """Release the records that waited for the offsets in `sent`, and yield real conflicts.
+    def _release(
+        self, origin: TopicPartition, version: int, place: tuple[str, str] | None = None
+    ) -> list[Blocked]:
+        """Remove the records that wait for `version`, or only those of the document `place`."""
+        waiting, released = self._waiting[origin], []
+        for each in waiting.pop(version, ()):
+            if place in (None, each.write.place):
+                released.append(each)
+                self._blockers.pop((origin, each.write.place), None)
+            else:
+                waiting.setdefault(version, []).append(each)
+        self._count -= len(released)
+        return released
 
-        A conflict is real if the write at the blocking offset is for a different document.
-        """
+    def conflicts(self, sent: Iterable[Write]) -> Iterator[Blocked]:
+        """Release the records that the writes `sent` decide, and yield the real conflicts."""
         for write in sent if self._count else ():
             origin, offset = write.record.origin, write.record.offset
             if origin in self._waiting and offset is not None:
-                for blocked in self._waiting[origin].pop(offset, ()):
-                    self._count -= 1
-                    if (blocked.write.index, blocked.write.id) != (write.index, write.id):
-                        yield blocked
+                if (version := self._blockers.get((origin, write.place), offset)) < offset:
+                    self._release(origin, version, write.place)
+                yield from (
+                    b for b in self._release(origin, offset) if b.write.place != write.place
+                )
+
+    def overdue(self, position: Callable[[TopicPartition], int | None]) -> Iterator[Blocked]:
+        """Yield the real conflicts, given that everything below each `position` is sent."""
+        for name, waiting in self._waiting.items():
+            reached = (position(name) or 0) if waiting else 0
+            for version in [each for each in waiting if waiting[each][-1].end <= reached]:
+                yield from self._release(name, version)
 
     def safe(self, positions: Offsets) -> Offsets:
-        """Return the offsets to commit, given that everything below `positions` is sent.
-
-        A partition's offset is held at its first waiting record. If the task has passed a blocking
-        offset N and found no record to write there, compaction has removed that record in favour of
-        a later one with the same key. The records that waited for offset N then count as replays.
-        """
-        held = {}
-        for name, waiting in self._waiting.items():
-            for version in [each for each in waiting if each < positions.get(name, 0)]:
-                self._count -= len(waiting.pop(version))
-            if waiting and name in positions:
-                held[name] = min(first.write.record.offset or 0 for first, *_ in waiting.values())
+        """Return the offsets to commit. Each is held at its partition's first waiting record."""
+        held = {
+            name: min(first.write.record.offset or 0 for first, *_ in waiting.values())
+            for name, waiting in self._waiting.items()
+            if waiting and name in positions
+        }
         return {**positions, **held}
 
     def forget(self, partitions: Iterable[TopicPartition]) -> None:
         """Drop the waiting records of revoked partitions."""
         for name in partitions:
-            self._count -= sum(map(len, self._waiting.pop(name, {}).values()))
+            for version in list(self._waiting.get(name, ())):
+                self._release(name, version)

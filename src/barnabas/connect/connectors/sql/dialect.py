@@ -6,7 +6,6 @@ Statements go straight to the driver, because SQLAlchemy's types would convert v
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from typing import Any, ClassVar, Final, Literal, NamedTuple, Protocol
@@ -27,14 +26,6 @@ class TableName(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.schema}.{self.name}" if self.schema else self.name
-
-
-def name_parts(text: str) -> list[str]:
-    """Split a qualified name such as `shop."Sales.EU".orders` into its parts, without quotes."""
-    found = re.findall(r'"((?:[^"]|"")+)"|`((?:[^`]|``)+)`|([^.]+)', text)
-    return [
-        double.replace('""', '"') + back.replace("``", "`") + bare for double, back, bare in found
-    ]
 
 
 class Traits(NamedTuple):

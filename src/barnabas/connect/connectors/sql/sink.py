@@ -41,7 +41,7 @@ from barnabas.connect.connectors.sql.database import (
     REFUSED,
     address_of,
 )
-from barnabas.connect.connectors.sql.dialect import Dialect, TableName, name_parts
+from barnabas.connect.connectors.sql.dialect import Dialect, TableName
 from barnabas.connect.connectors.sql.failures import is_transient, reason
 from barnabas.connect.connectors.sql.java_tables import Vendor
 from barnabas.connect.connectors.sql.parameters import unused_parameters
@@ -50,6 +50,7 @@ from barnabas.connect.connectors.sql.vendor_settings import check_field_lists, i
 from barnabas.connect.connectors.sql.writer import Writer, WriterOptions
 from barnabas.connect.errors import ConfigError, ConnectError, DataError, MismatchError
 from barnabas.connect.logical import EPOCH
+from barnabas.connect.patterns import name_parts
 from barnabas.connect.records import Batch
 from barnabas.connect.schema import TIME_NAME
 from barnabas.host.clock import monotonic_ms
@@ -212,6 +213,18 @@ class SqlSink(Sink):
 
     Delivery is at least once. With `insert.mode=upsert`, a record that is delivered again changes
     nothing.
+
+    Under Confluent's class with a `db.timezone` other than UTC, you must set `time.timezone` to
+    store a time of day. Use `DB_TIMEZONE` for the records of `JdbcSource`, and `UTC` for those of
+    `SqlSource` and change capture.
+
+    As in Java, Debezium's class ignores Confluent's settings, such as `db.timezone`, and
+    Confluent's class ignores Debezium's. They are logged as unused.
+
+    With `pk.mode=kafka`, the task fails after a restore of its topic. It can also fail needlessly
+    on a cluster that once started from copied files. That happens when it rewrites rows for which
+    it has no committed offset, for example after you rename the connector. If nothing was lost, set
+    `on.topic.restore=resume`.
     """
 
     settings = (*CONNECTION, *_SETTINGS)
@@ -329,6 +342,8 @@ class SqlSink(Sink):
             checks_foreign_keys=config["foreign.keys.check"],
         )
         if isinstance(db, Sqlite):
+            with db.explained():
+                db.check_file()
             db.counts_times = options.vendor == "confluent"
         if not options.checks_foreign_keys:
             _suspend_foreign_keys(db)
@@ -410,9 +425,11 @@ class SqlSink(Sink):
             for record in batch:
                 self.context.report(record, error)
             return
-        self._owners.check(batch.topic, rules)
+        self._owners.check(batch.topic, keyed=rules.keyed)
         with self._db.explained():
             self._db.follow_server_zone()
+            if isinstance(self._db, Sqlite):
+                self._db.check_file()
             if rules.key_mode == "kafka" and batch.origin and batch.offsets:
                 self._check_coordinates(table, batch.origin, batch.offsets)
             loader.load(table, self._with_local_times(batch, zone))

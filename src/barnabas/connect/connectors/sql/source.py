@@ -33,7 +33,7 @@ from barnabas.connect.connectors.sql.database import (
     open_engine,
     sa,
 )
-from barnabas.connect.connectors.sql.dialect import Dialect, TableName, name_parts
+from barnabas.connect.connectors.sql.dialect import Dialect, TableName
 from barnabas.connect.connectors.sql.parameters import unused_parameters
 from barnabas.connect.connectors.sql.querier import (
     LIMITS,
@@ -42,7 +42,7 @@ from barnabas.connect.connectors.sql.querier import (
     column_mapping,
 )
 from barnabas.connect.errors import ConfigError, ConnectError
-from barnabas.connect.patterns import check_distinct_topics, compile_pattern
+from barnabas.connect.patterns import check_distinct_topics, compile_pattern, name_parts
 from barnabas.connect.records import Batch
 
 _MODES: Final = ("bulk", "incrementing", "timestamp", "timestamp+incrementing")
@@ -63,6 +63,9 @@ class SqlSource(Source):
 
     Polling can't see deletes. It also misses a row that is committed after rows with a later
     timestamp or a higher number have been read.
+
+    In a column of local times without a zone, the hour that repeats in autumn is ambiguous. Polling
+    waits until the clocks have been set back.
     """
 
     settings = forms.SqlSource.settings(

@@ -8,6 +8,7 @@ would be changed in this way.
 from __future__ import annotations
 
 import math
+import os
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -22,6 +23,7 @@ from barnabas.connect.connectors.exact.tables import Column
 from barnabas.connect.connectors.exact.types import Type
 from barnabas.connect.connectors.exact.values import as_text, converter, to_float
 from barnabas.connect.connectors.sql.dialect import Cursor, Dialect, TableName, Traits, Violation
+from barnabas.connect.errors import Unavailable
 from barnabas.connect.temporal import Date, Time, Timestamp
 
 _LOOKS_NUMERIC: Final = re.compile(r"\s*[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?\s*", re.I | re.A)
@@ -131,6 +133,22 @@ class Sqlite(Dialect):
     max_values = 30_000
     counts_times = False
     """Whether times are stored as numbers, as Confluent's sink and Java's driver write them."""
+
+    _file: tuple[str, os.stat_result] | None = None
+
+    def check_file(self) -> None:
+        """Raise `Unavailable` if the file has been deleted or replaced since the first call.
+
+        In WAL mode, SQLite would go on writing to the deleted file without an error.
+        """
+        with suppress(FileNotFoundError):
+            if self._file is None:
+                with self.transaction():
+                    path = self.query("PRAGMA database_list")[0][2]
+                self._file = (path, os.stat(path)) if path else None
+            if self._file is None or os.path.samestat(os.stat(self._file[0]), self._file[1]):
+                return
+        raise Unavailable("the SQLite file was deleted or replaced")
 
     def bound(self, value: Any) -> Any:
         """Pass floats as they are, and other values as text."""
