@@ -1,7 +1,7 @@
 """Samples the cluster in the background. Pages read the samples, so more viewers add no load.
 
 Four loops run independently. Brokers and topics are sampled every half second, offsets with groups
-and the quorum every second, and disk usage every five seconds.
+and the quorum with the balancer every second, and disk usage every five seconds.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from barnabas.admin import (
     TopicDescription,
 )
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.balancer import balancer_status
 from barnabas.client.admin.data_loss import partial_results
 from barnabas.client.admin.groups import SHARE
 from barnabas.client.admin.settings import admin_settings
@@ -34,6 +35,7 @@ from barnabas.console.lag import Lag, partition_lag
 from barnabas.console.wording import in_words
 from barnabas.host import HostPorts
 from barnabas.host.clock import wall_ms
+from barnabas.wire.balancer import BalancerStatus
 from barnabas.wire.errors import KafkaError
 
 Offsets = dict[tuple[str, int], int]
@@ -75,6 +77,7 @@ class Monitor:
         self.error: str | None = None
         self.description: ClusterDescription | None = None
         self.quorum: QuorumDescription | None = None
+        self.balancer: BalancerStatus | None = None
         self.brokers: dict[int, dict[str, Any]] = {}
         """Every broker seen since the console started, including those that are down."""
         self.topics: dict[str, TopicDescription] = {}
@@ -206,6 +209,7 @@ class Monitor:
         with suppress(*CLIENT_ERRORS):  # a cluster on ZooKeeper has no quorum
             found = await self.admin.describe_metadata_quorum(timeout_ms=_TIMEOUT_MS)
         self.quorum = found
+        self.balancer = await balancer_status(self.client, _TIMEOUT_MS)
 
     async def offsets(self, names: list[tuple[str, int]], spec: int) -> Offsets:
         """List the offsets for the `OffsetSpec` `spec`. Partitions that fail are left out."""

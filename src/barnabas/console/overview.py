@@ -37,6 +37,11 @@ def cluster(monitor: Monitor, search: str) -> dict[str, Any]:
     leaders = Counter(each.leader for each in partitions)
     replicas = Counter(node for each in partitions for node in each.replicas)
     severities = Counter(map(_severity, partitions))
+    for move in monitor.balancer.moves if monitor.balancer else ():
+        # A replica that the balancer is still adding is not missing.
+        known = monitor.topics[move.topic].partitions if move.topic in monitor.topics else ()
+        for each in known[move.partition : move.partition + 1]:
+            severities[1] -= _severity(each) == 1 and len(each.isr) >= len(move.before)
     written: Counter[str] = Counter()
     for _, rates in monitor.rates:
         written.update({name: rate for name, rate in rates.items() if not name.startswith("__")})
@@ -65,6 +70,7 @@ def cluster(monitor: Monitor, search: str) -> dict[str, Any]:
                 for r in quorum.replicas
             ],
         },
+        "balancer": monitor.balancer and monitor.balancer.plain(),
         "topics": sum(not t.internal for t in monitor.topics.values()) if is_known else None,
         "partitions": len(partitions) if is_known else None,
         "under_replicated": severities[1] if is_known else None,

@@ -308,6 +308,7 @@ class Node:
             self._incarnation_id,
             self._cordoned,
             self._fail,
+            broker.replication.report_disks,
         )
         # The controller's listeners come first: the voters need each other to elect a leader.
         listeners = self._listeners = SocketServer(

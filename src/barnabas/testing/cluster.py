@@ -12,6 +12,7 @@ from secrets import token_bytes
 from typing import TYPE_CHECKING, Any
 
 from barnabas.server.config.cluster import cluster_properties
+from barnabas.server.config.own import BALANCER_ENABLE
 from barnabas.server.metadata.image import MetadataImage, Partition
 from barnabas.server.storage.directories import new_id
 from barnabas.testing.broker import HOST, Broker
@@ -43,6 +44,7 @@ class Cluster:
     """Several real nodes. Use it in `with` or `async with`, or call `start` and `close`.
 
     Topics default to three replicas and `min.insync.replicas=2`, or fewer in a smaller cluster.
+    Replicas stay where they are, unless `config` sets `barnabas.balancer.enable`.
     Methods block (from asyncio, use `asyncio.to_thread`). They raise `ValueError` for an unknown
     node or partition, and `TimeoutError` after waiting 90 seconds.
 
@@ -120,7 +122,7 @@ class Cluster:
             zookeeper=self._zookeeper,
         )
         member = self._members[node_id] = Broker(
-            {**properties, **SMALL, **self._config, **own},
+            {**properties, **SMALL, BALANCER_ENABLE: "false", **self._config, **own},
             directory=self._directory and self._directory / f"node-{node_id}",
         )
         member._cluster_id = self.cluster_id

@@ -23,6 +23,12 @@ SAFE_OFFSET: Final = 16_004
 #: On a partition in a DescribeLogDirs response. It holds the partition's bytes in tiered storage,
 #: as a big-endian integer.
 REMOTE_SIZE: Final = 16_400
+#: In ListPartitionReassignments. It is empty in the request, and holds the balancer's status
+#: (`balancer.py`) in the response.
+BALANCER_STATUS: Final = 16_410
+#: In an AlterPartitionReassignments request. The balancer cancels its moves and waits. If the one
+#: byte is not 0, it also leaves the layout alone until the next event.
+BALANCER_YIELD: Final = 16_411
 #: On a `StateBatch` of share state, in requests and in stored records. It holds the wall time
 #: (int64, ms) before which the batch's available records are not redelivered.
 REDELIVERY_TIME: Final = 16_100

@@ -17,9 +17,11 @@ from barnabas.cli.node import health as health_command
 from barnabas.server.monitoring import restart_checks
 from barnabas.server.monitoring.health import Check, Stage
 from barnabas.server.monitoring.roll_call import Roll
+from tests.server.balancing import simulated
 from tests.server.calm import Session, calm
 from tests.server.monitoring.scraping import ON, ask
 from tests.server.storage.replicated import create_replicated, in_cluster
+from tests.sim.cluster_hosts import BROKER, CONTROLLER
 
 
 def node(own: int, *, isr: tuple[int, ...], leader: int = 1, adding: tuple[int, ...] = ()) -> Stub:
@@ -101,6 +103,37 @@ def test_a_removed_broker_blocks_stops_only_while_it_is_a_voter():
 )
 def test_a_dead_controller_blocks_stops_that_would_lose_the_quorum(voters, may):
     assert (not failures(can_stop(node(1, isr=(1, 2, 3)), voters, silent=(8,)))) == may
+
+
+@pytest.mark.simulated
+@pytest.mark.parametrize(
+    ("factor", "least", "down", "passes", "cost"),
+    [
+        (1, 2, 0, True, "be offline"),
+        (2, 1, 0, True, None),
+        (2, 2, 0, True, "refuse writes"),
+        (3, 1, 1, False, "one in-sync replica"),
+        (4, 3, 1, False, "refuse writes"),
+        (5, 3, 1, True, None),
+    ],
+)
+def test_can_stop_foretells_what_the_stop_costs(factor, least, down, passes, cost):
+    @simulated(roles=(CONTROLLER, *[BROKER] * max(2, factor)))
+    async def scenario(rig):
+        await rig.start(*(each.id for each in rig.cluster.machines))
+        await rig.create("t", range(2, 2 + factor), min_insync_replicas=str(least))
+        if down:
+            await rig.cluster[3].stop()
+        checks = await restart_checks.can_stop(rig.cluster[2].node)
+        said = "".join(each.text for each in checks if each.name == "cost of a stop")
+        assert (not failures(checks)) == passes
+        assert cost in said if cost else not said
+        await rig.cluster[2].stop()
+        await asyncio.sleep(1)
+        assert (rig.image.topics.partition("t", 0).leader < 0) == ("offline" in said)
+        assert "offline" in said or bool(await rig.write("t", 0)) == ("refuse writes" in said)
+
+    scenario()
 
 
 @pytest.mark.simulated

@@ -280,6 +280,13 @@ def alter(
     changes = changes_from(ops)
     if partitions is None and not changes:
         raise Failure("Nothing to alter.", Exit.USAGE, "Give --partitions or a config change.")
+    for change in changes:
+        if change.name == "replication.factor":
+            raise Failure(
+                "The replication factor is not a config: changing it moves replicas.",
+                hint=f"Run `barnabas cluster rebalance --topic {name} --replication-factor "
+                f"{change.value or 'N'} --execute`.",
+            )
     if changes and not (yes or validate_only):
         confirm_configs(bootstrap, ConfigResource(ResourceType.TOPIC, name), changes)
 

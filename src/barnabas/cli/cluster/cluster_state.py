@@ -11,6 +11,7 @@ from barnabas.client.admin.cluster import ClusterDescription, QuorumDescription,
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.topic_pages import TopicDescription
 from barnabas.client.errors import ClientError
+from barnabas.wire.balancer import BalancerStatus
 from barnabas.wire.errors import ErrorCode, KafkaError, UnsupportedVersion
 
 QUORUM_TIMEOUT_MS: Final = 5_000
@@ -27,13 +28,21 @@ class PartitionState(NamedTuple):
     under_replicated: list[str]
 
 
-def partition_state(topics: Iterable[TopicDescription]) -> PartitionState:
-    """Count the topics' partitions, and find those without a leader or with a replica out of sync."""
+def partition_state(
+    topics: Iterable[TopicDescription], balancer: BalancerStatus | None = None
+) -> PartitionState:
+    """Count the topics' partitions, and find those without a leader or with a replica out of sync.
+
+    A replica that the balancer is adding does not count.
+    """
+    factors = {
+        f"{m.topic}-{m.partition}": len(m.before) for m in (balancer.moves if balancer else ())
+    }
     partitions = [(f"{t.name}-{p.partition}", p) for t in topics for p in t.partitions]
     return PartitionState(
         len(partitions),
         [name for name, p in partitions if p.leader < 0],
-        [name for name, p in partitions if len(p.isr) < len(p.replicas)],
+        [name for name, p in partitions if len(p.isr) < factors.get(name, len(p.replicas))],
     )
 
 

@@ -18,19 +18,25 @@ from barnabas.cli.cluster.cluster_state import (
     with_fenced,
 )
 from barnabas.cli.cluster.decommission import decommission, unregister
+from barnabas.cli.cluster.empty_disk import empty_disk
 from barnabas.cli.cluster.features import command as features
+from barnabas.cli.cluster.moves import joined
 from barnabas.cli.cluster.rebalance import elect_leaders, rebalance
 from barnabas.cli.cluster.verify import verify
 from barnabas.cli.cluster.voters import add_controller, remove_controller
 from barnabas.cli.common.options import bootstrap_option, examples, output_option
-from barnabas.cli.common.output import emit, table
-from barnabas.cli.common.session import with_admin
+from barnabas.cli.common.output import counted, emit, table
+from barnabas.cli.common.session import with_admin, with_cluster
+from barnabas.cli.log.dirs import size_text
 from barnabas.cli.node.cluster_up import command as up
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.balancer import balancer_status
 from barnabas.client.admin.cluster import ClusterDescription, QuorumDescription, QuorumReplica
 from barnabas.client.admin.topic_pages import TopicDescription
+from barnabas.client.cluster import Cluster
 from barnabas.wire import uuids
 from barnabas.wire.addresses import format_address
+from barnabas.wire.balancer import BalancerStatus
 
 
 @click.group("cluster")
@@ -42,6 +48,7 @@ for each in (
     up,
     rebalance,
     decommission,
+    empty_disk,
     unregister,
     verify,
     elect_leaders,
@@ -58,18 +65,20 @@ for each in (
 @bootstrap_option
 @output_option
 def describe(bootstrap: str, output: str) -> None:
-    """Print the cluster's id, brokers, unhealthy partitions, quorum and features."""
+    """Print the cluster's id, brokers, unhealthy partitions, quorum, balancer and features."""
 
-    async def work(admin: Admin) -> _Overview:
+    async def work(cluster: Cluster) -> _Overview:
+        admin = Admin.over(cluster)
         described = await admin.describe_features()
         return _Overview(
             await with_fenced(admin),
             {each.name: each.level for each in described.features.values() if each.level},
             await all_topics(admin),
-            await quorum_or_reason(admin),
+            quorum := await quorum_or_reason(admin),
+            None if isinstance(quorum, str) else await balancer_status(cluster),
         )
 
-    found = with_admin(bootstrap, work)
+    found = with_cluster(bootstrap, work)
     if output != "table":
         emit(_plain(found), output)
         return
@@ -93,7 +102,7 @@ def describe(bootstrap: str, output: str) -> None:
         ],
         right=["BROKER", "REPLICAS", "LEADERS"],
     )
-    state = partition_state(found.topics)
+    state = partition_state(found.topics, found.balancer)
     click.echo(f"\nPartitions:       {state.total}")
     for title, names in (
         ("Offline:", state.offline),
@@ -102,8 +111,33 @@ def describe(bootstrap: str, output: str) -> None:
         click.echo(f"{title:17} {len(names)}{f' ({first_few(names)})' if names else ''}")
     if found.quorum is not None:
         click.echo(f"Quorum:           {_quorum_line(found.quorum)}")
+    if found.balancer is not None:
+        _show_balancer(found.balancer)
     click.echo("")
     table(["FEATURE", "LEVEL"], sorted(found.features.items()), right=["LEVEL"])
+
+
+def _show_balancer(status: BalancerStatus) -> None:
+    click.echo(f"Balancer:         {status.summary}")
+    if status.partitions_left:
+        left = f"{counted(status.partitions_left, 'partition')}, {size_text(status.bytes_left)}"
+        click.echo(f"Left to move:     {left}")
+    for problem in status.problems:
+        click.echo(f"Cannot mend:      {problem}")
+    rows = [
+        (
+            f"{m.topic}-{m.partition}",
+            joined(m.before),
+            joined(m.after),
+            size_text(m.copied),
+            size_text(m.size),
+            m.reason,
+        )
+        for m in status.moves
+    ]
+    if rows:
+        click.echo("")
+        table(["MOVING", "FROM", "TO", "COPIED", "SIZE", "WHY"], rows, right=["COPIED", "SIZE"])
 
 
 class _Overview(NamedTuple):
@@ -111,6 +145,7 @@ class _Overview(NamedTuple):
     features: dict[str, int]
     topics: list[TopicDescription]
     quorum: QuorumDescription | str | None
+    balancer: BalancerStatus | None
 
     @property
     def controller(self) -> int:
@@ -131,7 +166,7 @@ def _quorum_line(quorum: QuorumDescription | str) -> str:
 
 
 def _plain(found: _Overview) -> dict[str, object]:
-    state, quorum = partition_state(found.topics), found.quorum
+    state, quorum = partition_state(found.topics, found.balancer), found.quorum
     brokers = found.cluster.brokers
     return {
         "cluster_id": found.cluster.cluster_id,
@@ -146,6 +181,7 @@ def _plain(found: _Overview) -> dict[str, object]:
         "offline_partitions": state.offline,
         "under_replicated_partitions": state.under_replicated,
         "quorum": _plain_quorum(quorum) if isinstance(quorum, QuorumDescription) else None,
+        "balancer": found.balancer and found.balancer.plain(),
         "features": dict(sorted(found.features.items())),
     }
 

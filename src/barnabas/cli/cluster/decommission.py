@@ -20,24 +20,26 @@ from barnabas.cli.cluster.moves import (
     cancel_moves,
     describe_disks,
     joined,
+    layout_of,
     max_moves_option,
     move,
     remove_throttles,
     set_throttles,
     throttle_option,
 )
-from barnabas.cli.cluster.rebalance_plan import Assignment, plan
 from barnabas.cli.cluster.voters import NODE_ID, find_voter, need_dynamic
 from barnabas.cli.common.exits import Failure, sentence
 from barnabas.cli.common.options import bootstrap_option, examples
 from barnabas.cli.common.output import counted, note
 from barnabas.cli.common.session import with_admin, with_cluster
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.balancer import interrupt_balancer
 from barnabas.client.admin.base import check
 from barnabas.client.admin.cluster import BrokerDescription, QuorumReplica
 from barnabas.client.admin.configs import AlterOp, ResourceType
 from barnabas.client.admin.topic_pages import PartitionDescription
 from barnabas.client.cluster import Cluster
+from barnabas.server.metadata.balancer.planner import Assignment, Scope, plan
 from barnabas.server.metadata.tags import FORCE, put_tag
 from barnabas.wire.errors import ErrorCode, KafkaError, UnsupportedVersion
 from barnabas.wire.messages.incremental_alter_configs_request import (
@@ -84,6 +86,7 @@ def decommission(
     """
 
     async def work(cluster: Cluster) -> None:
+        await interrupt_balancer(cluster)
         leaving = _Decommission(cluster, node)
         await (leaving.cancel() if cancel else leaving.run(throttle, max_moves))
 
@@ -105,7 +108,7 @@ class _Decommission:
             return
         await self._plan(held)
         if broker is not None:
-            problem = await self._cordon(AlterOp.SET)
+            problem = await cordon(self._cluster, node, "*")
             state = (
                 f"not cordoned: {problem}" if problem else "cordoned, so it gets no new replicas"
             )
@@ -129,7 +132,7 @@ class _Decommission:
         await cancel_moves(admin, own)
         await remove_throttles(admin, {topic for topic, _ in own})
         note(f"{counted(len(own), 'move')} cancelled")
-        if problem := await self._cordon(AlterOp.DELETE):
+        if problem := await cordon(self._cluster, node, None):
             raise Failure(f"A cordon of broker {node} cannot be removed: {sentence(problem)}")
         note(f"broker {node}: takes new replicas again")
 
@@ -157,36 +160,6 @@ class _Decommission:
                 else "Add another voter first, with `barnabas cluster add-controller`.",
             )
         return voter
-
-    async def _cordon(self, operation: AlterOp) -> str:
-        """Set or delete the broker's cordon. Returns "", or the reason why the cluster refused."""
-        cluster, node = self._cluster, self._node
-        change = AlterableConfig(CORDONED, operation, "*" if operation is AlterOp.SET else None)
-        resource = AlterConfigsResource(ResourceType.BROKER, str(node), [change])
-
-        async def attempt() -> None:
-            # Send the request to the broker itself, because it validates its own configs. Use
-            # another broker only if it is down.
-            await cluster.refresh()
-            response = await cluster.ask(
-                IncrementalAlterConfigsRequest([resource]),
-                IncrementalAlterConfigsResponse,
-                node=node if node in cluster.metadata.nodes else None,
-            )
-            for each in response.responses:
-                check(each.error_code, each.error_message)
-
-        try:
-            await cluster.retrying(attempt)
-        except KafkaError as error:
-            # These errors mean that cordoning is not available. Either the feature levels are older
-            # than Kafka 4.3, or the cluster is Apache Kafka and the broker is down.
-            if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
-                raise
-            return str(error)
-        # Give the brokers time to receive the change from the controller.
-        await cluster.ports.clock.sleep(POLL_MS)
-        return ""
 
     async def _drain(self, throttle: int | None, max_moves: int) -> None:
         """Move replicas off the broker until it holds none.
@@ -235,18 +208,53 @@ class _Decommission:
         racks: dict[int, str | None] = {b: None for each in current.values() for b in each}
         racks |= {each.id: each.rack for each in brokers}
         racks.pop(node, None)
-        disks = await describe_disks(admin, required=False)
-        closed = disks.cordoned | (racks.keys() - running)
-        try:
-            targets = plan(current, racks, closed=closed, sizes=disks.sizes, even_out=False)
-        except ValueError as error:
+        layout = layout_of(current, racks, await describe_disks(admin, required=False))
+        closed = {*layout.closed, *(racks.keys() - running)}
+        found = plan(layout._replace(closed=closed, fixed=current.keys() - held), Scope.DRAIN)
+        for key, reason in found.unplaced.items():
+            holders = {b for (topic, _), each in current.items() if topic == key[0] for b in each}
+            drains = "".join(f" --drain {each}" for each in sorted({node, *(holders - running)}))
+            factor = min(len(current[key]) - 1, len(running - closed - {node}))
+            lower = (
+                ", or lower the topic's replication factor with `barnabas cluster rebalance "
+                f"--topic {key[0]} --replication-factor {factor}{drains} --execute`"
+            )
             raise Failure(
-                f"The cluster cannot do without broker {node}: {error}",
-                hint="Start another broker, or lower the topic's replication factor with "
-                "`barnabas cluster rebalance --topic NAME --replication-factor N --execute`.",
-            ) from None
-        changes = {key: targets[key] for key in held if key in targets}
+                f"The cluster cannot do without broker {node}: {reason}",
+                hint=f"Start another broker{lower if factor else ''}.",
+            )
+        changes = {key: found.changes.get(key, current[key]) for key in held if key in current}
         return changes, {key for key in changes if key in moves and node not in current[key]}
+
+
+async def cordon(cluster: Cluster, node: int, paths: str | None) -> str:
+    """Set or delete a broker's cordon. Returns "", or the reason why the cluster refused."""
+    change = AlterableConfig(CORDONED, AlterOp.DELETE if paths is None else AlterOp.SET, paths)
+    resource = AlterConfigsResource(ResourceType.BROKER, str(node), [change])
+
+    async def attempt() -> None:
+        # Send the request to the broker itself, because it validates its own configs. Use
+        # another broker only if it is down.
+        await cluster.refresh()
+        response = await cluster.ask(
+            IncrementalAlterConfigsRequest([resource]),
+            IncrementalAlterConfigsResponse,
+            node=node if node in cluster.metadata.nodes else None,
+        )
+        for each in response.responses:
+            check(each.error_code, each.error_message)
+
+    try:
+        await cluster.retrying(attempt)
+    except KafkaError as error:
+        # These errors mean that cordoning is not available. Either the feature levels are older
+        # than Kafka 4.3, or the cluster is Apache Kafka and the broker is down.
+        if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
+            raise
+        return str(error)
+    # Give the brokers time to receive the change from the controller.
+    await cluster.ports.clock.sleep(POLL_MS)
+    return ""
 
 
 async def _registration(admin: Admin, node: int) -> BrokerDescription | None:

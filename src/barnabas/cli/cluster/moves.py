@@ -1,19 +1,20 @@
-"""Carries out moves of replicas between brokers, for `rebalance` and `decommission`."""
+"""Carries out moves of replicas between brokers, for the commands that plan them."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import click
 
-from barnabas.cli.cluster.rebalance_plan import Assignment
 from barnabas.cli.common.output import counted, note
 from barnabas.cli.common.progress import ProgressBar
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.configs import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.client.admin.errors import AdminError
+from barnabas.client.admin.storage import LogDirDescription
 from barnabas.ports import Clock
+from barnabas.server.metadata.balancer.disks import Disk, largest_sizes, space_of
+from barnabas.server.metadata.balancer.planner import Assignment, Layout
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.partitions import TopicPartition
 
@@ -37,16 +38,33 @@ max_moves_option = click.option(
 )
 
 
-class Disks(NamedTuple):
-    """A summary of the running brokers' log directories."""
+def disks_of(directories: Iterable[LogDirDescription]) -> dict[int, list[Disk]]:
+    """The working log directories of each broker that has described any."""
+    found: dict[int, list[Disk]] = {}
+    for each in directories:
+        disks = found.setdefault(each.broker, [])
+        if not each.error:
+            sizes = {(r.topic, r.partition): r.size for r in each.replicas if not r.future}
+            disks.append(
+                Disk(each.path, each.total, each.total - each.usable, each.cordoned, sizes)
+            )
+    return found
 
-    sizes: dict[TopicPartition, int]
-    """The size in bytes of each partition's largest replica."""
-    cordoned: set[int]
-    """The brokers whose directories are all cordoned or failed, and so take no new replicas."""
+
+def layout_of(
+    replicas: Assignment, racks: Mapping[int, str | None], disks: Mapping[int, Sequence[Disk]]
+) -> Layout:
+    """The planner's input. A broker is closed if all its directories are cordoned or failed."""
+    return Layout(
+        replicas,
+        racks,
+        {broker for broker, some in disks.items() if all(each.cordoned for each in some)},
+        largest_sizes(each for some in disks.values() for each in some),
+        {broker: space_of(some) for broker, some in disks.items()},
+    )
 
 
-async def describe_disks(admin: Admin, *, required: bool) -> Disks:
+async def describe_disks(admin: Admin, *, required: bool) -> dict[int, list[Disk]]:
     """Describe the log directories of all running brokers.
 
     If a broker does not respond, it is left out. With `required`, `AdminError` is raised instead.
@@ -57,14 +75,7 @@ async def describe_disks(admin: Admin, *, required: bool) -> Disks:
         if required:
             raise
         described = dict(error.results)
-    disks = Disks({}, set())
-    for broker, directories in described.items():
-        if directories and all(each.cordoned or each.error for each in directories):
-            disks.cordoned.add(broker)
-        for replica in (replica for each in directories for replica in each.replicas):
-            key = (replica.topic, replica.partition)
-            disks.sizes[key] = max(disks.sizes.get(key, 0), replica.size)
-    return disks
+    return disks_of(each for some in described.values() for each in some)
 
 
 def joined(brokers: Iterable[int]) -> str:

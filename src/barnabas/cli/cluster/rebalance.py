@@ -4,33 +4,37 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 import click
 
+from barnabas.cli.cluster.cluster_state import all_topics, first_few
 from barnabas.cli.cluster.moves import (
     cancel_moves,
     describe_disks,
     joined,
+    layout_of,
     max_moves_option,
     move,
     remove_throttles,
     set_throttles,
     throttle_option,
 )
-from barnabas.cli.cluster.rebalance_plan import Assignment, plan
 from barnabas.cli.common.exits import Exit, Failure
 from barnabas.cli.common.explain import DENIED
 from barnabas.cli.common.options import bootstrap_option, examples, output_option
 from barnabas.cli.common.output import counted, emit, note, table
 from barnabas.cli.common.session import with_admin, with_cluster
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.balancer import balancer_status, interrupt_balancer
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.replicas import ElectionType
 from barnabas.client.admin.topic_pages import PartitionDescription
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import is_denial
 from barnabas.ports import Clock
+from barnabas.server.metadata.balancer.planner import Assignment, plan
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.partitions import TopicPartition
 
@@ -109,7 +113,7 @@ class RebalancePlan(NamedTuple):
     type=click.Choice(["partitions", "bytes"]),
     default="partitions",
     show_default=True,
-    help="Whether to even out the number of partitions or their size.",
+    help="Once each topic is even, even out the brokers' numbers of partitions, or their bytes.",
 )
 @click.option("--execute", is_flag=True, help="Carry out the plan, and wait until it is done.")
 @throttle_option
@@ -129,30 +133,38 @@ def rebalance(
     bootstrap: str,
     output: str,
 ) -> None:
-    """Even out replicas and leaders over the brokers.
+    """Spread replicas over racks, and even out each topic's replicas and leaders.
 
     The command can also empty a broker (--drain) and change a replication factor. Without --execute
     it only shows the plan. Partitions stay available while they move. After Ctrl-C, the moves that
     have begun continue. Run the command again for the rest, or undo them with --cancel.
+
+    The balancer gives way, and leaves the result alone until its next event.
     """
     if cancel:
         if execute or drain or factor or throttle:
             raise Failure("--cancel goes with --topic only.", Exit.USAGE)
-        count = with_admin(bootstrap, lambda admin: _cancel(admin, topics))
+        count = with_cluster(bootstrap, lambda cluster: _cancel(cluster, topics))
         note(f"{counted(count, 'move')} cancelled; throttles removed")
         return
 
     async def work(cluster: Cluster) -> None:
         admin, clock = Admin.over(cluster), cluster.ports.clock
-        if moving := await admin.list_partition_reassignments():
+        if execute:
+            await interrupt_balancer(cluster)
+        moving, partitions = await _without_balancer(cluster)
+        if moving:
             if not execute:
                 raise Failure(
                     f"{counted(len(moving), 'partition')} still moving.",
                     hint="--execute waits for them and goes on; --cancel undoes them.",
                 )
-            await move(admin, clock, {}, max_moves, moving.keys())
+            await move(admin, clock, {}, max_moves, moving)
             await remove_throttles(admin, {topic for topic, _ in moving})
-        found = await _plan(admin, RebalanceOptions(topics, drain, factor, by == "bytes"))
+            _, partitions = await _without_balancer(cluster)
+        found = await _plan(
+            admin, partitions, RebalanceOptions(topics, drain, factor, by == "bytes")
+        )
         _show(found, output)
         if not (found.changes or found.elections):
             note("Nothing to do: replicas and leaders are as even as they can be.")
@@ -160,6 +172,8 @@ def rebalance(
             await _execute(admin, clock, found, throttle, max_moves)
         else:
             note("Nothing was changed. Add --execute to carry this out.")
+        if execute and (drain or not topics):
+            await interrupt_balancer(cluster, for_good=True)
         for broker in drain if execute else ():
             note(
                 f"Broker {broker} gets replicas of new topics unless it is cordoned. To cordon and "
@@ -169,14 +183,29 @@ def rebalance(
     with_cluster(bootstrap, work)
 
 
-async def _plan(admin: Admin, wanted: RebalanceOptions) -> RebalancePlan:
+async def _without_balancer(
+    cluster: Cluster,
+) -> tuple[set[TopicPartition], dict[TopicPartition, PartitionDescription]]:
+    """The moving partitions, and all partitions, as if the balancer's moves had not begun."""
+    admin, before = Admin.over(cluster), await balancer_status(cluster)
+    moving = set(await admin.list_partition_reassignments())
+    partitions = {(t.name, p.partition): p for t in await all_topics(admin) for p in t.partitions}
+    for status in filter(None, (before, before and await balancer_status(cluster))):
+        for each in status.moves:
+            moving.discard(key := (each.topic, each.partition))
+            if key in partitions:
+                partitions[key] = replace(partitions[key], replicas=tuple(each.before))
+    return moving, partitions
+
+
+async def _plan(
+    admin: Admin, described: Mapping[TopicPartition, PartitionDescription], wanted: RebalanceOptions
+) -> RebalancePlan:
     brokers = {each.id: each.rack for each in (await admin.describe_cluster()).brokers}
-    names = wanted.topics or list(await admin.list_topics(list_internal=True))
-    partitions = {
-        (topic.name, each.partition): each
-        for topic in (await admin.describe_topics(names)).values()
-        for each in topic.partitions
-    }
+    partitions = described
+    if wanted.topics:
+        names = await admin.describe_topics(wanted.topics)  # raises for an unknown topic
+        partitions = {key: each for key, each in described.items() if key[0] in names}
     holders = {broker for each in partitions.values() for broker in each.replicas}
     for broker in sorted(set(wanted.drain) - holders - brokers.keys()):
         raise Failure(
@@ -197,14 +226,22 @@ async def _plan(admin: Admin, wanted: RebalanceOptions) -> RebalancePlan:
             )
     racks = {broker: rack for broker, rack in brokers.items() if broker not in wanted.drain}
     disks = await describe_disks(admin, required=wanted.by_bytes)
-    sizes = disks.sizes if wanted.by_bytes else None
-    current = {key: each.replicas for key, each in partitions.items()}
-    try:
-        targets = plan(current, racks, wanted.factor, closed=disks.cordoned, sizes=sizes)
-    except ValueError as error:
-        hint = "Start more brokers, or give a lower --replication-factor."
-        raise Failure(str(error), hint=hint) from None
-    return RebalancePlan(list(brokers), partitions, targets, sizes)
+    layout = layout_of({key: each.replicas for key, each in described.items()}, racks, disks)
+    layout = layout._replace(fixed=described.keys() - partitions.keys())
+    found = plan(layout, factor=wanted.factor, by_bytes=wanted.by_bytes)
+    for reason in found.unplaced.values():
+        raise Failure(reason, hint="Start more brokers, or give a lower --replication-factor.")
+    if unspread := [f"{topic}-{index}" for topic, index in found.unspread]:
+        note(f"For lack of disk space, replicas stay in one rack: {first_few(unspread)}.")
+    for broker, (total, used) in layout.space.items():
+        if total > 0 and used > found.marks.evening * total:
+            note(
+                f"Broker {broker} is {100 * used // total} % full, so it may get less than its share."
+            )
+    targets = {key: found.changes.get(key, each.replicas) for key, each in partitions.items()}
+    return RebalancePlan(
+        list(brokers), partitions, targets, layout.sizes if wanted.by_bytes else None
+    )
 
 
 def _show(found: RebalancePlan, output: str) -> None:
@@ -258,10 +295,12 @@ async def _execute(
         )
 
 
-async def _cancel(admin: Admin, topics: Sequence[str]) -> int:
+async def _cancel(cluster: Cluster, topics: Sequence[str]) -> int:
+    admin = Admin.over(cluster)
     moving = await admin.list_partition_reassignments()
     chosen = [key for key in moving if not topics or key[0] in topics]
     await cancel_moves(admin, chosen)
+    await interrupt_balancer(cluster, for_good=not topics)
     await remove_throttles(admin, topics or await admin.list_topics(list_internal=True))
     return len(chosen)
 

@@ -150,8 +150,8 @@ _ADVICE: Final[Mapping[str, _Advice]] = {
         "damage",
         "{who} must keep committed records of {what} that the leader lacks ({detail}). The leader's "
         "disk may be an old copy.",
-        "To keep them, stop the other replicas and run `barnabas cluster elect-leaders --unclean`. To "
-        "give them up, set unclean.leader.election.enable=true on the topic.",
+        "To keep them, stop the other replicas and run `barnabas cluster elect-leaders --unclean "
+        "--topic NAME`. To give them up, set unclean.leader.election.enable=true on the topic.",
     ),
     Trouble.CLOCK: _Advice(
         Level.WARNING,

@@ -9,6 +9,7 @@ from barnabas.cli.cluster.cluster_state import first_few, is_silent, lag
 from barnabas.cli.common.output import counted
 from barnabas.cli.doctor import causes
 from barnabas.cli.doctor.findings import Finding, error, note, ok, warning
+from barnabas.cli.doctor.placement import judge_placement, rebalance_command
 from barnabas.cli.doctor.survey import TRANSACTION_STATE, ClusterFacts
 from barnabas.client.admin.cluster import QuorumDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigSource
@@ -58,7 +59,7 @@ def judge_cluster(seen: ClusterFacts) -> Iterator[Finding]:
     yield from _partitions(seen, troubled)
     yield from _hanging(seen)
     yield from _moves(seen)
-    yield from _single_replicas(seen)
+    yield from judge_placement(seen)
     if seen.paused:
         more = f" and {len(seen.paused) - 5} more" if len(seen.paused) > 5 else ""
         yield error(
@@ -75,13 +76,15 @@ def judge_cluster(seen: ClusterFacts) -> Iterator[Finding]:
 
 def _troubled(seen: ClusterFacts) -> _Troubled:
     found = _Troubled({}, {}, {})
+    automatic = {(m.topic, m.partition) for m in seen.balancer.moves} if seen.balancer else ()
     for topic in seen.topics:
         for each in topic.partitions:
             key = (topic.name, each.partition)
             adding = seen.moves[key].adding_replicas if key in seen.moves else ()
+            factor = len(each.replicas) - (len(adding) if key in automatic else 0)
             if each.leader < 0:
                 found.offline[key] = each
-            elif len(each.isr) < min(seen.min_isr.get(topic.name, 0), len(each.replicas)):
+            elif len(each.isr) < min(seen.min_isr.get(topic.name, 0), factor):
                 found.below_min_isr[key] = each
             elif set(each.replicas) - {*each.isr, *adding}:
                 found.behind[key] = each
@@ -198,23 +201,13 @@ def _moves(seen: ClusterFacts) -> Iterator[Finding]:
         text = f"{counted(len(seen.moves), 'partition')} moving{to}{_copied(seen, adding)}"
         yield note("moves", f"{text}: {_names([*seen.moves])}")
     if down := targets - {broker.id for broker in seen.brokers}:
-        text = f"Moves wait for {causes.listed_brokers(down)}."
-        yield warning("moves", text, "Start it, or run `barnabas cluster rebalance --cancel`.")
+        topics = sorted({topic for (topic, _), broker in adding if broker in down})
+        text = f"Moves wait for {causes.listed_brokers(down)}. They are of {', '.join(topics)}."
+        yield warning("moves", text, f"Start it, or run `{rebalance_command(topics, '--cancel')}`.")
     for directory in seen.directories:
         if copies := [(each.topic, each.partition) for each in directory.replicas if each.future]:
             text = f"moving to {directory.path} of broker {directory.broker}: {_names(copies)}"
             yield note("moves", text)
-
-
-def _single_replicas(seen: ClusterFacts) -> Iterator[Finding]:
-    single = [t.name for t in seen.topics if any(len(p.replicas) == 1 for p in t.partitions)]
-    if single and len(seen.brokers) > 1:
-        yield warning(
-            "partitions",
-            f"{len(single)} topics have one replica, so one broker's failure stops them: "
-            f"{first_few(single)}.",
-            f"barnabas cluster rebalance --replication-factor {min(3, len(seen.brokers))} --execute",
-        )
 
 
 def _quorum(quorum: QuorumDescription) -> Iterator[Finding]:

@@ -18,6 +18,7 @@ from barnabas.cli.cluster.cluster_state import all_topics, quorum_or_reason, wit
 from barnabas.cli.doctor.findings import Finding
 from barnabas.cli.doctor.security import look_at_security
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.balancer import balancer_status
 from barnabas.client.admin.cluster import BrokerDescription, QuorumDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigResource, ResourceType
 from barnabas.client.admin.errors import AdminError
@@ -29,6 +30,7 @@ from barnabas.client.connection import Connection
 from barnabas.client.errors import AuthenticationFailed, ClientError
 from barnabas.client.node_status import NodeStatus, clock_reading, clock_request, node_status
 from barnabas.wire.addresses import format_address
+from barnabas.wire.balancer import BalancerStatus
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.lineage import LINEAGE_TOPIC
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
@@ -78,11 +80,12 @@ class ClusterFacts(NamedTuple):
     """The status of each broker that reports one, including fenced brokers."""
     clocks: Mapping[int, ClockOffset] = MappingProxyType({})
     min_isr: Mapping[str, int] = MappingProxyType({})
-    """The min.insync.replicas of each topic that has an out-of-sync replica."""
+    """The min.insync.replicas of each topic, unless the cluster has a single broker."""
     moves: Mapping[TopicPartition, PartitionReassignment] = MappingProxyType({})
     hanging: Sequence[ActiveProducer] = ()
     paused: Sequence[str] = ()
     """Restored topics whose retention or tiering stays off until `barnabas backup finish`."""
+    balancer: BalancerStatus | None = None
 
 
 class _Probe(NamedTuple):
@@ -176,6 +179,7 @@ class _Survey:
         moves = (
             await self._partly("moves", admin.list_partition_reassignments()) if governed else {}
         )
+        balancer = await balancer_status(self._cluster) if governed else None
         hanging = [] if silent & {each.id for each in brokers} else await self._hanging(topics)
         restored = any(each.name == LINEAGE_TOPIC for each in topics)
         paused = await self._partly("restored topics", _paused(admin)) if restored else {}
@@ -201,6 +205,7 @@ class _Survey:
             moves,
             hanging,
             sorted(paused),
+            balancer,
         )
 
     async def _partly(self, what: str, call: Awaitable[dict[K, V]]) -> dict[K, V]:
@@ -221,7 +226,7 @@ class _Survey:
         resources = [
             ConfigResource(ResourceType.TOPIC, topic.name)
             for topic in topics
-            if any(len(each.isr) < len(each.replicas) for each in topic.partitions)
+            if len(self._probes) > 1 or any(len(each.replicas) > 1 for each in topic.partitions)
         ]
         found = await self._partly(MIN_ISR, self._admin.describe_configs(resources, [MIN_ISR]))
         return {each.name: int(entries[MIN_ISR].value or 1) for each, entries in found.items()}

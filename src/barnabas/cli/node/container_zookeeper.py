@@ -13,7 +13,11 @@ from barnabas.host import open_ports, run
 from barnabas.ports import Ports
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.log.directory import BadDirectory, LogDirectory
-from barnabas.server.metadata.bootstrap import bootstrap_records, with_cluster_min_isr
+from barnabas.server.metadata.bootstrap import (
+    bootstrap_records,
+    with_balancer,
+    with_cluster_min_isr,
+)
 from barnabas.server.metadata_store.zookeeper import log as metadata_log
 from barnabas.server.metadata_store.zookeeper.port import (
     Rejected,
@@ -91,7 +95,9 @@ async def _create_cluster(
 ) -> None:
     """Create a cluster in ZooKeeper with these users, unless ZooKeeper already holds one."""
     if await metadata_log.read_cluster_id(tree) is None:
-        records = with_cluster_min_isr(bootstrap_records(), config.get_int("min.insync.replicas"))
+        records = with_cluster_min_isr(
+            with_balancer(bootstrap_records()), config.get_int("min.insync.replicas")
+        )
         await metadata_log.create_cluster(
             tree,
             service.cluster_id or uuids.to_text(new_id(ports.random.bytes)),

@@ -53,8 +53,8 @@ _CAN_STOP = _Probe("/can-stop", "safe to stop")
 @click.option(
     "--can-stop",
     is_flag=True,
-    help="Check that the node is safe to stop: the other brokers are up, and their replicas "
-    "are in sync.",
+    help="Check that the node is safe to stop: its partitions and the quorum can spare it. "
+    "A cost that waiting cannot avoid, as with one replica, is printed as WARN and passes.",
 )
 @click.option(
     "--wait",

@@ -94,11 +94,13 @@ def problem(name: str, value: str, *, per_broker: bool) -> str | None:
     """
     base = listener_base(name)
     own_key = own.BROKER.get(name)
-    exact = definitions.BROKER.get(name)
-    if own_key is not None or (exact is not None and exact.dynamic == "R"):
+    exact = own_key or definitions.BROKER.get(name)
+    if exact is not None and exact.dynamic == "R":
         return f"{name} cannot change at run time; set it in the file and start the node again."
     if exact is not None and exact.dynamic == "L":
         return f"{name} can change at run time only with a listener's prefix, listener.name.NAME."
+    if per_broker and own_key is not None:
+        return f"{name} can be set for the whole cluster only, not for one broker."
     if not per_broker and _is_per_broker(exact, base):
         return f"{name} can be set for one broker only, not for the whole cluster."
     key = exact if base is None else definitions.BROKER.get(base)
@@ -120,7 +122,7 @@ def _is_per_broker(exact: ConfigKey | None, base: str | None) -> bool:
 
 def is_dynamic(name: str) -> bool:
     """Whether DescribeConfigs reports the broker config as changeable, rather than read-only."""
-    key = definitions.BROKER.get(name)
+    key = definitions.BROKER.get(name) or own.BROKER.get(name)
     return key is not None and key.dynamic != "R"
 
 

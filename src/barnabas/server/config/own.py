@@ -40,6 +40,11 @@ DISK_STALL_MS: Final = "barnabas.disk.stall.timeout.ms"
 SCHEMAS_TOPIC: Final = "barnabas.schema.registry.topic"
 SCRUB_RATE: Final = "barnabas.scrub.bytes.per.second"
 SCRUB_INTERVAL_MS: Final = "barnabas.scrub.interval.ms"
+BALANCER_ENABLE: Final = "barnabas.balancer.enable"
+BALANCER_DELAY_MS: Final = "barnabas.balancer.delay.ms"
+BALANCER_LOST_MS: Final = "barnabas.balancer.broker.lost.ms"
+BALANCER_RATE: Final = "barnabas.balancer.bytes.per.second"
+BALANCER_EXCLUDE: Final = "barnabas.balancer.exclude.topics"
 REMOTE_URL: Final = "barnabas.remote.url"
 REMOTE_OPTIONS: Final = "barnabas.remote.options"
 REDELIVERY_DELAY_MS: Final = "barnabas.share.redelivery.delay.ms"
@@ -83,6 +88,17 @@ BROKER: Final[Mapping[str, ConfigKey]] = MappingProxyType(
         REMOTE_OPTIONS: ConfigKey(REMOTE_OPTIONS, "password", None, None),
         SCRUB_RATE: ConfigKey(SCRUB_RATE, "long", str(8 << 20), ("range", 0, None)),
         SCRUB_INTERVAL_MS: ConfigKey(SCRUB_INTERVAL_MS, "long", "86400000", ("range", 1, None)),
+        BALANCER_ENABLE: ConfigKey(BALANCER_ENABLE, "boolean", None, None, dynamic="C"),
+        BALANCER_DELAY_MS: ConfigKey(
+            BALANCER_DELAY_MS, "long", "45000", ("range", 0, None), dynamic="C"
+        ),
+        BALANCER_LOST_MS: ConfigKey(
+            BALANCER_LOST_MS, "long", "900000", ("range", 0, None), dynamic="C"
+        ),
+        BALANCER_RATE: ConfigKey(
+            BALANCER_RATE, "long", str(16 << 20), ("range", 1, None), dynamic="C"
+        ),
+        BALANCER_EXCLUDE: ConfigKey(BALANCER_EXCLUDE, "list", "", None, dynamic="C"),
     }
 )
 """The broker configs. `descriptions.py` says what each one does."""

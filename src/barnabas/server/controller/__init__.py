@@ -44,6 +44,7 @@ The other modules:
 
 - Reaching the controller: `channel.py` for a node's requests, and `forwarding.py` for a client's.
 - Restarts and restores: `restart.py`, `restored_metadata.py` and `seen_metadata.py`.
+- Moving replicas when brokers come and go: `balancer.py`.
 - Topics: `topic_creation.py`, `auto_creation.py`, `internal_topics.py` and `topics.py`.
 - Configs: `config_schema.py` and `config_size_limit.py`.
 - Smaller services: `late_heartbeats.py`, `producer_ids.py`, `token_expiry.py` and

@@ -66,6 +66,7 @@ from barnabas.server.metadata.controller.restored import (
 )
 from barnabas.server.metadata.controller.sessions import BrokerSessions
 from barnabas.server.metadata.tags import (
+    DISKS,
     HANDOVER,
     LEASE,
     LOG_ENDS,
@@ -82,6 +83,7 @@ from barnabas.wire.message import Message
 if TYPE_CHECKING:
     from barnabas.ports import Timer
     from barnabas.server.context import NodeContext
+    from barnabas.server.controller.balancer import Balancer
     from barnabas.server.internode import Connector
     from barnabas.server.metadata.controller.decision import ControllerSettings
     from barnabas.server.metadata.delta import MetadataDelta
@@ -124,6 +126,8 @@ class Controller:
         self._handover = Handover(node, self.sessions)
         node.around_submit = self._handover.submit
         self._token_expiry = TokenExpiry(node)
+        #: Created once there is more than one disk to balance, so a single node saves its memory.
+        self.balancer: Balancer | None = None
         self._shortest_ms = self.sessions.short_ms or self.sessions.timeout_ms
         #: The number of heartbeats that wait for a commit, by broker. A broker sends no other
         #: heartbeat meanwhile, so its session is kept alive.
@@ -155,6 +159,8 @@ class Controller:
         self.fast_fencing.stop()
         self.recovery.deactivate()
         self._cancel_timers()
+        if self.balancer is not None:
+            self.balancer.set_active(False)
 
     # -- requests --------------------------------------------------------------------------------
 
@@ -233,6 +239,10 @@ class Controller:
         said = get_tag(request, HANDOVER)
         if self._handover.heard(request.broker_id, None if said is None else any(said)):
             put_tag(response, HANDOVER, b"")
+        if self.balancer and (
+            ask := self.balancer.heard(request.broker_id, get_tag(request, DISKS))
+        ):
+            put_tag(response, DISKS, ask)
         return response
 
     def _heartbeat(
@@ -324,6 +334,9 @@ class Controller:
         self.recovery.deactivate()
         self._handover.reset()
         self._late = LateHeartbeats(self._clock)
+        if self.balancer is not None:
+            self.balancer.set_active(epoch >= 0)
+        self._create_balancer()
         if epoch < 0:
             return
         node, image = self._node, self._store.image
@@ -340,6 +353,9 @@ class Controller:
             self._note_returns(old, new)
         if delta.cluster is not None and self._has_role:
             self.fast_fencing.follow(new)
+            if self.balancer is not None:
+                self.balancer.brokers_changed(old, new)
+            self._create_balancer()
         if self._active_epoch < 0:
             return
         self.sessions.committed(new, delta)
@@ -350,6 +366,14 @@ class Controller:
             self._count_elections(delta)
         if delta.cluster is not None:
             self._schedule(new)
+
+    def _create_balancer(self) -> None:
+        disks = sum(len(b.directories) or 1 for b in self._store.image.cluster.brokers.values())
+        if self.balancer is None and disks > 1 and self._has_role and not self._stopped:
+            from barnabas.server.controller.balancer import Balancer
+
+            self.balancer = Balancer(self._node, self._settings, self._unreachable)
+            self.balancer.set_active(self._active_epoch >= 0)
 
     def _note_returns(self, old: MetadataImage, new: MetadataImage) -> None:
         self._away.intersection_update(new.cluster.brokers)
@@ -475,9 +499,13 @@ class Controller:
         node = self._node
         if not node.metadata.active:
             return
-        unreachable = await self.fast_fencing.unreachable()
-        if node.broker_epoch >= 0 and self._is_unreachable():
-            unreachable.add(node.node_id)
+        unreachable = await self._unreachable()
         elect = partial(elect_preferred, settings=self._settings, unreachable=unreachable)
         while await node.submit(elect):
             pass
+
+    async def _unreachable(self) -> set[int]:
+        unreachable = await self.fast_fencing.unreachable()
+        if self._node.broker_epoch >= 0 and self._is_unreachable():
+            unreachable.add(self._node.node_id)
+        return unreachable

@@ -16,7 +16,7 @@ another process registers with the same id, this one must stop (`on_fatal`).
 
 Heartbeats are sent one at a time, at the configured interval. They are sent sooner when there is
 something to report, and every `EAGER_MS` while the broker is waiting for the controller. A single
-node needs no heartbeats, and sends one only when its state changes.
+node with one log directory needs no heartbeats, and sends one only when its state changes.
 
 Each successful heartbeat renews the broker's `Lease`, the time during which it will not be fenced
 for silence. Without a lease, its leaders acknowledge only committed records. The broker ends the
@@ -32,7 +32,7 @@ only after they have arrived without a gap for a whole session timeout.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -57,6 +57,7 @@ from barnabas.server.metadata.features import (
     supported_features,
 )
 from barnabas.server.metadata.tags import (
+    DISKS,
     HANDOVER,
     LEASE,
     LOG_ENDS,
@@ -115,7 +116,7 @@ class Lifecycle:
     """Registers this node with the controller, and keeps its broker's session alive.
 
     `cordoned` returns the ids of the log directories that get no new partitions. `on_fatal` is
-    called with the reason when the node must stop.
+    called with the reason when the node must stop. `report_disks` responds to the balancer.
     """
 
     def __init__(
@@ -127,6 +128,7 @@ class Lifecycle:
         incarnation_id: bytes,
         cordoned: Callable[[], list[bytes]],
         on_fatal: Callable[[str], None],
+        report_disks: Callable[[bytes], Awaitable[bytes]],
     ) -> None:
         self._node = node
         self._store = node.metadata
@@ -137,6 +139,9 @@ class Lifecycle:
         self._incarnation_id = incarnation_id
         self._cordoned = cordoned
         self._on_fatal = on_fatal
+        self._report_disks = report_disks
+        #: The report for the next heartbeat. It is empty while the disks are being measured.
+        self._disks: bytes | None = None
         self._registration: broker_messages.BrokerRegistrationRequest | None = None
         self._controller_endpoints: Sequence[Endpoint] | None = None
         self._registering_controller = False
@@ -345,7 +350,8 @@ class Lifecycle:
             if waiting or warned or self._want_shut_down:
                 await self._wake.wait(EAGER_MS)
             else:
-                await self._wake.wait(None if self._is_alone else interval_ms)
+                rests = self._is_alone and len(self._node.config.log_dirs) == 1
+                await self._wake.wait(None if rests else interval_ms)
 
     @property
     def _is_alone(self) -> bool:
@@ -400,6 +406,9 @@ class Lifecycle:
         if reports := self._log_ends.unsent():
             put_tag(request, LOG_ENDS, encode_log_ends(reports))
         put_tag(request, HANDOVER, bytes([self._lease.warned]))
+        if self._disks:
+            put_tag(request, DISKS, self._disks)
+            self._disks = None
         try:
             response = await self._channel.send(
                 request, BrokerHeartbeatResponse, timeout_ms=timeout_ms
@@ -412,7 +421,18 @@ class Lifecycle:
         if not response.error_code:
             self._next_warning_ms = 0
             self._log_ends.sent(reports)
+        if (asked := get_tag(response, DISKS)) and self._disks is None and not self._want_fence:
+            self._disks = b""
+            node.spawn(self._measure_disks(asked))
         return response
+
+    async def _measure_disks(self, asked: bytes) -> None:
+        report = None
+        try:
+            with suppress(OSError):  # the controller asks again
+                report = await self._report_disks(asked)
+        finally:
+            self._disks = report
 
     def _controller_changed(self, controller: ActiveController) -> None:
         if self._grantor is not None and self._grantor.node_id == self._node.node_id:

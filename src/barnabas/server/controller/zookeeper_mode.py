@@ -17,7 +17,11 @@ from barnabas.server.coordinators.groups.classic.subscriptions import CONSUMER, 
 from barnabas.server.coordinators.groups.extensions import ExtensionGroup
 from barnabas.server.internode import Connector
 from barnabas.server.log.directory import BadDirectory, LogDirectory
-from barnabas.server.metadata.bootstrap import bootstrap_records, with_cluster_min_isr
+from barnabas.server.metadata.bootstrap import (
+    bootstrap_records,
+    with_balancer,
+    with_cluster_min_isr,
+)
 from barnabas.server.metadata.image import Endpoint
 from barnabas.server.metadata_store.zookeeper import log as metadata_log
 from barnabas.server.metadata_store.zookeeper.copies import MemberCopies, Members
@@ -123,7 +127,7 @@ class ZooKeeperMode:
     async def _found_cluster(self, wanted: str | None) -> None:
         ports = self._ports
         records = with_cluster_min_isr(
-            bootstrap_records(), self._config.get_int("min.insync.replicas")
+            with_balancer(bootstrap_records()), self._config.get_int("min.insync.replicas")
         )
         log.info("%s holds no cluster yet: creating one", self._tree.settings.address)
         await metadata_log.create_cluster(

@@ -1,6 +1,7 @@
 """AlterPartitionReassignments (key 45), versions 0-1; broker and controller listeners (KIP-455).
 
-From v1 on, the request says whether the replication factor may change (KIP-860).
+From v1 on, the request says whether the replication factor may change (KIP-860). The balancer's
+own moves are cancelled first.
 
 Errors for each partition: INVALID_REPLICA_ASSIGNMENT, INVALID_REPLICATION_FACTOR,
 NO_REASSIGNMENT_IN_PROGRESS, UNKNOWN_TOPIC_OR_PARTITION. Top-level errors, which are repeated for
@@ -13,8 +14,8 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation
+from barnabas.server.metadata.balancer.ledger import alter_for_user
 from barnabas.server.metadata.controller.decision import MAX_RECORDS_PER_USER_OPERATION
-from barnabas.server.metadata.controller.reassignments import alter_reassignments
 from barnabas.server.requests.chunking import is_large, merged, partition_chunks
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.alter_partition_reassignments_request import (
@@ -63,10 +64,10 @@ async def handle(
 async def _alter(
     broker: Broker, message: AlterPartitionReassignmentsRequest
 ) -> AlterPartitionReassignmentsResponse:
+    if (balancer := broker.controller_role.balancer) is not None:
+        balancer.disturb()
     try:
-        return await broker.submit(
-            lambda image: alter_reassignments(image, broker.settings, message)
-        )
+        return await broker.submit(lambda image: alter_for_user(image, broker.settings, message))
     except KafkaError as error:
         return _refused(message, error)
 

@@ -33,6 +33,14 @@ def measure(disk: Disk, path: str, partitions: Mapping[TopicPartition, str]) -> 
     return DirectoryUsage(total, usable, sizes)
 
 
+def deleted_bytes(disk: Disk, path: str) -> int:
+    """The bytes of the deleted partitions that await their removal from a log directory."""
+    folders = [name for name in disk.list_dir(path) if name.endswith(names.DELETE_DIR)]
+    return sum(
+        measure(disk, path, {(name, 0): f"{path}/{name}" for name in folders}).sizes.values()
+    )
+
+
 def _bytes_of_segments(disk: Disk, directory: str) -> int:
     size = 0
     for name in disk.list_dir(directory):

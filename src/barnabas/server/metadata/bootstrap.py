@@ -23,6 +23,7 @@ from barnabas.server.metadata.record_types import (
     FeatureLevelRecord,
 )
 from barnabas.server.metadata.snapshot import read_snapshot, write_snapshot
+from barnabas.server.metadata.tags import LEDGER, put_tag
 from barnabas.wire.message import Message
 from barnabas.wire.primitives import Buffer
 
@@ -118,10 +119,20 @@ def with_cluster_min_isr(bootstrap: Sequence[Message], default_min_isr: int) -> 
     return records
 
 
+def with_balancer(bootstrap: Sequence[Message]) -> list[Message]:
+    """Mark a new cluster's first records, so that its balancer is on by default."""
+    records = list(bootstrap)
+    for at, each in enumerate(records):
+        if isinstance(each, FeatureLevelRecord) and each.name == METADATA_VERSION:
+            records[at] = FeatureLevelRecord(name=each.name, feature_level=each.feature_level)
+            put_tag(records[at], LEDGER, b'{"on_by_default":true}')
+    return records
+
+
 def _first_activation(
     bootstrap: Sequence[Message], default_min_isr: int, open_transaction: bool
 ) -> list[list[Message]]:
-    records = with_cluster_min_isr(bootstrap, default_min_isr)
+    records = with_cluster_min_isr(with_balancer(bootstrap), default_min_isr)
     if _metadata_version(bootstrap) < MV_TRANSACTIONS:
         if open_transaction:
             raise MetadataError("a transaction is open at a metadata.version without transactions")

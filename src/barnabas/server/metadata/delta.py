@@ -16,7 +16,7 @@ from barnabas.server.metadata.image.quotas import ClientQuotasDelta
 from barnabas.server.metadata.image.scram import ScramDelta
 from barnabas.server.metadata.image.tokens import DelegationTokensDelta
 from barnabas.server.metadata.image.topics import TopicsDelta
-from barnabas.server.metadata.tags import REMOVED_TOPICS, get_tag
+from barnabas.server.metadata.tags import LEDGER, REMOVED_TOPICS, get_tag
 from barnabas.wire.message import Message
 
 
@@ -36,6 +36,7 @@ class MetadataDelta:
         "delegation_tokens",
         "features",
         "image",
+        "ledger",
         "producer_ids",
         "scram",
         "topics",
@@ -52,6 +53,7 @@ class MetadataDelta:
         self.acls: AclsDelta | None = None
         self.scram: ScramDelta | None = None
         self.delegation_tokens: DelegationTokensDelta | None = None
+        self.ledger: bytes | None = None
 
     @property
     def empty(self) -> bool:
@@ -80,12 +82,15 @@ class MetadataDelta:
                 self._configs().replay(record)
             case r.FeatureLevelRecord():
                 self._features().replay(record)
+                self.ledger = get_tag(record, LEDGER) or self.ledger
             case r.ClientQuotaRecord():
                 self._quotas().replay(record)
             case r.ProducerIdsRecord():
                 self.producer_ids = ProducerIdsImage(record.next_producer_id)
             case r.NoOpRecord() if ids := get_tag(record, REMOVED_TOPICS):
                 self._topics().removed += (ids[at : at + 16] for at in range(0, len(ids), 16))
+            case r.NoOpRecord() if ledger := get_tag(record, LEDGER):
+                self.ledger = ledger
             case r.NoOpRecord() | r.ZkMigrationStateRecord():
                 # Neither record changes the image. Kafka's controller writes a NoOpRecord as a
                 # heartbeat. A ZkMigrationStateRecord is left over from a finished migration from
@@ -111,6 +116,7 @@ class MetadataDelta:
             old.delegation_tokens
             if self.delegation_tokens is None
             else self.delegation_tokens.apply(),
+            old.ledger if self.ledger is None else self.ledger,
         )
 
     def _replay_cluster(self, record: Message) -> bool:

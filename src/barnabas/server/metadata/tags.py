@@ -43,6 +43,14 @@ In BrokerHeartbeatResponse, without a payload, it says that some of the broker's
 about to get another leader. In BrokerHeartbeatRequest, one byte says whether the last response had
 the tag.
 """
+LEDGER: Final = 16_121
+"""The balancer's state (`balancer/ledger.py`), in a NoOpRecord.
+
+In a cluster's first records and in a snapshot it is in the FeatureLevelRecord of metadata.version,
+so that these have the same records as Kafka's.
+"""
+DISKS: Final = 16_122
+"""In BrokerHeartbeatResponse, a `ReportRequest` of the balancer. In the request, its `Report`."""
 
 
 def put_tag(message: Message, tag: int, payload: bytes) -> None:

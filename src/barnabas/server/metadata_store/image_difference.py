@@ -49,6 +49,8 @@ def difference(old: MetadataImage, new: MetadataImage) -> MetadataDelta:
         )
     if old.producer_ids != new.producer_ids:
         delta.producer_ids = new.producer_ids
+    if old.ledger != new.ledger:
+        delta.ledger = new.ledger
     if old.acls != new.acls:
         delta.acls = AclsDelta(old.acls)
         _fill(delta.acls.acls, new.acls.acls)

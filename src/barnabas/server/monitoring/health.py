@@ -95,7 +95,9 @@ def _cluster(node: Node) -> list[Check]:
         return []
     partitions = [p for t in metadata.image.topics.by_id.values() for p in t.partitions.values()]
     offline = sum(each.leader < 0 for each in partitions)
-    under = sum(len(each.isr) < len(each.replicas) for each in partitions)
+    under = sum(
+        len(each.isr) < len(each.replicas) - len(each.adding_replicas) for each in partitions
+    )
     behind = max(0, metadata.end_offset - metadata.high_watermark)
     quorum = f"{metadata.state}, leader {metadata.leader_id}, {behind} records not yet committed"
     text = f"{len(partitions)} in the cluster, {offline} offline, {under} under-replicated"

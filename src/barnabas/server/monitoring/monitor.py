@@ -134,6 +134,7 @@ class Monitor:
             yield from cluster.quorum(broker.metadata, clock.wall_ms())
             yield from cluster.controller(broker.image)
             yield from cluster.controller_events(broker.controller_role)
+            yield from cluster.balancer(broker.controller_role)
             broken = () if node.manager is None else node.manager.broken
             yield from cluster.replicas(broker.context, broker.partitions, broken)
             yield from cluster.open_transactions(broker.partitions)

@@ -3,9 +3,10 @@
 `in_sync` considers only this node's replicas. An orchestrator uses it as the readiness probe, and
 the failure of one node must not make the others unready.
 
-`can_stop` considers only the other nodes. The metadata shows a broker's failure seconds late, and
-never shows a controller's. So `can_stop` also checks which nodes are alive right now
-(`roll_call.py`).
+`can_stop` fails if a stop would cost something that waiting for other nodes can avoid. It only
+warns of a cost that waiting cannot avoid, such as that of a topic with one replica, because a
+rolling restart would otherwise never end. The metadata shows a broker's failure seconds late, and
+never shows a controller's. So it also checks which nodes are alive right now (`roll_call.py`).
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 
+from barnabas.server.metadata.availability import Cost, cost_of_stop
+from barnabas.server.metadata.controller.decision import MIN_INSYNC_REPLICAS
+from barnabas.server.metadata.image.configs import TOPIC
 from barnabas.server.monitoring.health import Check, Stage, readiness
 from barnabas.server.monitoring.roll_call import Roll, roll_call
 
@@ -22,6 +26,11 @@ if TYPE_CHECKING:
 
 #: The most out-of-sync replicas that a response lists by name.
 MAX_LISTED_REPLICAS = 5
+_COSTS = {
+    Cost.LAST_COPY: "have one in-sync replica",
+    Cost.NO_WRITES: "fall below min.insync.replicas and refuse writes with acks=all",
+    Cost.OFFLINE: "be offline",
+}
 
 
 class _Replica(NamedTuple):
@@ -42,14 +51,40 @@ def in_sync(node: Node) -> list[Check]:
 
 
 async def can_stop(node: Node) -> list[Check]:
-    """Check that the other replicas and voters are up. A node that is not serving can always stop."""
+    """Check what a stop of this node would cost. A node that is not serving can always stop."""
     metadata, own = node.metadata, node.config.node_id
     failed = node.failed is not None and node.failed.done()
     if metadata is None or failed or node.stage is not Stage.RUNNING:
         return [Check("stage", True, "the node is not serving")]
     if metadata.leader_id < 0 or (roll := await roll_call(node.broker)) is None:
         return [Check("metadata", False, "no leader of the quorum is known")]
-    return others_are_up(metadata.image, own, roll)
+    return judge_stop(metadata.image, own, roll, node.broker.config.get_int(MIN_INSYNC_REPLICAS))
+
+
+def judge_stop(image: MetadataImage, own: int, roll: Roll, default_min_isr: int) -> list[Check]:
+    """Check the other nodes, and name what the partitions on node `own` would lose."""
+    up = {each.id for each in image.cluster.brokers.values() if each.active} - roll.silent - {own}
+    costs: dict[tuple[Cost, bool], dict[str, None]] = {}
+    for topic in image.topics.by_id.values():
+        least = int(image.configs.of(TOPIC, topic.name).get(MIN_INSYNC_REPLICAS, default_min_isr))
+        for each in topic.partitions.values():
+            if own in each.isr or (own in each.replicas and own not in each.adding_replicas):
+                left = len(up.intersection(each.isr))
+                factor = len(each.replicas) - len(each.adding_replicas)
+                cost, avoidable = cost_of_stop(left, factor, least), left < factor - 1
+                if cost > Cost.LAST_COPY or (cost and avoidable):
+                    costs.setdefault((cost, avoidable), {})[topic.name] = None
+    brokers, replicas, *voters = others_are_up(image, own, roll)
+    if not any(avoidable for _, avoidable in costs):
+        brokers, replicas = (c._replace(ok=True, warns=not c.ok) for c in (brokers, replicas))
+    checks = [brokers, replicas, *voters]
+    for (cost, avoidable), topics in sorted(costs.items(), reverse=True):
+        named = ", ".join([*topics][:MAX_LISTED_REPLICAS])
+        more = f" and {n} more topics" if (n := len(topics) - MAX_LISTED_REPLICAS) > 0 else ""
+        text = f"partitions of {named}{more} would {_COSTS[cost]}"
+        text += "" if avoidable else "; they have no replica to spare, so waiting does not help"
+        checks.append(Check("cost of a stop", not avoidable, text, warns=True))
+    return checks
 
 
 def others_are_up(image: MetadataImage, own: int, roll: Roll) -> list[Check]:

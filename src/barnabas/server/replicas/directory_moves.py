@@ -13,6 +13,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from barnabas.server.config.own import BALANCER_RATE
 from barnabas.server.datapath.log.access import Work
 from barnabas.server.log import names
 from barnabas.server.log.moving import CHUNK_BYTES, POLL_MS, FileCopy, LogMove, SourceFailed
@@ -54,6 +55,8 @@ class Move:
         self.copy: FileCopy | None = None
         #: The final switch to the copy has begun, so the move can no longer be cancelled.
         self.switching = False
+        #: Whether the balancer has asked for the move, and no user has.
+        self.automatic = False
 
 
 class DirectoryMoves:
@@ -81,10 +84,13 @@ class DirectoryMoves:
                     home.futures.remove(path)
                     self._logs.remove_later(home, path, 0)
 
-    async def request(self, key: TopicPartition, path: str) -> ErrorCode:
+    async def request(
+        self, key: TopicPartition, path: str, *, automatic: bool = False
+    ) -> ErrorCode:
         """Queue a replica's move to the log directory `path`, and return the client's error code.
 
-        Naming the replica's current directory cancels its move.
+        Naming the replica's current directory cancels its move. A user's request also cancels the
+        balancer's move, which is `automatic`.
         """
         logs = self._logs
         name = names.marked_name(*key, logs.random.bytes(16), names.FUTURE_DIR)
@@ -103,6 +109,9 @@ class DirectoryMoves:
             return ErrorCode.REPLICA_NOT_AVAILABLE
         if isinstance(hosted, ErrorCode):
             return hosted
+        if automatic and self.moves:
+            return ErrorCode.NONE
+        self.cancel_automatic(lambda _: True)
         while (former := self.moves.get(key)) is not None and former.switching:
             await self._node.clock.sleep(POLL_MS)
         if former is not None and former.target is target:
@@ -113,7 +122,17 @@ class DirectoryMoves:
                 self._discard(former)
         if logs.homes.get(key) is target:
             return ErrorCode.NONE
-        return await self._add(Move(key, hosted.topic_id, target, f"{path}/{name}"))
+        move = Move(key, hosted.topic_id, target, f"{path}/{name}")
+        move.automatic = automatic
+        return await self._add(move)
+
+    def cancel_automatic(self, of_topic: Callable[[str], bool]) -> None:
+        """Cancel the balancer's move, if `of_topic` is true for its topic."""
+        move = next(iter(self.moves.values()), None)  # it starts only when no other is queued
+        if move is not None and move.automatic and not move.switching and of_topic(move.key[0]):
+            del self.moves[move.key]
+            if move is not self._current:
+                self._discard(move)
 
     async def _add(self, move: Move) -> ErrorCode:
         disk = self._logs.disk
@@ -195,7 +214,7 @@ class DirectoryMoves:
 
         copy = move.copy = FileCopy(own.disk, own.path, move.path)
         await run(copy.reset)
-        await self._catch_up(copy, move.target.volume, valid)
+        await self._catch_up(copy, move.target.volume, valid, move.automatic)
         if valid():
             # As in Kafka, assign the target before the switch. The metadata must never name a
             # directory that the replica has already left.
@@ -219,10 +238,13 @@ class DirectoryMoves:
             raise error
         return error is None
 
-    async def _catch_up(self, copy: FileCopy, target: Volume, valid: Callable[[], bool]) -> None:
+    async def _catch_up(
+        self, copy: FileCopy, target: Volume, valid: Callable[[], bool], automatic: bool = False
+    ) -> None:
         """Copy in passes until one pass has at most `CHUNK_BYTES` to do.
 
-        Waits while the target's disk is full.
+        Waits while the target's disk is full. The balancer's rate limits only the first pass of an
+        `automatic` move, so that the move ends even if the partition is written faster.
         """
         node = self._node
         while valid():
@@ -233,14 +255,17 @@ class DirectoryMoves:
                     continue
                 copied = await node.executor.run(copy.step)
                 target.charge(copied)
-                await self._rest(copied, valid)
+                await self._rest(copied, valid, automatic)
+            automatic = False
             if nbytes <= CHUNK_BYTES:
                 return
 
-    async def _rest(self, nbytes: float, valid: Callable[[], bool]) -> None:
+    async def _rest(self, nbytes: float, valid: Callable[[], bool], automatic: bool) -> None:
         """Sleep long enough to copy `nbytes` at the configured rate, which may change meanwhile."""
         while nbytes > 0 and valid():
             rate = max(1, self._node.config.get_int(RATE))
+            if automatic:
+                rate = min(rate, self._node.config.get_int(BALANCER_RATE))
             delay_ms = min(int(nbytes * 1000 / rate), RETRY_MS)
             if not delay_ms:
                 return

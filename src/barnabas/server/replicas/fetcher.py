@@ -40,6 +40,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from barnabas.client.errors import BrokeProtocol, ClientError
 from barnabas.records.errors import CorruptRecord
+from barnabas.server.config.own import BALANCER_RATE
 from barnabas.server.datapath.log.follower import Overlap, truncation_offset
 from barnabas.server.datapath.replicas.fetch_response import IDS_FROM
 from barnabas.server.datapath.replicas.fetch_sessions import (
@@ -56,6 +57,7 @@ from barnabas.server.datapath.replicas.following import (
 )
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.retention import raise_log_start
+from barnabas.server.quotas.replication import Backlog, MoveThrottle, is_listed
 from barnabas.server.replicas.flipped_epoch import find_flipped_epoch
 from barnabas.server.replicas.outdated import MISSED_DELETES, WRONG_START, may_lack_deletes
 from barnabas.server.replicas.read_ahead import ReadAhead
@@ -157,12 +159,15 @@ class ReplicaFetcher:
         manager: ReplicaManager,
         peers: BrokerPeers,
         throttle: Throttle,
+        move_throttle: MoveThrottle,
         leader_id: int,
     ) -> None:
         self.leader_id = leader_id
         self._node = node
         self._peers = peers
         self._rate_limit = throttle
+        self._move_throttle = move_throttle
+        self._backlogs: dict[Followed, Backlog] = {}
         self._manager = manager
         self._peer: Peer | None = None
         self._read_ahead: ReadAhead | None = None
@@ -203,6 +208,7 @@ class ReplicaFetcher:
         """Stop following a partition. Its data in a response that is in flight is ignored."""
         self._pause(followed)
         del self.partitions[followed.key]
+        self._backlogs.pop(followed, None)
 
     def close(self) -> None:
         """Close the connection, and make `run` return."""
@@ -366,11 +372,20 @@ class ReplicaFetcher:
 
         A replica that is in the ISR or has caught up is never throttled.
         """
-        replica = followed.hosted.replica
-        caught_up = 0 <= replica.leader_high_watermark <= followed.hosted.log.end_offset
-        if caught_up or replica.node_id in replica.isr:
+        hosted, now_ms, delay_ms = followed.hosted, self._node.clock.monotonic_ms(), 0
+        replica, own = hosted.replica, hosted.log
+        if 0 <= replica.leader_high_watermark <= own.end_offset or replica.node_id in replica.isr:
+            self._backlogs.pop(followed, None)
             return False
-        delay_ms = self._rate_limit.delay_ms(self._node.clock.monotonic_ms())
+        if is_listed(own.config.follower_throttled_replicas, hosted.index, replica.node_id):
+            delay_ms = self._rate_limit.delay_ms(now_ms)
+        lag = replica.leader_high_watermark - own.end_offset
+        if lag > 0 and self._manager.balancer_moves.adds((hosted.topic, hosted.index)):
+            backlog = self._backlogs.setdefault(followed, Backlog())
+            size = sum(each.size for each in own.segments) + own.appender.unstored_bytes()
+            gain = backlog.gained(own.end_offset, size, lag)
+            rate = self._node.config.get_int(BALANCER_RATE)
+            delay_ms = max(delay_ms, self._move_throttle.delay_ms(backlog, gain, rate, now_ms))
         if delay_ms:
             self._pause_for(followed, min(delay_ms, THROTTLE_CHECK_MS))
         return delay_ms > 0

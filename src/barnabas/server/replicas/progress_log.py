@@ -54,7 +54,7 @@ class ProgressLog:
     def observe(self, hosted: HostedPartition) -> None:
         """Check a partition against its minimum ISR, after its role or its ISR has changed."""
         leads = not hosted.error()
-        if leads and hosted.replica.below_min_isr(hosted.config.min_insync_replicas):
+        if leads and hosted.replica.below_min_isr(hosted.min_insync_replicas):
             if hosted not in self._below:
                 self._dropped.setdefault(hosted, self._ticks)
             return

@@ -69,6 +69,7 @@ from barnabas.server.metadata.image.partition import (
     Partition,
     directory_reserved,
 )
+from barnabas.server.replicas.balancer_moves import BalancerMoves
 from barnabas.server.replicas.digest import Digest, name_partitions
 from barnabas.server.replicas.directory_assignments import may_be_in_offline_directory
 from barnabas.server.replicas.partition_table import Partitions
@@ -125,6 +126,7 @@ class ReplicaManager:
     def __init__(self, config: BrokerConfig, manager: LogManager, *, validate_all: bool) -> None:
         self.config = config
         self._validate_all = validate_all
+        self.balancer_moves = BalancerMoves(config.node_id)
         #: Called when the node's configuration changes.
         self.on_config: Callable[[], None] = lambda: None
         #: Called with a partition whose leader, epoch or ISR may have changed.
@@ -210,6 +212,7 @@ class ReplicaManager:
     def publish(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
         """Apply a newly committed image: reconfigure, remove and create partitions, and set roles."""
         self._image = new
+        self.balancer_moves.follow(new)
         if delta.configs is not None:
             self._reconfigure(delta)
         if delta.topics is None:
@@ -403,7 +406,9 @@ class ReplicaManager:
 
     def _place(self, key: TopicPartition, partition: Partition) -> LogDirectory | None:
         """The directory for a new replica. None selects the one with the fewest partitions."""
-        preferred = self.preferred.pop(key, None)
+        preferred = self.preferred.pop(key, None) or self.balancer_moves.directory(
+            key, self._manager
+        )
         return preferred if preferred and preferred.offline is None else self._assigned(partition)
 
     def _reconfigure(self, delta: MetadataDelta) -> None:
@@ -635,6 +640,7 @@ class ReplicaManager:
         if leader == replica.node_id:
             hosted.log.integrity.confirm()
         isr, proposed = replica.isr, replica.proposed_isr
+        self.balancer_moves.adjust(hosted)
         hosted.lead(
             leader,
             partition.leader_epoch,

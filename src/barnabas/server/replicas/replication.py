@@ -34,7 +34,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.server.datapath.state.replica import JOIN_MS, NO_LEADER
 from barnabas.server.metadata.image.partition import RECOVERING
-from barnabas.server.quotas.replication import UNLIMITED, Throttle
+from barnabas.server.quotas.replication import UNLIMITED, MoveThrottle, Throttle
 from barnabas.server.replicas.directory_moves import DirectoryMoves
 from barnabas.server.replicas.handover import TICK_MS, Handover
 from barnabas.server.replicas.healer import Healer
@@ -96,6 +96,7 @@ class Replication:
         )
         self.leader_throttle = Throttle(*window)
         self.follower_throttle = Throttle(*window)
+        self._move_throttle = MoveThrottle()
         self.isr = IsrManager(node, channel, manager.digest)
         self.pacing = Pacing(node, manager.writer.syncer, self.max_lag_ms)
         self.handover = Handover(node, manager, channel, self.peers, self.isr)
@@ -148,6 +149,10 @@ class Replication:
             return
         if delta.configs is not None:
             self._read_limits()
+            if self.moves.moves:
+                from barnabas.server.replicas.disk_reports import cancel_unwanted
+
+                cancel_unwanted(self._node, self.moves)
         if delta.cluster is None:
             return
         for broker_id, before in old.cluster.brokers.items():
@@ -170,6 +175,12 @@ class Replication:
     def incomplete_replicas(self) -> int:
         """The number of replicas that have lost committed records and have not caught up."""
         return len(self._manager.logs.incomplete)
+
+    async def report_disks(self, asked: bytes) -> bytes:
+        """Respond to the balancer's request for a report. Raises `OSError`."""
+        from barnabas.server.replicas.disk_reports import report
+
+        return await report(self._node, self._manager.logs, self.moves, asked)
 
     def _read_limits(self) -> None:
         config = self._node.config
@@ -220,7 +231,12 @@ class Replication:
         fetcher = self.fetchers.get(leader_id)
         if fetcher is None:
             fetcher = ReplicaFetcher(
-                self._node, self._manager, self.peers, self.follower_throttle, leader_id
+                self._node,
+                self._manager,
+                self.peers,
+                self.follower_throttle,
+                self._move_throttle,
+                leader_id,
             )
             self.fetchers[leader_id] = fetcher
             self._node.spawn(fetcher.run())

@@ -3,7 +3,7 @@
 import { api, live } from "../api.js";
 import { lineChart } from "../charts.js";
 import { h } from "../dom.js";
-import { counted, number, rate, stored, time } from "../format.js";
+import { bytes, counted, number, rate, stored, time } from "../format.js";
 import { table } from "../table.js";
 import { badge, card, empty, heading, href, link, replica, replicas, searchBox, stat } from "../widgets.js";
 import { configsTab } from "./configs.js";
@@ -17,6 +17,7 @@ export function clusterPage({ name }) {
       figures(cluster),
       h(".columns", card("Records per second", lineChart([["All topics", cluster.throughput]])), card("Busiest topics", lineChart(Object.entries(cluster.busiest), { named: true }))),
       h(".columns", card([h("h2", "Brokers"), h("span.muted.end", `Cluster ${cluster.id ?? "unknown"}`)], brokers(cluster.brokers)), quorum(cluster.quorum)),
+      cluster.balancer && balancer(cluster.balancer),
       partitionMap(cluster),
       card("Recent changes", h(".scroll", table([["Time", ([at]) => time(at)], ["Change", ([, text]) => text, "wide"]], cluster.events, { none: "No broker or leader has changed since the console started." }))),
     ];
@@ -60,6 +61,22 @@ function quorum(found) {
     ["Lag", (node) => number(node.lag), "number"],
   ];
   return card([h("h2", "Metadata quorum"), h("span.muted.end", `Epoch ${found.epoch}`)], table(columns, found.replicas));
+}
+
+function balancer({ state, detail, moves, partitions_left, bytes_left, problems }) {
+  const columns = [
+    ["Partition", (move) => [link("topics", move.topic), `-${move.partition}`]],
+    ["From", (move) => move.before.join(", ")],
+    ["To", (move) => move.after.join(", ")],
+    ["Copied", (move) => `${bytes(move.copied)} of ${bytes(move.size)}`, "number"],
+    ["Why", (move) => move.reason, "wide"],
+  ];
+  const left = partitions_left > 0 && h("span.muted.end", `${counted(partitions_left, "partition")} and ${bytes(bytes_left)} left`);
+  return card(
+    [h("h2", "Balancer"), badge(state), h("span.muted", detail), left],
+    moves.length > 0 && table(columns, moves),
+    problems.length > 0 && table([["Cannot mend", (text) => text, "wide"]], problems),
+  );
 }
 
 function partitionMap({ map, hidden }) {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from barnabas.server.metadata.controller.decision import ControllerSettings
 from barnabas.server.metadata.controller.placement import (
@@ -16,6 +16,7 @@ from barnabas.server.metadata.image.partition import RECOVERED
 from barnabas.server.metadata.record_types import PartitionRecord
 from barnabas.server.metadata.steps import Steps, collect
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.message import Message
 
 
 def new_partition(cluster: ClusterImage, replicas: Sequence[int]) -> Partition | None:
@@ -58,6 +59,15 @@ def manual_partition(
             f"all brokers of partition {number} are fenced or in controlled shutdown"
         )
     return partition
+
+
+def pin_topics(image: MetadataImage, topics: Collection[str]) -> list[Message]:
+    """The record that keeps the balancer from evening out topics that a user has just placed."""
+    if not topics or len(image.cluster.brokers) < 2:
+        return []
+    from barnabas.server.metadata.balancer.ledger import WHOLE_TOPIC, ledger_of
+
+    return ledger_of(image).with_pins(image, [(t, WHOLE_TOPIC) for t in topics]).records(image)
 
 
 def check_replicas(cluster: ClusterImage, number: int, replicas: Sequence[int]) -> None:

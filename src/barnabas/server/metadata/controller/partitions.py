@@ -7,6 +7,7 @@ from collections import Counter
 from barnabas.server.metadata.controller.assignments import (
     manual_partition,
     partition_records,
+    pin_topics,
     placed_partitions,
 )
 from barnabas.server.metadata.controller.decision import (
@@ -71,6 +72,8 @@ def create_partitions_in_steps(
         results.append(_result(topic.name, error))
         check_record_count(records)
     response = CreatePartitionsResponse(results=results)
+    by_hand = {t.name for t in request.topics if t.assignments}
+    records += pin_topics(image, by_hand - {r.name for r in results if r.error_code})
     return Decision(() if request.validate_only else records, response)
 
 
@@ -102,7 +105,10 @@ def _add(
             "assignment(s) were specified.",
         )
     charge(added)
-    replication_factor = len(topic.partitions[0].replicas)
+    # A replica and its replacement count once. The balancer may be moving the first partition.
+    first = topic.partitions[0]
+    replaced = min(len(first.adding_replicas), len(first.removing_replicas))
+    replication_factor = len(first.replicas) - replaced
     if request.assignments is None:
         partitions = placed_partitions(image, settings, added, replication_factor)
     else:

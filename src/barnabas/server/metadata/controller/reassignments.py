@@ -125,8 +125,9 @@ def _alter(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "This topic or partition does not exist."
         )
     if target.replicas is None:
-        return _cancel(image, settings, topic, target.partition_index, partition)
-    return _begin(
+        return cancel_move(image, settings, topic, target.partition_index, partition)
+    check_replicas(image.cluster, target.partition_index, target.replicas)
+    return begin_move(
         image,
         settings,
         topic,
@@ -137,7 +138,7 @@ def _alter(
     )
 
 
-def _begin(
+def begin_move(
     image: MetadataImage,
     settings: ControllerSettings,
     topic: Topic,
@@ -146,7 +147,7 @@ def _begin(
     target: Sequence[int],
     factor_may_change: bool,
 ) -> PartitionChangeRecord | None:
-    check_replicas(image.cluster, number, target)
+    """Start a reassignment to `target`. Returns None if nothing changes."""
     if not factor_may_change:
         _check_factor(partition, target)
     removing = sorted(set(partition.replicas) - set(target))
@@ -169,18 +170,22 @@ def _check_factor(partition: Partition, target: Sequence[int]) -> None:
         )
 
 
-def _cancel(
+def cancel_move(
     image: MetadataImage,
     settings: ControllerSettings,
     topic: Topic,
     number: int,
     partition: Partition,
+    order: Sequence[int] = (),
 ) -> PartitionChangeRecord | None:
-    """Restore the original replicas: drop those being added and keep those being removed."""
+    """Restore the original replicas: drop those being added and keep those being removed.
+
+    The partition does not remember their original `order`, but the caller may.
+    """
     if not _in_progress(partition):
         raise KafkaError(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
     unclean = unclean_election_enabled(image, settings, topic)
-    replicas = [r for r in partition.replicas if r not in partition.adding_replicas]
+    replicas = [r for r in order or partition.replicas if r not in partition.adding_replicas]
     isr = [r for r in partition.isr if r not in partition.adding_replicas]
     if not replicas:
         raise KafkaError(

@@ -9,6 +9,7 @@ from typing import Final
 from barnabas.server.metadata.controller.assignments import (
     manual_partition,
     partition_records,
+    pin_topics,
     placed_partitions,
 )
 from barnabas.server.metadata.controller.config_changes import ConfigChange, ConfigEditor, Operation
@@ -96,6 +97,8 @@ def create_topics_in_steps(
             results.append(_refused(name, "Duplicate topic name."))
         elif name == METADATA_TOPIC:
             results.append(_refused(name, f"Creation of internal topic {name} is prohibited."))
+    by_hand = {t.name for t in unique if t.assignments} - {r.name for r in results if r.error_code}
+    records += pin_topics(image, by_hand)
     response = CreateTopicsResponse(topics=results)
     return Decision(() if request.validate_only else records, response)
 

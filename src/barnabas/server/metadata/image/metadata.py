@@ -14,6 +14,7 @@ from barnabas.server.metadata.image.quotas import ClientQuotasImage
 from barnabas.server.metadata.image.scram import ScramImage
 from barnabas.server.metadata.image.tokens import DelegationTokensImage
 from barnabas.server.metadata.image.topics import TopicsImage
+from barnabas.server.metadata.tags import LEDGER, put_tag
 from barnabas.wire.message import Message
 
 
@@ -41,6 +42,8 @@ class MetadataImage(NamedTuple):
     acls: AclsImage
     scram: ScramImage
     delegation_tokens: DelegationTokensImage
+    ledger: bytes = b""
+    """The balancer's encoded state (`balancer/ledger.py`)."""
 
     @classmethod
     def empty(cls) -> MetadataImage:
@@ -61,7 +64,10 @@ class MetadataImage(NamedTuple):
     def records(self) -> Iterator[Message]:
         """Yield the records that recreate this image, in the order of Kafka's snapshots."""
         version = self.features.version
-        yield from self.features.records()
+        for at, record in enumerate(self.features.records()):
+            if self.ledger and not at:
+                put_tag(record, LEDGER, self.ledger)
+            yield record
         yield from self.cluster.records(version)
         yield from self.topics.records(version, self.features.elr_enabled)
         yield from self.configs.records()

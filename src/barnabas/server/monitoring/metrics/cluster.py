@@ -15,6 +15,7 @@ from barnabas.server.metadata.image.partition import NO_LEADER
 from barnabas.server.metadata_store.kraft.metadata_log import MetadataLog
 from barnabas.server.metadata_store.store import MetadataStore
 from barnabas.server.replicas.partition_table import Partitions
+from barnabas.wire.balancer import BalancerStatus
 from barnabas.wire.partitions import TopicPartition
 
 MIN_ISR = "min.insync.replicas"
@@ -125,6 +126,26 @@ def controller_events(role: Controller) -> Iterator[str]:
         yield f"{full} {count}\n"
 
 
+def balancer(role: Controller) -> Iterator[str]:
+    """Yield what the balancer is doing. All values are 0 except on the active controller."""
+    status = (role.balancer.status() if role.balancer else None) or BalancerStatus("")
+    name = "barnabas_balancer"
+    yield head(f"{name}_state", "gauge", "1 for the balancer's state, on the active controller.")
+    for state in ("off", "idle", "waiting", "moving"):
+        yield f'{name}_state{{state="{state}"}} {int(state == status.state)}\n'
+    yield head(f"{name}_move_progress", "gauge", "The fraction that a running move has copied.")
+    for each in status.moves:
+        labels = f'topic="{each.topic}",partition="{each.partition}",reason="{each.reason}"'
+        yield f"{name}_move_progress{{{labels}}} {each.copied / (each.size or 1):.3f}\n"
+    yield gauge(
+        f"{name}_partitions_left",
+        "Partitions that the balancer has yet to change.",
+        status.partitions_left,
+    )
+    yield gauge(f"{name}_bytes_left", "Bytes that the balancer has yet to copy.", status.bytes_left)
+    yield gauge(f"{name}_problems", "Findings that the balancer cannot mend.", len(status.problems))
+
+
 def replicas(
     node: NodeContext, opened: Partitions, broken: Container[TopicPartition]
 ) -> Iterator[str]:
@@ -146,7 +167,9 @@ def replicas(
             leading += 1
             in_sync = len(partition.isr)
             under += in_sync < len(partition.replicas)
-            needed = min(least, len(partition.replicas))  # the same rule as for acks=all
+            hosted = opened.opened(topic.name, index) if partition.adding_replicas else None
+            # This is the same rule as for acks=all.
+            needed = min(hosted.min_insync_replicas if hosted else least, len(partition.replicas))
             at_min += in_sync == needed
             below_min += in_sync < needed
             moving += bool(partition.adding_replicas or partition.removing_replicas)

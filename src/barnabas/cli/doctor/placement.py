@@ -1,0 +1,110 @@
+"""Findings about where replicas are: what a stop would cost, racks, and the balancer.
+
+A command in the advice names exactly the topics of its finding, and never lowers their replicas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from barnabas.cli.cluster.cluster_state import first_few
+from barnabas.cli.cluster.moves import disks_of, layout_of
+from barnabas.cli.doctor.causes import listed_brokers
+from barnabas.cli.doctor.findings import Finding, note, warning
+from barnabas.cli.doctor.survey import ClusterFacts
+from barnabas.server.metadata.availability import Cost, cost_of_stop
+from barnabas.server.metadata.balancer.planner import Assignment, Layout, Scope, plan
+
+#: The most topics in one finding and its command.
+NAMED_TOPICS: Final = 20
+USUAL_FACTOR: Final = 3
+_FRAGILE: Final = {
+    Cost.OFFLINE: "have one replica, so one broker's failure stops them",
+    Cost.NO_WRITES: "need all their replicas for min.insync.replicas, so one broker's stop refuses "
+    "their writes with acks=all",
+}
+
+
+def rebalance_command(topics: Iterable[str], options: str) -> str:
+    """The command that applies `options` to these topics only."""
+    return f"barnabas cluster rebalance {''.join(f'--topic {name} ' for name in topics)}{options}"
+
+
+def judge_placement(seen: ClusterFacts) -> Iterator[Finding]:
+    """Yield the findings. A partition that is moving is judged by its target."""
+    replicas = {(t.name, p.partition): p.replicas for t in seen.topics for p in t.partitions}
+    for key in seen.moves.keys() & replicas.keys():
+        move = seen.moves[key]
+        replicas[key] = tuple(b for b in move.replicas if b not in move.removing_replicas)
+    layout = layout_of(replicas, {b.id: b.rack for b in seen.brokers}, disks_of(seen.directories))
+    if len(seen.brokers) > 1:
+        yield from _fragile(seen, replicas, len(layout.racks.keys() - layout.closed))
+    yield from _indispensable(seen, replicas)
+    if len(set(layout.racks.values())) > 1:
+        yield from _racks(layout)
+    if seen.balancer is not None:
+        if seen.balancer.state == "moving":
+            yield note("balancer", seen.balancer.summary)
+        for problem in seen.balancer.problems:
+            yield note("balancer", f"cannot mend this: {problem}")
+
+
+def _named(topics: list[str]) -> str:
+    more = len(topics) - NAMED_TOPICS
+    return ", ".join(topics[:NAMED_TOPICS]) + (f" and {more} more" if more > 0 else "")
+
+
+def _fragile(seen: ClusterFacts, replicas: Assignment, brokers: int) -> Iterator[Finding]:
+    """Find the topics that cannot spare a replica even when all are in sync."""
+    groups: dict[tuple[Cost, int], list[str]] = {}
+    for topic in seen.topics:
+        factors = [len(replicas[topic.name, each.partition]) for each in topic.partitions]
+        least = seen.min_isr.get(topic.name, 1)
+        if factors and (cost := cost_of_stop(min(factors) - 1, min(factors), least)) in _FRAGILE:
+            wanted = max(*factors, least + 1, min(USUAL_FACTOR, brokers))
+            groups.setdefault((cost, wanted), []).append(topic.name)
+    for (cost, wanted), topics in sorted(groups.items(), reverse=True):
+        fix = rebalance_command(topics[:NAMED_TOPICS], f"--replication-factor {wanted} --execute")
+        if wanted > brokers:
+            fix = (
+                f"They need {wanted} replicas, and as many brokers, or a lower min.insync.replicas."
+            )
+        yield warning(
+            "partitions", f"{len(topics)} topics {_FRAGILE[cost]}: {_named(topics)}.", fix
+        )
+
+
+def _indispensable(seen: ClusterFacts, replicas: Assignment) -> Iterator[Finding]:
+    """Find the brokers that must not stop while other replicas are out of sync."""
+    names, brokers = [], set[int]()
+    for topic in seen.topics:
+        least = seen.min_isr.get(topic.name, 1)
+        for each in topic.partitions:
+            factor, in_sync = len(replicas[topic.name, each.partition]), len(each.isr)
+            if (
+                each.leader >= 0
+                and in_sync < factor
+                and cost_of_stop(in_sync - 1, factor, least) in _FRAGILE
+            ):
+                names.append(f"{topic.name}-{each.partition}")
+                brokers.update(each.isr)
+    if names:
+        text = f"do not stop {listed_brokers(brokers)} now: no in-sync replica can be spared in"
+        yield note("partitions", f"{text} {first_few(names)}")
+
+
+def _racks(layout: Layout) -> Iterator[Finding]:
+    if bare := [broker for broker, rack in layout.racks.items() if rack is None]:
+        text = f"Some brokers have a rack, but not {listed_brokers(bare)}."
+        yield warning("racks", text, "Set broker.rack on every broker.")
+        return
+    degraded = {key for key, each in layout.replicas.items() if each - layout.racks.keys()}
+    crowded = plan(layout._replace(space={}, fixed=degraded), Scope.REPAIR).changes
+    if topics := sorted({topic for topic, _ in crowded}):
+        yield warning(
+            "racks",
+            f"{len(crowded)} partitions have more replicas in one rack than necessary, so a rack's "
+            f"failure costs more: those of {_named(topics)}.",
+            rebalance_command(topics[:NAMED_TOPICS], "--execute"),
+        )
