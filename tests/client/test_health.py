@@ -37,6 +37,16 @@ def test_an_outage_is_unhealthy_while_it_lasts(monkeypatch):
         assert each.health() == (False, "the consumer is not running")
 
 
+@pytest.mark.parametrize("create", [Queue.consumer, member])
+def test_a_failed_call_of_process_is_unhealthy_until_the_next_read(create):
+    with Broker(FAST) as broker, create(Queue(broker, 1)) as consumer:
+        with pytest.raises(ZeroDivisionError):
+            consumer.process(abs, on_error=lambda *_: 1 / 0)
+        assert "ZeroDivisionError" in consumer.health().reason
+        consumer.get_many(timeout_ms=0)
+        eventually(consumer.health)
+
+
 def test_one_failing_node_counts_only_while_it_is_still_tried():
     outages = health.Outages(SimpleNamespace(monotonic_ms=lambda: now))
     for now in range(0, 60_000, 1_000):

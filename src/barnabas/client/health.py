@@ -81,6 +81,8 @@ class Monitor:
     ) -> None:
         self._clock, self._outages, self._limit_ms = clock, outages, limit_ms
         self.progress = progress
+        self.failure: BaseException | None = None
+        """The error that has ended `process`, until the application reads again."""
         self._seen: tuple[object, int] = None, 0
         self._sample()
 
@@ -95,8 +97,8 @@ class Monitor:
 
     def health(self, fatal: BaseException | None) -> Health:
         """Return the health of a consumer whose fatal error is `fatal`. For any thread."""
-        if fatal is not None:
-            return Health(False, f"the consumer has failed: {fatal}")
+        if (error := fatal or self.failure) is not None:
+            return Health(False, f"the consumer has failed: {error!r}")
         if reason := self._outages.lasting():
             return Health(False, reason)
         seen, since_ms = self._seen

@@ -80,6 +80,7 @@ class SameLoop(ShareRuntime):
 
     def __init__(self, ports, setup):
         self.setup, self.engine = setup, ShareEngine(ports, setup, ShareCounters())
+        self.monitor = SimpleNamespace()
 
     async def call(self, work):
         return await work

@@ -56,6 +56,14 @@ class Consumer(ConsumerBase[K, V]):
     periodically, at a rebalance and on close. An event counts as processed when you request the
     next one, or when the `async with` block ends without an exception.
 
+    `partition_assignment_strategy` also takes an assignor of your own, with these attributes:
+
+    - `name` and `cooperative`: the protocol name, and whether rebalances are incremental.
+    - `user_data(owned, generation)` returns bytes to send with this member's subscription.
+    - `assign(partitions, members)` gets each topic's partition count and each member's
+      `Subscription`. It maps each member to its partitions, or to a `MemberAssignment`.
+    - `on_assignment(assignment, generation)` is optional, and receives this member's result.
+
     Args:
         *what: Topic names or one compiled regular expression to subscribe to, and optionally a dict
             of settings by Kafka's names.
@@ -448,6 +456,7 @@ class Consumer(ConsumerBase[K, V]):
         if self._processor is not None:
             raise RuntimeError("process() takes all records while it runs")
         self._registered.reads()
+        running.monitor.failure = None
         running.engine.raise_errors()
 
     async def _wait(self, running: ConsumerRuntime, timeout_ms: int | None) -> None:

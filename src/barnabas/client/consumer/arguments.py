@@ -90,8 +90,9 @@ class ConsumerBase(Generic[K, V]):
     def health(self) -> Health:
         """Return whether the consumer can do its work, for a probe. It sends no request.
 
-        It is unhealthy if it does not run, has failed for good, has had requests fail for 10 s, or
-        has made no progress with its records for `max.poll.interval.ms`. Any thread may call it.
+        It is unhealthy if it does not run, if it or `process` has failed, if requests have failed
+        for 10 s, or if the application has made no progress with its records for
+        `max.poll.interval.ms`. Any thread may call it.
 
         Example:
             status = 200 if consumer.health() else 503

@@ -315,7 +315,7 @@ class Consumer(ConsumerBase[K, V]):
         """
         if self._processor is not None:
             raise RuntimeError("process() takes all records while it runs")
-        running.ours()
+        running.ours().monitor.failure = None
         self._registered.reads()
         with self._lock:
             if self._looping is not None and not self._looping.is_alive():

@@ -137,6 +137,7 @@ class Processor(Stoppable[None]):
 
     async def _open(self) -> None:
         self._running.monitor.progress = self._progress
+        self._running.monitor.failure = None
         await self._runner.open()
         if self._dlq is not None:
             await self._dlq.open()
@@ -198,6 +199,7 @@ class Processor(Stoppable[None]):
         return recalled
 
     async def _end(self) -> None:
+        self._running.monitor.failure = self._error
         self._running.monitor.progress = self._engine.progress
         if self._hook is not None:
             self._hook.close()

@@ -154,6 +154,9 @@ class Stoppable(Generic[T]):
         try:
             await self._open()
             await self._until(self._work)
+        except Exception as error:
+            self._fail(error)
+            raise
         finally:
             self._stopping = True
             try:

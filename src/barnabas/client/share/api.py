@@ -34,6 +34,15 @@ class ShareConsumer(ShareConsumerBase[K, V]):
     expires. Nothing is accepted implicitly, and closing releases what is left. Network I/O,
     heartbeats and lock renewal run in their own thread. Tasks may share a consumer.
 
+    A job whose workers keep dying is isolated, by the number of workers that it has lost in a row:
+
+    - After 2, a worker takes one such job per partition at a time. Each that ends without a loss
+      raises that limit by one. After 3, the limit stays at one. Other jobs run as usual.
+    - After 4, it runs alone in its worker. A further loss counts as an attempt, and so do the
+      earlier ones. The worker first starts no new jobs, and waits for the running ones. After 5 s
+      it hands the job back, and waits twice as long the next time. On Apache Kafka, it starts the
+      job after 5 s anyway.
+
     Args:
         *what: Topic names, and optionally a dict of settings by Kafka's names.
         key_deserializer: Turns the bytes of keys into objects: a serde or a function.
@@ -212,7 +221,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
 
         The call runs until `stop_processing`, Ctrl-C, SIGTERM, cancellation, closing or an error.
         Running handlers then get up to `revoke.timeout.ms`. After that, SIGTERM ends the program,
-        unless the program handles that signal itself.
+        unless the program handles that signal itself. Idle handler processes exit normally, and run
+        their `atexit` functions.
 
         Args:
             handler: Takes a `ShareEvent`. A coroutine function runs on the event loop, any other
@@ -229,6 +239,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
                 errors are logged. If `event.is_last_attempt`, the job is about to be given up.
             timeout_ms: How long one call may run before it fails with `TimeoutError`. A coroutine
                 is then cancelled and a process is killed. A thread cannot be stopped, and runs on.
+                Up to 64 such threads do not count against `concurrency`. A call gets more time if
+                the worker's event loop was blocked when its limit ended.
             initializer: Called without arguments in each new process, before the handler's module
                 is imported. It needs `processes`, and must be picklable.
             max_jobs_per_process: Replace a process after this many calls. It needs `processes`.

@@ -350,6 +350,7 @@ class ShareProcessor(Stoppable[Processed]):
             await self._within_grace(self._hook.is_idle)
 
     async def _end(self) -> None:
+        self._running.monitor.failure = self._error
         for timer in filter(None, (self._timer, self._rate_timer)):
             timer.cancel()
         try:
