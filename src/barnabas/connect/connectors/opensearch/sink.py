@@ -460,10 +460,10 @@ class OpenSearchSink(_SearchSink):
 
     The index has the topic's name in lower case. A document's id is the record's key, and its
     version is the record's offset. Tombstones are skipped unless `behavior.on.null.values` says
-    otherwise.
+    otherwise. The sink creates a template for a data stream only if none matches its name.
 
     With an ingest pipeline, an alias of several indices, or no right to read, the sink warns and
-    uses the server's updates, which can arrive late and round decimals.
+    upserts with the server's updates, which can arrive late and round decimals.
 
     A request that is delayed beyond `index.gc_deletes` (60 s) can bring back a deleted document. A
     task that was frozen during a rebalance can apply old upserts.
