@@ -108,7 +108,9 @@ nav:
   - Reference:
       - Commands: reference/commands.md
       - Configuration: configuration.md
+      - The balancer: reference/balancer.md
       - Connector settings: reference/connectors.md
+      - Streams' cases: reference/streams.md
       - Kafka's scripts: kafka-scripts.md
       - Compatibility: compatibility.md
       - Changelog: repository/CHANGELOG.md

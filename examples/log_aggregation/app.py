@@ -52,7 +52,7 @@ def _logged_at(line: str, received_ms: int) -> int:
     return max(0, int(moment.timestamp() * 1000)) if moment else received_ms
 
 
-def _count_row(window: Any, errors: int) -> tuple[str, Any]:
+def _count_row(window: Any, errors: int | None) -> tuple[str, Any]:
     minute = f"{window.start:%Y-%m-%d %H:%M}"
     return f"{window.key} {minute}", {"service": window.key, "minute": minute, "errors": errors}
 

@@ -33,6 +33,9 @@ def test_the_committed_reference_is_current(tmp_path: Path) -> None:
         {page.relative_to(folder).as_posix(): page.read_bytes() for page in folder.rglob("*.md")}
         for folder in (tmp_path, reference.FOLDER)
     )
+    committed = {
+        n: t for n, t in committed.items() if reference.FOLDER / n in reference.generated()
+    }
     stale = sorted(name for name in {*made, *committed} if made.get(name) != committed.get(name))
     assert stale == [], "run `make reference`"
 

@@ -17,6 +17,7 @@ from dataclasses import fields
 from functools import cache
 from itertools import groupby
 from random import Random
+from types import MappingProxyType
 from typing import NamedTuple
 
 import duckdb
@@ -63,6 +64,7 @@ class History:
 
     KINDS = (*CLOCKS[1:], *FEEDS, "drain", "restart", "lost disk")
     clocks = CLOCKS
+    input_configs = MappingProxyType({"retention_ms": "-1"})
 
     def __init__(self, number):
         random = self.random = Random(number)
@@ -102,7 +104,7 @@ class History:
         if self.clock not in ("right", "jumps"):  # Jumps fire only in a backlog.
             self.events.append(self.clock)
         for topic in self.query.topics:
-            await sim.create(topic, self.partitions, retention_ms="-1")
+            await sim.create(topic, self.partitions, **self.input_configs)
         for topic in ("out", "late"):
             await sim.create(topic, 1, retention_ms="-1")
         count = random.choice((1, 1, 2))
@@ -286,6 +288,11 @@ class History:
             f"the results differ from DuckDB's {expected.total()}: "
             f"missing {sorted(expected - found)[:6]}, unexpected {sorted(found - expected)[:6]}"
         )
+        if self.query.in_order and self.clock == "right":
+            last = {}
+            for each in (await self.sim.read("out"))[0]:
+                assert each.timestamp >= last.get(each.key, 0), f"{each.key} is out of order"
+                last[each.key] = each.timestamp
         if KEEPS_LATE:
             late = Counter(value and int(value) for _, value in await self.sim.rows("late"))
             wanted = Counter(value for (value,) in answer(self.query.late_sql, self.written))

@@ -78,6 +78,7 @@ class Query:
         self.builder = StreamsBuilder()
         self.topics, self.steps, self._parts = [], [], []
         self.late_sql = "SELECT v FROM input WHERE false"
+        self._delayed = False
         self.is_table = True
         """Whether only the last result of each key counts."""
         results, select = getattr(self, "_end_with_" + self.ending.replace(" ", "_"))()
@@ -85,6 +86,9 @@ class Query:
         self.topology = self.builder.build()
         self.ignores_order = any_order and not any("lookup" in step for step in self.steps)
         """Whether a record that comes early changes nothing."""
+        unordered = self.disorder_ms or self.is_table or results.flow.rekeyed or self._delayed
+        self.in_order = not unordered
+        """Whether each key's results must come in order of time."""
         self.sql = f"WITH {', '.join(self._parts)} {select}"
 
     def _define(self, step, sql):
@@ -241,10 +245,12 @@ class Query:
 
     def _end_with_stream(self):
         rows, self.is_table = self._stream(self.random.choice((1, 2, 2, 3))), False
+        self._delayed = rows.delayed
         return rows.flow, f"SELECT k, v FROM {rows.name}"
 
     def _end_with_lookup(self):
         rows, self.is_table = self._lookup(self._stream(self.random.randrange(3))), False
+        self._delayed = rows.delayed
         return rows.flow, f"SELECT k, v FROM {rows.name}"
 
     def _end_with_sequence(self):

@@ -6,8 +6,9 @@ import pytest
 
 from barnabas.testing import Broker
 from tests.stored.archives import NEVER_EXPIRE, unpack
-from tests.stored.clients import client_of
+from tests.stored.clients import client_of, read
 from tests.stored.operators_data import RESULTS, USERS, application, check_results, pay
+from tests.support.waiting import eventually
 
 NEW_PAYMENTS = [(-1, 16), (24, 2), (24, 32), (45, 4), (47, 8), (48, 1), (50, 0)]
 NEW_RESULTS = {
@@ -45,3 +46,13 @@ def test_the_stored_hashes_tell_the_same_functions_from_changed_ones(client, tmp
     assert (same.refusals, same.warnings) == ([], [])
     changed = application(client, tmp_path / "state", least=2).check()
     assert "changed: filter" in " ".join(changed.refusals + changed.warnings)
+
+
+def test_the_stored_ids_are_dropped_and_the_other_records_keep_their_order(client, tmp_path):
+    pay(client, [*((24, amount) for amount in range(1, 31)), (25, 0)])
+    with application(client, tmp_path / "state"):
+        eventually(lambda: len(read(client, [("new-amounts", 0)], committed=True)) >= 60)
+    rows = read(client, [("new-amounts", 0)], committed=True)
+    for user in USERS:
+        found = [int(row.value) for row in rows if row.key == user]
+        assert found[4:] == [n for n in range(1, 31) if n not in RESULTS["new-amounts"]]

@@ -6,6 +6,7 @@ import pytest
 
 from tests.sim.checks import fire_every_kind_of
 from tests.sim.stream_histories import History
+from tests.sim.stream_orders import OrderHistory
 from tests.support.sets import in_release
 
 pytestmark = pytest.mark.simulated
@@ -15,6 +16,12 @@ pytestmark = pytest.mark.simulated
 @pytest.mark.slow
 def test_results_equal_duckdbs(seed):
     History(seed).execute()
+
+
+@pytest.mark.seeds([*range(4), *in_release(*range(4, 16))], release=60, turn_s=30)
+@pytest.mark.slow
+def test_each_key_has_duckdbs_results_in_their_order(seed):
+    OrderHistory(seed).execute()
 
 
 def test_the_input_is_not_drained_while_records_at_the_watermark_wait_for_another_input():

@@ -166,11 +166,11 @@ def test_a_full_disk_stops_the_application_and_deletes_nothing(when, monkeypatch
 
 
 @simulated
-async def test_a_timestamp_that_the_output_refuses_goes_to_the_production_handler(sim):
+async def test_a_timestamp_too_old_for_the_output_goes_to_the_production_handler(sim):
     await sim.create("in", 1)
-    await sim.create("out", 1, message_timestamp_after_max_ms="1000")
+    await sim.create("out", 1, message_timestamp_before_max_ms="300000")
     now = sim.cluster.ports.clock.wall_ms()
-    await sim.send("in", ROUND[:3], timestamps_ms=[now, now + 10 * MINUTE, now])
+    await sim.send("in", ROUND[:3], timestamps_ms=[now, now - 10 * MINUTE, now])
     sim.instance(copying(), EOS | {"production.exception.handler": "log_and_continue"}).start()
     await sim.settle()
     assert await sim.rows("out") == [ROUND[0], ROUND[2]]

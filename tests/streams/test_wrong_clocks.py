@@ -8,9 +8,12 @@ from datetime import timedelta
 
 import pytest
 
+from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.streams import Processor, StreamsBuilder, TimeWindows
+from barnabas.streams.status import State, metrics_of, process_status
 from tests.sim.stream_queries import MINUTE, SERDES
 from tests.sim.stream_world import StreamWorld
+from tests.streams.simulated import EOS, copying
 
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
@@ -69,7 +72,7 @@ def run(way, errors, settings=None, seconds=SECONDS):
 def test_one_record_from_the_future_makes_no_other_late(way, minutes, caplog):
     counts = run(way, lambda second: [minutes * MINUTE * (second == 2), 0])
     assert min(counts.get(key, 0) for key in ("k0", "k1")) >= SECONDS - 5, "records are missing"
-    assert ("timestamp.skew.max.ms" if minutes < 60 else "timestamp.after.max.ms") in caplog.text
+    assert "timestamp.skew.max.ms" in caplog.text
 
 
 @pytest.mark.parametrize("minutes", [20, -20])
@@ -79,14 +82,14 @@ def test_results_do_not_wait_for_a_partition_whose_clock_goes_wrong(minutes, cap
     assert ("in-0 stays far behind" if minutes < 0 else "far ahead") in caplog.text
 
 
-def copied(times, *, behind_ms=0, extracts=False, settings=None, **input_configs):
+def copied(times, *, behind_ms=0, extracts=False, settings=None):
     """Copies records whose times are so far ahead of the brokers' clock. Returns those that arrive."""
     builder = StreamsBuilder()
     extractor = (lambda _, time, __: time + 5) if extracts else None
     builder.stream("in", **SERDES, timestamp_extractor=extractor).to("out", **SERDES)
 
     async def scenario(sim):
-        await sim.create("in", 1, **input_configs)
+        await sim.create("in", 1)
         await sim.create("out", 1)
         app = sim.instance(builder.build(), settings)
         now = app.host.ports.clock.wall_ms()
@@ -96,6 +99,7 @@ def copied(times, *, behind_ms=0, extracts=False, settings=None, **input_configs
         app.start()
         await asyncio.sleep(10)
         assert app.error is None
+        assert extracts or not app.worker.collector.times.restamped
         return [int(value) - now for _, value in await sim.rows("out")]
 
     return StreamWorld().run(scenario)
@@ -114,18 +118,56 @@ def test_an_explicit_timestamp_limit_uses_the_applications_clock():
         copied([0], behind_ms=61 * MINUTE, settings={"timestamp.after.max.ms": 60 * MINUTE})
 
 
-def test_a_record_too_far_ahead_for_the_output_topic_is_skipped():
-    times = [0, 9_000 * MINUTE, 1]
-    assert copied(times, message_timestamp_after_max_ms=str(2**62)) == [0, 1]
+def test_a_limit_and_a_handler_skip_a_record_far_ahead():
+    skip = {
+        "timestamp.after.max.ms": MINUTE,
+        "deserialization.exception.handler": "log_and_continue",
+    }
+    assert copied([0, 30 * MINUTE, 1], settings=skip) == [0, 1]
 
 
-def test_a_handler_that_the_user_has_named_decides_on_a_record_far_ahead():
-    with pytest.raises(AssertionError, match="TooFarAhead"):
-        run(
-            "direct",
-            lambda _: [9_000 * MINUTE],
-            {"deserialization.exception.handler": "log_and_fail"},
-        )
+@pytest.mark.parametrize("guarantee", ["at_least_once", "exactly_once_v2"])
+@pytest.mark.parametrize(("limit", "kept"), [(0, 0), (60, 1), (10_000, 2)])
+def test_only_a_time_that_the_output_would_refuse_moves_to_a_header(limit, kept, guarantee, caplog):
+    builder = StreamsBuilder()
+    stream = builder.stream("in", **SERDES, timestamp_extractor=lambda _, time, __: time)
+    stream.repartition().to_table(store="last", caching=False).to_stream().to("out")
+
+    async def scenario(sim):
+        await sim.create("in", 1)
+        await sim.create("out", 1, message_timestamp_after_max_ms=str(limit * MINUTE))
+        now = sim.cluster.ports.clock.wall_ms()
+        times = [now + 30 * MINUTE, now + 120 * MINUTE, now * 1_000]
+        await sim.send("in", [(b"k", b"%d" % time) for time in times])
+        app = sim.instance(builder.build(), {"processing.guarantee": guarantee}).start()
+        await sim.settle()
+        assert [each.timestamp for each in (await sim.read("app-last-changelog"))[0]] == times
+        results = (await sim.read("out"))[0]
+        assert [(r.timestamp, r.headers) for r in results[:kept]] == [(t, ()) for t in times[:kept]]
+        for result, time in zip(results[kept:], times[kept:], strict=True):
+            assert now <= result.timestamp < now + MINUTE
+            assert dict(result.headers) == {"__streams.original.timestamp": b"%d" % time}
+        metrics = metrics_of([process_status(app.worker, State.RUNNING)], State.RUNNING)
+        assert (metrics.value("restamped_records_total"), app.worker.rollbacks) == (3 - kept, 0)
+
+    StreamWorld().run(scenario)
+    assert "raise the topic's message.timestamp.after.max.ms" in caplog.text
+
+
+def test_a_limit_that_is_lowered_while_the_application_runs_drops_nothing():
+    async def scenario(sim):
+        await sim.create("in", 1)
+        sim.instance(copying(), EOS).start()
+        out = ConfigResource(ResourceType.TOPIC, "out")
+        lower = ConfigChange("message.timestamp.after.max.ms", AlterOp.SET, "1000")
+        for _ in range(2):
+            ahead = sim.cluster.ports.clock.wall_ms() + 30 * MINUTE
+            await sim.send("in", [(b"k", b"v")], timestamps_ms=ahead)
+            await sim.settle()
+            await sim.client(sim.admin.incremental_alter_configs({out: [lower]}))
+        assert [len(each.headers) for each in (await sim.read("out"))[0]] == [0, 1]
+
+    StreamWorld().run(scenario)
 
 
 def test_a_larger_skew_waits_for_a_slow_partition_and_reports_it(caplog):

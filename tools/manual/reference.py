@@ -1,10 +1,12 @@
 """Writes the pages of docs/reference/ from the source. Run it with `make reference`.
 
 The pages are committed, so that they can be read in the repository. A test checks that they are
-current.
+current. A page that does not begin with `NOTICE` is written by hand.
 """
 
 from __future__ import annotations
+
+from pathlib import Path
 
 from tools.manual import api, commands, connectors
 from tools.manual.repository import ROOT
@@ -24,10 +26,15 @@ def pages() -> dict[str, str]:
     return {name: NOTICE + text for name, text in texts.items()}
 
 
+def generated() -> list[Path]:
+    """The files in `FOLDER` that this module has written."""
+    return [page for page in FOLDER.rglob("*.md") if page.read_text("utf-8").startswith(NOTICE)]
+
+
 def main() -> None:
     """Replace all pages, so that none stays for a module that has gone."""
     texts = pages()
-    for old in FOLDER.rglob("*.md"):
+    for old in generated():
         old.unlink()
     (FOLDER / "api").mkdir(parents=True, exist_ok=True)
     for name, text in texts.items():

@@ -68,6 +68,7 @@ STREAM_THREAD: Final = Group(
     commit_total="Commits.",
     commit_time_ms_total="Milliseconds spent in commits.",
     rollback_total="Times that uncommitted work was discarded.",
+    restamped_records_total="Results whose time was too far ahead for their topic.",
     active_running_tasks="Tasks that process records.",
 )
 STREAM_TASK: Final = Group(

@@ -15,7 +15,7 @@ the processing loop and the commit protocol, and then read `task`.
   Event time    `offset_monitor` polls the commits from which `watermarks` computes watermarks.
   Topics        `topics` looks them up, `purge` trims them, `partitioning` checks where keys are.
   Deployments   `deployment/` checks at each start that the topology fits the existing state.
-  Observation   `queries`, `status`, `http`, `overview` and `progress`
+  Observation   `queries`, `status`, `http`, `overview`, `progress`, and spans in `surroundings`
 
 The worker reaches the clock, the network and the disk through `Ports`, so it also runs in the
 simulator. `instance`, `processes` and `http` put it on a real machine.
@@ -42,6 +42,7 @@ from barnabas.streams.topology import (
     KStream,
     KTable,
     LocalDayWindows,
+    Measure,
     Processor,
     ProcessorContext,
     PunctuationType,
@@ -60,6 +61,7 @@ from barnabas.streams.topology import (
     StreamsBuilder,
     StreamsError,
     Suppressed,
+    TimerStore,
     TimeWindowedSerde,
     TimeWindows,
     Topology,
@@ -92,6 +94,7 @@ __all__ = [
     "KeyLocation",
     "KeyValueStore",
     "LocalDayWindows",
+    "Measure",
     "ProcessStatus",
     "Processor",
     "ProcessorContext",
@@ -118,6 +121,7 @@ __all__ = [
     "TaskStatus",
     "TimeWindowedSerde",
     "TimeWindows",
+    "TimerStore",
     "Topology",
     "TopologyError",
     "TopologyTestDriver",

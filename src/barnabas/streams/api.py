@@ -14,8 +14,9 @@ from concurrent.futures import Future, wait
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Final, Self, TypeVar, Unpack, overload
 
+from barnabas import Health
 from barnabas.client.producer.settings import setting_name
 from barnabas.host.background import LoopThread
 from barnabas.host.files.disk import open_disk
@@ -25,15 +26,34 @@ from barnabas.security.layers import merged
 from barnabas.streams.config import streams_settings
 from barnabas.streams.deployment.verdict import Verdict
 from barnabas.streams.errors import StoreNotAvailable, cause_traceback
-from barnabas.streams.instance import Application, Instance, check, persistent_by_default
+from barnabas.streams.instance import (
+    Application,
+    Instance,
+    check,
+    not_running,
+    persistent_by_default,
+)
+from barnabas.streams.options import StreamsOptions
 from barnabas.streams.processes import ProcessGroup
 from barnabas.streams.progress import RestoreDisplay
-from barnabas.streams.queries import KeyLocation, Query, QueryResult, ReadOnlyStore
+from barnabas.streams.queries import KeyLocation, Query, QueryResult, ReadOnlyStore, ReadOnlyStoreOf
 from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import clean_up
 from barnabas.streams.status import ProcessStatus, State, metrics_of
-from barnabas.streams.topology import StreamsError, Topology
+from barnabas.streams.topology import (
+    KeyValueStore,
+    KTable,
+    StoreSpec,
+    StreamsError,
+    Topology,
+    Windowed,
+)
+from barnabas.streams.topology.dsl.table import name_of_store
 from barnabas.streams.topology.plan import TopologyPlan
+from barnabas.streams.topology.state.spec import StoreOf
+
+K = TypeVar("K")
+V = TypeVar("V")
 
 CLOSE_TIMEOUT_S: Final = 30.0
 METRICS_TIMEOUT_S: Final = 5.0
@@ -83,7 +103,7 @@ class KafkaStreams:
         *,
         state_listener: Callable[[State], object] | None = None,
         restore_listener: Callable[[RestoreProgress], object] | None = None,
-        **options: object,
+        **options: Unpack[StreamsOptions],
     ) -> None:
         if not isinstance(topology, Topology):
             raise TypeError(f"give builder.build(), not a {type(topology).__name__}")
@@ -179,7 +199,7 @@ class KafkaStreams:
             if loop is None:
                 self._thread = LoopThread("barnabas-streams")
                 loop = self._thread.loop
-            self._runner = Instance(application, loop)
+            self._runner = Instance(application, loop, shares_loop=self._thread is None)
         self._runner.pause(self._paused)
         _running[self] = os.getpid()
         self._runner.finished.add_done_callback(lambda _: _running.pop(self, None))
@@ -368,6 +388,18 @@ class KafkaStreams:
         """The instance's state. It is `RUNNING` once all its tasks are assigned and restored."""
         return State.CREATED if self._runner is None else self._runner.state
 
+    def health(self) -> Health:
+        """Return whether the instance can do its work, for a probe. Any thread may call it.
+
+        It is unhealthy if it does not run, cannot log in, has had requests fail for 10 s, or has
+        been stuck in a step for `max.poll.interval.ms`. A rebalance, a restore and a pause are
+        healthy. The call sends no request, and never waits.
+
+        Example:
+            status = 200 if app.health() else 503
+        """
+        return not_running(None) if self._runner is None else self._runner.health()
+
     def status(self) -> list[ProcessStatus]:
         """Return the tasks, lags, restores and counters of each of the instance's processes."""
         return [] if self._runner is None else self._runner.status()
@@ -381,11 +413,23 @@ class KafkaStreams:
         statuses = [] if self._runner is None else self._runner.status(METRICS_TIMEOUT_S)
         return metrics_of(statuses, self.state)
 
-    def store(self, name: str, *, stale: bool = False) -> ReadOnlyStore:
+    @overload
+    def store(
+        self, name: KTable[Windowed[K], V], *, stale: bool = False
+    ) -> ReadOnlyStoreOf[K, Windowed[K], V]: ...
+    @overload
+    def store(
+        self, name: KTable[K, V] | StoreOf[KeyValueStore[K, V]], *, stale: bool = False
+    ) -> ReadOnlyStoreOf[K, K, V]: ...
+    @overload
+    def store(self, name: str | StoreSpec, *, stale: bool = False) -> ReadOnlyStore: ...
+    def store(
+        self, name: str | StoreSpec | KTable[Any, Any], *, stale: bool = False
+    ) -> ReadOnlyStore:
         """Return a read-only view of a store, which any thread may use.
 
         Args:
-            name: The store's name.
+            name: The store's name. Its table or its definition also gives the result its types.
             stale: Also read standby and restoring tasks.
 
         Raises:
@@ -394,7 +438,9 @@ class KafkaStreams:
         Example:
             app.store("totals").get("ann")
         """
-        return ReadOnlyStore(self._application.plan, name, self._query, stale=stale)
+        return ReadOnlyStoreOf(
+            self._application.plan, name_of_store(name), self._query, stale=stale
+        )
 
     def query_metadata_for_key(self, store: str, key: object) -> KeyLocation:
         """Return the partition of `key` in the named `store`, and the instance that runs it.
@@ -479,13 +525,22 @@ def _stop_signals(stop: Callable[[], None]) -> Iterator[None]:
         restore()
 
 
+class _BriefFormatter(logging.Formatter):
+    """Leaves out the traceback of the error that stops the application, since `run` raises it."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        if record.exc_info and isinstance(record.exc_info[1], StreamsError):
+            record = logging.makeLogRecord(vars(record) | {"exc_info": None, "exc_text": None})
+        return super().format(record)
+
+
 @contextmanager
 def _default_logging() -> Iterator[None]:
     if _log.hasHandlers():
         yield
         return
     handler, level = logging.StreamHandler(), _log.level
-    handler.setFormatter(logging.Formatter("%(asctime)s %(levelname)s %(message)s", "%H:%M:%S"))
+    handler.setFormatter(_BriefFormatter("%(asctime)s %(levelname)s %(message)s", "%H:%M:%S"))
     _log.addHandler(handler)
     _log.setLevel(level or logging.INFO)
     try:

@@ -20,6 +20,7 @@ from barnabas.records.kernels.hashing import murmur2
 from barnabas.records.kernels.sending import CALLER_TIMESTAMP_BYTES, record_size
 from barnabas.streams.config import Settings
 from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
+from barnabas.streams.future_times import FutureTimes
 from barnabas.streams.topology.batches import OutputBatch
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.topology.plan import MANIFEST_SUFFIX, TopologyPlan
@@ -81,6 +82,7 @@ class RecordCollector:
         self.acknowledged: dict[TopicPartition, int] = {}
         """The offset after the last record that was written to each partition."""
         self.records_sent = 0
+        self.times = FutureTimes(admin, ports.clock, settings.task.timestamp_skew_max_ms)
 
     async def open(self) -> None:
         """Start a producer. Under exactly-once, this ends the previous one's transaction."""
@@ -141,6 +143,8 @@ class RecordCollector:
         """Convert a write error to `RollbackNeeded` if a retry may succeed, or to a fatal error."""
         cause = root_cause(error)
         refused = isinstance(cause, KafkaError) and cause.code in _RECORD_ERRORS
+        if isinstance(cause, KafkaError) and cause.code == ErrorCode.INVALID_TIMESTAMP:
+            self.times.refused(topic)
         if refused and topic not in self._strict:
             self._strict.add(topic)
             self._limits.pop(topic, None)
@@ -177,6 +181,8 @@ class RecordCollector:
                 await self._count_partitions(sender, topic)
             if topic not in self._limits:
                 self._limits[topic] = await self._describe(topic)
+            if topic not in self._internal:
+                await self.times.fit(output)
             count, _ = self._partitions[topic]
             parts = output.split(count, murmur2) if output.routes else [output]
             for part in parts:
@@ -213,7 +219,7 @@ class RecordCollector:
         span = None
         if topic in self._strict and found.keys() >= set(_TIME_LIMITS):
             before, after = (int(found[name].value or FOREVER) for name in _TIME_LIMITS)
-            span = before, after
+            span = before, after if topic in self._internal else FOREVER
         if most == self._config.max_request_size and not needs_key and span is None:
             return None
         return _Limits(most, needs_key, span)

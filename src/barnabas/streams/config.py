@@ -126,8 +126,6 @@ class Settings:
     restore: ConsumerSettings
     producer_client: ClientConfig
     producer: ProducerConfig
-    limits_timestamps: bool = False
-    """Whether the user has set `timestamp.after.max.ms`."""
 
     def for_subtraction(self) -> Settings:
         """Return the settings for a topology that regroups a table. They turn transactions on.
@@ -159,6 +157,10 @@ class Settings:
 
 _OWN: Final = {setting_name(each.name): each for each in fields(StreamsConfig)}
 _TASK: Final = {setting_name(each.name): each for each in fields(TaskConfig)}
+_OF_PRODUCER: Final = {*CLIENT, *PRODUCER, *unsupported_configs.PRODUCER}
+_OF_CONSUMER: Final = {*CLIENT, *unsupported_configs.CONSUMER} | {
+    setting_name(each.name) for each in fields(ConsumerConfig)
+}
 
 
 def streams_settings(
@@ -185,12 +187,24 @@ def streams_settings(
     for name in ("application.server", "http.listener"):
         if (address := getattr(streams, _OWN[name].name)) is not None:
             split_address(name, address)
-    task = TaskConfig(**(of_task := _take(given, _TASK)))
-    if "deserialization_exception_handler" in of_task:
-        task = task.with_chosen_handler()
+    task = TaskConfig(**_take(given, _TASK))
     topics = {n[6:]: _text(given.pop(n)) for n in list(given) if n.startswith("topic.")}
-    limits = of_task.get("timestamp_after_max_ms") is not None
-    return replace(_with_clients(streams, task, topics, given), limits_timestamps=limits)
+    return _with_clients(streams, task, topics, given)
+
+
+def own_settings(config: Mapping[str, object]) -> tuple[StreamsConfig, TaskConfig]:
+    """Validate the settings of Streams as `streams_settings` does, and ignore those of clients."""
+    given = {setting_name(name): value for name, value in config.items()}
+    found = StreamsConfig(**_take(given, _OWN)), TaskConfig(**_take(given, _TASK))
+    for name in given:
+        _refuse_misspelt(name, name)
+    return found
+
+
+def _refuse_misspelt(name: str, bare: str) -> None:
+    known = bare in _OF_PRODUCER | _OF_CONSUMER or bare.startswith(("topic.", *_PREFIXES))
+    if not known and (near := get_close_matches(bare, [*_OWN, *_TASK], n=1, cutoff=0.8)):
+        raise ValueError(f"unknown setting {name!r}; did you mean {near[0]!r}?")
 
 
 def split_address(name: str, address: str) -> tuple[str, int]:
@@ -256,23 +270,17 @@ def _with_clients(
     A setting without a prefix goes to every client, except that consumers do not get those that
     only producers have, and vice versa.
     """
-    of_producer = {*CLIENT, *PRODUCER, *unsupported_configs.PRODUCER}
-    of_consumer = {*CLIENT, *unsupported_configs.CONSUMER}
-    of_consumer |= {setting_name(each.name) for each in fields(ConsumerConfig)}
     scoped: dict[str, dict[str, object]] = {prefix: {} for prefix in ("", *_PREFIXES)}
     for name, value in given.items():
         prefix = next((each for each in _PREFIXES if name.startswith(each)), "")
         bare = name.removeprefix(prefix)
         if bare in _MANAGED:
             raise ValueError(f"{name} cannot be set: {_MANAGED[bare]}")
-        if bare not in of_producer | of_consumer:
-            near = get_close_matches(bare, [*_OWN, *_TASK], n=1, cutoff=0.8)
-            if near:
-                raise ValueError(f"unknown setting {name!r}; did you mean {near[0]!r}?")
+        _refuse_misspelt(name, bare)
         scoped[prefix][bare] = value
     plain = {"client.id": streams.application_id, **scoped[""]}
-    reading = {n: v for n, v in plain.items() if n in of_consumer or n not in of_producer}
-    writing = {n: v for n, v in plain.items() if n in of_producer or n not in of_consumer}
+    reading = {n: v for n, v in plain.items() if n in _OF_CONSUMER or n not in _OF_PRODUCER}
+    writing = {n: v for n, v in plain.items() if n in _OF_PRODUCER or n not in _OF_CONSUMER}
     consumer = {"auto.offset.reset": "earliest", "fetch.max.wait.ms": 100}
     consumer = merged(consumer, reading, scoped["consumer."])
     if streams.exactly_once:

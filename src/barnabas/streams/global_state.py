@@ -118,7 +118,7 @@ class GlobalState:
             stores,
             context.settings.task,
             context.clock.wall_ms(),
-            context.trusts_brokers,
+            context.surroundings,
         )
 
     def fits(self, topics: Topics) -> bool:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import Any, Final, NamedTuple, Protocol
 from urllib.parse import parse_qsl, unquote
 
+from barnabas import Health
 from barnabas.client.properties_file import load_logins
 from barnabas.host.credentials.keystores import server_context
 from barnabas.host.net.thread_server import TEXT, Handler, ThreadServer
@@ -47,6 +48,7 @@ class Queried(Protocol):
 
     state: State
 
+    def health(self) -> Health: ...
     def status(self) -> list[ProcessStatus]: ...
     def query(self, query: Query) -> list[QueryResult]: ...
 
@@ -110,6 +112,8 @@ class Routes:
         match parts:
             case ["health"]:
                 state = self._process.state
+                if state is State.RUNNING and not (health := self._process.health()):
+                    return Reply(503, {"state": state.name, "reason": health.reason})
                 return Reply(200 if state is State.RUNNING else 503, {"state": state.name})
             case ["metrics"]:
                 return Reply(200, metrics_of(self._process.status(), self._process.state))

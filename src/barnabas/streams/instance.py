@@ -34,6 +34,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import AsyncExitStack
@@ -41,9 +42,10 @@ from dataclasses import dataclass
 from importlib.util import find_spec
 from typing import Final, TypeVar
 
-from barnabas import Admin, AdminError
+from barnabas import Admin, AdminError, Health
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError
+from barnabas.client.sentry import capture
 from barnabas.extras import install_hint
 from barnabas.host import open_ports
 from barnabas.host.system.limits import share_open_files
@@ -56,6 +58,7 @@ from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.state.storage import StorageEngine
 from barnabas.streams.status import ProcessStatus, State, process_status
+from barnabas.streams.surroundings import HostSurroundings
 from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.topology.plan import TopologyPlan
@@ -139,18 +142,32 @@ async def check(application: Application) -> Verdict:
             raise cannot_start(error) from error
 
 
+def not_running(finished: Future[None] | None) -> Health:
+    """Return the health of an application that has not started, has stopped or has failed."""
+    error = finished.exception() if finished is not None and finished.done() else None
+    return Health(False, f"the application {f'has failed: {error}' if error else 'is not running'}")
+
+
 class Instance:
     """One worker, which starts on `loop` as soon as this object is created.
 
-    The public methods may be called from any thread.
+    The public methods may be called from any thread. `shares_loop` says that the program has
+    other work on `loop`, so that its steps may use the loop, and must not block it.
     """
 
     def __init__(
-        self, application: Application, loop: asyncio.AbstractEventLoop, index: int = 0
+        self,
+        application: Application,
+        loop: asyncio.AbstractEventLoop,
+        index: int = 0,
+        *,
+        shares_loop: bool = False,
     ) -> None:
         self._application = application
         self._loop = loop
         self._index = index
+        self._shares_loop = shares_loop
+        self._thread = threading.current_thread() if shares_loop else None
         self._worker: Worker | None = None
         self._task: asyncio.Task[None] | None = None
         self._paused = False
@@ -162,6 +179,7 @@ class Instance:
         loop.call_soon_threadsafe(self._launch)
 
     def _launch(self) -> None:
+        self._thread = threading.current_thread()
         self._task = self._loop.create_task(self._live())
         self._task.add_done_callback(self._ended)
 
@@ -184,6 +202,7 @@ class Instance:
                 self._open_endpoint(stack),
                 application.restore_listener,
                 self._turned,
+                HostSurroundings(hides_loop=not self._shares_loop),
             )
             worker = Worker(ports, application.plan, application.settings, directory, options)
             stack.push_async_callback(worker.close)
@@ -227,7 +246,8 @@ class Instance:
         if task.cancelled() and self.state is not State.PENDING_SHUTDOWN:
             error = StreamsError("The application was cancelled before it was asked to stop.")
         if error is not None and self.started.done():
-            _log.error("The application has stopped: %s", error)
+            _log.error("The application has stopped: %s", error, exc_info=error)
+            capture(error, application_id=self._application.plan.application_id)
         self._enter(State.NOT_RUNNING if error is None else State.ERROR)
         for future in (self.finished, self.started):
             if future.done():
@@ -240,10 +260,12 @@ class Instance:
     @property
     def on_loop(self) -> bool:
         """Whether the caller runs on the worker's event loop, and so must not block."""
-        try:
-            return asyncio.get_running_loop() is self._loop
-        except RuntimeError:
-            return False
+        return threading.current_thread() is self._thread and self._loop.is_running()
+
+    def health(self) -> Health:
+        """Return the worker's health, without waiting for its event loop."""
+        worker = self._worker
+        return not_running(self.finished) if worker is None else worker.health()
 
     def stop(self, timeout: float) -> None:
         """Request a last commit and a shutdown, and return without waiting.

@@ -20,12 +20,13 @@ from contextlib import suppress
 from multiprocessing.connection import Connection
 from typing import Any, Final, NamedTuple
 
+from barnabas import Health
 from barnabas.host.background import LoopThread
 from barnabas.host.clock import monotonic_ms
 from barnabas.host.subprocesses.protocol import portable
 from barnabas.host.system.platforms import why_unavailable
 from barnabas.streams.errors import StoreNotAvailable, cause_traceback
-from barnabas.streams.instance import Application, Instance
+from barnabas.streams.instance import Application, Instance, not_running
 from barnabas.streams.queries import Query, QueryResult
 from barnabas.streams.status import ProcessStatus, State
 from barnabas.streams.topology.errors import StreamsError
@@ -41,6 +42,7 @@ class _Report(NamedTuple):
     started: bool
     finished: bool
     error: BaseException | None
+    health: Health
 
 
 def _portable(error: BaseException) -> BaseException:
@@ -58,7 +60,7 @@ def _portable(error: BaseException) -> BaseException:
 def _report(instance: Instance) -> _Report:
     started, finished = instance.started.done(), instance.finished.done()
     error = instance.finished.exception() if finished else None
-    return _Report(instance.state, started, finished, error and _portable(error))
+    return _Report(instance.state, started, finished, error and _portable(error), instance.health())
 
 
 def _serve(
@@ -118,7 +120,7 @@ class _Child:
             code = self.process.exitcode or 0
             how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
             error = StreamsError(f"Worker process {self.process.pid} {how}.")
-            return _Report(State.ERROR, True, True, error)
+            return _Report(State.ERROR, True, True, error, Health(False, str(error)))
         return found
 
     def close(self, *, kill: bool) -> None:
@@ -148,12 +150,14 @@ class ProcessGroup:
         self.started: Future[None] = Future()
         self.finished: Future[None] = Future()
         self._timeout: float | None = None
+        self._health = not_running(None)
         self._wake = threading.Event()
         threading.Thread(target=self._supervise, name="barnabas-streams", daemon=True).start()
 
     def _supervise(self) -> None:
         while self._timeout is None:
             reports = [child.report() for child in self._children]
+            self._health = min(report.health for report in reports)
             if any(report.finished for report in reports):
                 break
             running = all(report.state is State.RUNNING for report in reports)
@@ -193,6 +197,10 @@ class ProcessGroup:
         """Request that all children stop. Each has `timeout` seconds for its last commit."""
         self._timeout = timeout
         self._wake.set()
+
+    def health(self) -> Health:
+        """Return the worst health that the children have last reported."""
+        return not_running(self.finished) if self.finished.done() else self._health
 
     def pause(self, paused: bool) -> None:
         """Pause or resume processing in all children."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from barnabas.streams.assignor import TaskId
 from barnabas.streams.errors import StoreNotAvailable, UnknownStore
@@ -13,7 +13,12 @@ from barnabas.streams.partitioning import HASHES, MURMUR2
 from barnabas.streams.task import TaskState
 from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 from barnabas.streams.topology.state.spec import StoreSpec
+from barnabas.streams.topology.state.stores import ValueAndTimestamp
 from barnabas.streams.worker import Worker
+
+K = TypeVar("K")
+KR = TypeVar("KR")
+V = TypeVar("V")
 
 _METHODS: Final = {
     "key_value": ("get", "get_with_timestamp", "range", "prefix", "all"),
@@ -271,3 +276,19 @@ class ReadOnlyStore:
         `options` are `limit` and any keywords of the store's own `fetch_all`.
         """
         return self._scan("fetch_all", *span_ms, **options)
+
+
+class ReadOnlyStoreOf(ReadOnlyStore, Generic[K, KR, V]):
+    """A view with types: of the keys in lookups, of the keys in results, and of the values."""
+
+    if TYPE_CHECKING:
+
+        def get(self, key: K, *time_ms: int) -> V | None: ...
+        def get_with_timestamp(self, key: K) -> ValueAndTimestamp[V] | None: ...
+        def fetch(self, key: K, *span_ms: int, **options: Any) -> list[tuple[KR, V]]: ...
+        def all(self, **options: Any) -> list[tuple[KR, V]]: ...
+        def range(
+            self, first: K | None = None, last: K | None = None, **options: Any
+        ) -> list[tuple[KR, V]]: ...
+        def prefix(self, prefix: K | bytes, **options: Any) -> list[tuple[KR, V]]: ...
+        def fetch_all(self, *span_ms: int, **options: Any) -> list[tuple[KR, V]]: ...

@@ -71,6 +71,10 @@ class PartitionReader:
         """Whether a broker has been refusing this reader's logins."""
         return self._cluster.login_error is not None
 
+    def outage(self) -> str:
+        """Describe a lasting failure of the fetches, or return "". For any thread."""
+        return self._cluster.outages.lasting() if self._queues else ""
+
     def seek(self, name: TopicPartition, offset: int) -> None:
         """Start to read a partition at an offset, discarding anything queued for it."""
         self.drop(name)

@@ -92,6 +92,7 @@ def process_status(worker: Worker, state: State) -> ProcessStatus:
             "rollbacks": worker.rollbacks,
             "rebalances": 0 if worker.rebalancer is None else worker.rebalancer.rebalances,
             "records_sent": worker.collector.records_sent,
+            "records_restamped": worker.collector.times.restamped,
             "records_restored": tasks.restored_records,
         },
     )
@@ -106,6 +107,7 @@ def _process_samples(status: ProcessStatus) -> Iterator[Sample]:
         commit_total=counters["commits"],
         commit_time_ms_total=counters["commit_ms"],
         rollback_total=counters["rollbacks"],
+        restamped_records_total=counters["records_restamped"],
         active_running_tasks=states["running"],
     )
     yield from names.STATE_UPDATER.samples(

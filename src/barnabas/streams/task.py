@@ -43,7 +43,7 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from typing import Final, NamedTuple
@@ -68,6 +68,7 @@ from barnabas.streams.topology.engine.inputs import UpstreamProgress
 from barnabas.streams.topology.engine.merge import Ordering
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.engine.sorter import Sorter
+from barnabas.streams.topology.engine.surroundings import Surroundings
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.watermarks import Dataflow
@@ -124,16 +125,7 @@ class TaskContext:
     changelogs: PartitionReader
     collector: RecordCollector
     placement: Placement
-    own_time_limit: set[str] = field(default_factory=set)
-    """The input topics that override the brokers' `message.timestamp.after.max.ms`."""
-
-    def trusts_brokers(self, topic: str) -> bool:
-        """Whether brokers can be trusted to accept a result that has a timestamp from this topic.
-
-        They can if the topic has the brokers' usual limit on timestamps in the future, and the user
-        has not set `timestamp.after.max.ms`.
-        """
-        return not self.settings.limits_timestamps and topic not in self.own_time_limit
+    surroundings: Surroundings | None
 
 
 class Task:
@@ -233,7 +225,7 @@ class Task:
             global_stores=global_stores,
             metadata={topic: at.metadata for (topic, _), at in self.committed.items()},
             ordering=Ordering(dataflow.timing, dataflow.in_order, self._sorters, absent),
-            trusts_brokers=context.trusts_brokers,
+            surroundings=context.surroundings,
         )
         self.state = TaskState.RUNNING
 
@@ -326,6 +318,7 @@ class Task:
             if executor.needs_input(topic):
                 for batch in reader.take(name):
                     self._context.placement.look_at(batch)
+                    self._context.collector.times.look_at(batch)
                     executor.add(batch)
             merges = len(self.inputs) > 1 and idle_ms >= 0
             if stale and merges:

@@ -15,7 +15,7 @@ from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.fetching.offsets import EARLIEST, list_offsets
 from barnabas.streams.assignor import MemberTasks, TaskId
 from barnabas.streams.deployment.deployer import Deployer
-from barnabas.streams.deployment.survey import no_offset
+from barnabas.streams.deployment.positions import no_offset
 from barnabas.streams.deployment.verdict import reset_advice
 from barnabas.streams.errors import RollbackNeeded
 from barnabas.streams.global_state import GlobalState
@@ -28,7 +28,6 @@ from barnabas.streams.restore import (
     tombstone_retention_ms,
 )
 from barnabas.streams.task import Task, TaskContext, TaskState
-from barnabas.streams.topics import topics_overriding_time_limit
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.watermarks import Dataflow
@@ -252,10 +251,6 @@ class TaskManager:
         logs = [(log.topic, task.id.partition) for task in tasks for log in task.changelogs]
         bounds = await log_bounds(self._cluster, logs)
         await find_rollbacks(self._cluster, [log for t in tasks for log in t.changelogs])
-        external = {topic for topic, _ in inputs} - self._context.plan.internal_topics.keys()
-        overriding = await topics_overriding_time_limit(self._deployer.access.admin, external)
-        self._context.own_time_limit.difference_update(external)
-        self._context.own_time_limit.update(overriding)
         return _StartOffsets(committed, positions, bounds, recovered)
 
     def _start_created(self) -> None:

@@ -9,13 +9,17 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, fields, replace
 from datetime import datetime, timedelta
-from typing import Any, Final, Generic, Self, TypeVar, overload
+from typing import Any, Final, Generic, Self, TypeVar, Unpack, overload
 
 from barnabas.host.clock import wall_ms
 from barnabas.records.record import Headers
 from barnabas.serialization.base import Context, Part
+from barnabas.streams.config import own_settings
+from barnabas.streams.options import TaskOptions
+from barnabas.streams.surroundings import HostSurroundings
 from barnabas.streams.topology.batches import AsyncCalls, OutputBatch, RecordColumns
 from barnabas.streams.topology.config import TaskConfig
+from barnabas.streams.topology.dsl.table import KTable, name_of_store
 from barnabas.streams.topology.engine.executor import GlobalExecutor, TaskExecutor
 from barnabas.streams.topology.engine.inputs import UpstreamProgress
 from barnabas.streams.topology.engine.merge import Ordering
@@ -28,9 +32,10 @@ from barnabas.streams.topology.processor import Record
 from barnabas.streams.topology.serdes import BYTES, Serde, bind
 from barnabas.streams.topology.state.backend import MemoryBackend
 from barnabas.streams.topology.state.spec import StoreOf, StoreSpec
+from barnabas.streams.topology.state.stores import KeyValueStore
 from barnabas.streams.topology.timing import Timing, is_held_back, sources_of
 from barnabas.streams.topology.topology import Topology
-from barnabas.streams.topology.windows import millis
+from barnabas.streams.topology.windows import Windowed, millis
 
 __all__ = ["InputTopic", "K", "OutputTopic", "TopologyTestDriver", "V"]
 
@@ -61,6 +66,7 @@ class TopologyTestDriver:
 
     Raises:
         TopologyError: The topology is invalid.
+        ValueError: A setting is misspelt or invalid.
 
     Example:
         lines.map_values(str.upper).to("shouts")
@@ -76,13 +82,14 @@ class TopologyTestDriver:
         *,
         application_id: str | None = None,
         start_ms: int = 0,
-        **settings: Any,
+        **settings: Unpack[TaskOptions],
     ) -> None:
         if not isinstance(topology, Topology):
             raise TypeError("TopologyTestDriver takes a Topology: call builder.build().")
         check_options(settings, _SETTINGS)
-        given = {name.replace(".", "_"): value for name, value in (config or {}).items()} | settings
-        self._config = TaskConfig(**{name: given[name] for name in _SETTINGS if name in given})
+        given = {name.replace(".", "_"): value for name, value in (config or {}).items()}
+        given.update(settings)
+        runtime, self._config = own_settings(given)
         limited = not given.keys().isdisjoint({"timestamp_after_max_ms", "timestamp_skew_max_ms"})
         if not (limited and start_ms):
             lead = max(wall_ms() - start_ms, 0) + (0 if limited or start_ms else _CENTURY_MS)
@@ -92,10 +99,10 @@ class TopologyTestDriver:
                 timestamp_skew_max_ms=skew + lead,
                 timestamp_after_max_ms=None if after is None else after + lead,
             )
-        if "deserialization_exception_handler" in given:
-            self._config = self._config.with_chosen_handler()
         self._topology = topology
         self._plan = topology.plan(application_id or given.get("application_id", "test"))
+        Timing(self._plan, sorts=runtime.max_task_idle_ms >= 0).check()
+        self._surroundings = HostSurroundings(hides_loop=False)
         self._timing = timing = Timing(self._plan, sorts=False)
         in_order = frozenset(source for source in timing.sources if not is_held_back(source))
         self._ordering = Ordering(timing, in_order)
@@ -110,7 +117,9 @@ class TopologyTestDriver:
         self._thread: ThreadPoolExecutor | None = None
         self._closed = False
         backends = {name: MemoryBackend() for name in topology.stores}
-        self._globals = GlobalExecutor(self._plan, backends, self._config, start_ms)
+        self._globals = GlobalExecutor(
+            self._plan, backends, self._config, start_ms, self._surroundings
+        )
         self._tasks = {number: self._open(number, "") for number in self._plan.subtopologies}
         self._commit()
 
@@ -196,17 +205,19 @@ class TopologyTestDriver:
     @overload
     def store(self, name: StoreOf[S]) -> S: ...
     @overload
-    def store(self, name: str | StoreSpec) -> Any: ...
-    def store(self, name: str | StoreSpec) -> Any:
+    def store(self, name: str | StoreSpec | KTable[Windowed[Any], Any]) -> Any: ...
+    @overload
+    def store(self, name: KTable[K, V]) -> KeyValueStore[K, V]: ...
+    def store(self, name: str | StoreSpec | KTable[Any, Any]) -> Any:
         """Return a store, to read or to fill. A global store is read-only.
 
         Args:
-            name: The store's name or definition.
+            name: The store's name, definition or table.
 
         Raises:
             TopologyError: No processor uses it.
         """
-        name = name if isinstance(name, str) else name.name
+        name = name_of_store(name)
         if name in self._globals.stores:
             return self._globals.store(name)
         for number, task in self._tasks.items():
@@ -291,6 +302,7 @@ class TopologyTestDriver:
             global_stores=self._globals,
             metadata={"": metadata},
             ordering=self._ordering,
+            surroundings=self._surroundings,
         )
 
     def _deliver(self, topic: str, records: list[RawRecord]) -> None:
@@ -423,7 +435,7 @@ class InputTopic(Generic[K, V]):
         key: K | None,
         value: V | None,
         timestamp: int | datetime | None = None,
-        headers: Headers = (),
+        headers: Iterable[tuple[str, bytes | None]] = (),
     ) -> None:
         """Process one record.
 

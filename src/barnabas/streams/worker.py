@@ -53,7 +53,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
-from barnabas import Admin, AdminError, OffsetAndMetadata
+from barnabas import Admin, AdminError, Health, OffsetAndMetadata
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.errors import ClientError, broker_error
@@ -67,8 +67,8 @@ from barnabas.streams.config import (
     SUBTRACTION_ADVICE,
     Settings,
 )
+from barnabas.streams.deployment.decision import Decision
 from barnabas.streams.deployment.deployer import Deployer
-from barnabas.streams.deployment.survey import Survey
 from barnabas.streams.errors import (
     RollbackNeeded,
     StorageError,
@@ -88,10 +88,12 @@ from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.task import SLICE_MS, Task, TaskContext, TaskState
 from barnabas.streams.task_manager import TaskManager
 from barnabas.streams.topics import MetadataAccess, current_topics, topology_hash
+from barnabas.streams.topology.engine.surroundings import Surroundings
 from barnabas.streams.topology.errors import RecordError, StreamsError
 from barnabas.streams.topology.graph import SinkNode
 from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.timing import Timing
+from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
 
@@ -116,6 +118,7 @@ class WorkerOptions:
     endpoint: str | None = None
     on_restore: Callable[[RestoreProgress], object] | None = None
     on_turn: Callable[[], None] | None = None
+    surroundings: Surroundings | None = None
 
 
 class Worker:
@@ -169,7 +172,7 @@ class Worker:
         self._failing: tuple[int, int] | None = None
         """The times of the first and the latest failure since the last commit, if any.
         """
-        self._committed_ms = self._assigned_ms = self._clock.monotonic_ms()
+        self._committed_ms = self._assigned_ms = self._turned_ms = self._clock.monotonic_ms()
         self._first_commit = True
 
     def _assemble(self, plan: TopologyPlan) -> None:
@@ -192,6 +195,7 @@ class Worker:
             changelogs,
             self.collector,
             self.placement,
+            self.options.surroundings,
         )
         self.global_state = GlobalState(self.context, self._cluster, global_topics)
         self.tasks = TaskManager(
@@ -250,14 +254,17 @@ class Worker:
         await self.placement.sample_stores()
         return topics
 
-    def _check_local_shapes(self, survey: Survey) -> None:
+    def _check_local_shapes(self, decision: Decision) -> None:
         """Check that stores' storage formats (*shapes*) match those in the state directory.
 
         This covers only the stores that the manifest cannot check: those without a changelog, or
         all stores if there is no manifest yet.
         """
-        shapes = _store_shapes(survey.plan, {name: t.id.hex() for name, t in survey.found.items()})
-        self._directory.check_shapes({n: s for n, s in shapes.items() if survey.first or not s[1]})
+        ids = {name: uuids.from_text(each.id).hex() for name, each in decision.existing.items()}
+        shapes = _store_shapes(decision.plan, ids)
+        self._directory.check_shapes(
+            {n: s for n, s in shapes.items() if decision.first or not s[1]}
+        )
 
     async def _open_collector(self) -> None:
         if not self._wants_transactions:
@@ -290,6 +297,17 @@ class Worker:
 
         self._background.append(asyncio.ensure_future(work))
         self._background[-1].add_done_callback(ended)
+
+    def health(self) -> Health:
+        """Return whether the worker reaches the cluster and its loop turns. For any thread."""
+        if self.login_refused:
+            return Health(False, "a broker refuses the login")
+        if reason := self._cluster.outages.lasting() or self.context.inputs.outage():
+            return Health(False, reason)
+        limit_ms = self.settings.main.consumer.max_poll_interval_ms
+        if self._clock.monotonic_ms() - self._turned_ms > limit_ms:
+            return Health(False, "a step or a commit has not returned for max.poll.interval.ms")
+        return Health(True)
 
     def stop(self) -> None:
         """Make `run` commit and return."""
@@ -342,6 +360,7 @@ class Worker:
     async def _turn(self, rebalancer: Rebalancer) -> None:
         """Run one iteration of the processing loop, then sleep if there was nothing to do."""
         self._news.clear()
+        self._turned_ms = self._clock.monotonic_ms()
         if rebalancer.error is not None:
             raise _fatal(rebalancer.error)
         if rebalancer.evicted:

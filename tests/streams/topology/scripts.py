@@ -1,6 +1,6 @@
 """Seeded random topologies with inputs, as JSON that this module and RunScripts.java both run.
 
-A script is a tree of operators over text keys and values. Where docs/streams-dsl.md lists a
+A script is a tree of operators over text keys and values. Where docs/reference/streams.md lists a
 difference from Java, the generator says how it keeps the two comparable.
 
 In Java only the records that an operator takes move its time. So an operator either reads a topic

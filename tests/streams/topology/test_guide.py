@@ -14,3 +14,10 @@ def test_the_examples_run_in_order(capsys):
     for number, block in enumerate(blocks):
         exec(compile(block, f"example {number}", "exec"), names)
     assert "Sink: words-repartition-sink (topic: words-repartition)" in capsys.readouterr().out
+
+
+def test_the_recipe_for_event_time_runs():
+    (block,) = re.findall(
+        r"```python\n(.*?)```", GUIDE.with_stem("streams-time").read_text(), re.DOTALL
+    )
+    exec(block, {})

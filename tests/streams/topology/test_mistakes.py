@@ -168,12 +168,12 @@ def windowed(stream):
     stream.group_by_key().windowed_by(TimeWindows(MINUTE)).count(store="counts")
 
 
-def test_a_time_far_ahead_is_a_bad_record_and_closes_no_window():
+def test_a_time_far_ahead_closes_no_window_and_is_a_bad_record_only_by_choice():
     with driver_of(windowed, start_ms=NOW, **SKIP) as driver:
         driver.input_topic("in").pipe_batch(
             [Record("k", 1, time) for time in (NOW, NOW * 1_000, NOW)]
         )
-        assert [count for _, count in driver.store("counts").all()] == [2]
+        assert [count for _, count in driver.store("counts").all()] == [2, 1]
     driver = driver_of(windowed, start_ms=NOW, timestamp_after_max_ms=1_000)
     with driver, pytest.raises(RecordError, match=r"offset 0.*timestamp\.after\.max\.ms"):
         driver.input_topic("in").pipe("k", 1, NOW + 1_001)

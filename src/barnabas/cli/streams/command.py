@@ -42,6 +42,7 @@ from barnabas.wire.messages.metadata_response import MetadataResponse
 
 if TYPE_CHECKING:
     from barnabas.streams import KafkaStreams
+    from barnabas.streams.deployment.manifest import Manifest
     from barnabas.streams.deployment.ownership import Ownership
 
 DELETION_WAIT_MS = 10_000
@@ -191,6 +192,10 @@ class _Plan(NamedTuple):
     doubtful: list[str]
     """Topics that are not deleted, because by their names they could belong to another application.
     """
+    tables: list[str]
+    """The inputs that fill tables, and so go to their beginning."""
+    partial: list[str]
+    """The stores that will not get the earlier records of their streams again."""
 
 
 @command.command(
@@ -205,7 +210,7 @@ class _Plan(NamedTuple):
 @click.option(
     "--to",
     metavar="PLACE",
-    help="The new position: beginning (the default), end, 42, -10, -1h or a time.",
+    help="The streams' new position: beginning (the default), end, 42, -10, -1h or a time.",
 )
 @click.option(
     "--shift", type=int, metavar="N", help="Move forward by N records, or back if N is negative."
@@ -215,7 +220,7 @@ class _Plan(NamedTuple):
     "inputs",
     multiple=True,
     metavar="TOPIC",
-    help="Rewind only this topic. Default: every input that the application has read. Repeatable.",
+    help="Rewind only this stream, and the tables. Default: every input. Repeatable.",
 )
 @click.option("--force", is_flag=True, help="Remove the members of crashed instances first.")
 @click.option("--execute", is_flag=True, help="Apply the changes. Otherwise they are only shown.")
@@ -232,6 +237,9 @@ def reset(
     output: str,
 ) -> None:
     """Make a stopped application start over: rewind its inputs and delete its internal topics.
+
+    Tables are always read again from their beginning. Aggregates of a stream hold only the records
+    from the stream's new position on.
 
     The internal topics are those listed in the application's manifest, which it stores in the
     cluster when it starts. Without a manifest, topics are recognised by name, and any that could
@@ -261,6 +269,17 @@ def reset(
         table(columns, plan.changes, right=columns[1:])
         if plan.topics:
             table(["DELETED" if execute else "TO DELETE"], [[topic] for topic in plan.topics])
+    _explain(application_id, plan, execute=execute)
+
+
+def _explain(application_id: str, plan: _Plan, *, execute: bool) -> None:
+    if plan.tables:
+        note(f"Tables are built again from the beginning of: {', '.join(plan.tables)}.")
+    if plan.partial:
+        note(
+            f"These stores will leave out the records before the new offsets: "
+            f"{', '.join(plan.partial)}. To keep those, reset all inputs to the beginning."
+        )
     if plan.doubtful:
         note(
             f"Some topics stay, because no manifest says that they belong to {application_id!r}. If "
@@ -296,19 +315,22 @@ async def _plan(
     inputs: tuple[str, ...],
     bootstrap: str,
 ) -> _Plan:
+    from barnabas.streams.deployment.parts import reads, table_inputs
     from barnabas.streams.topology.plan import MANIFEST_SUFFIX
 
     existing = await admin.list_topics()
     found = (await admin.list_consumer_group_offsets([application_id]))[application_id]
     committed = {name: at.offset for name, at in found.items() if at is not None}
     read = {topic for topic, _ in committed}
-    recorded, (own, doubtful) = await _owned(cluster, admin, application_id, existing, read)
+    deployed, (own, doubtful) = await _owned(cluster, admin, application_id, existing, read)
     doomed = [topic for topic in own if topic not in inputs]
     manifest = [topic for topic in existing if topic == application_id + MANIFEST_SUFFIX]
-    # If the group's offsets have expired, fall back on the topics in the manifest.
-    read = read or recorded
+    # If the group's offsets have expired, fall back on the topics in the manifest. A part without a
+    # shape was listed only because of its name, so its owner is in doubt.
+    read = read or deployed.topics.keys() - {p.topic for p in deployed.parts if not p.shape}
     kept = {topic for topic in read if topic in existing and topic not in doomed}
-    topics = inputs or sorted(kept)
+    tables = sorted(table_inputs(deployed).intersection(existing))
+    topics = list(dict.fromkeys([*(inputs or sorted(kept)), *tables]))
     if not (topics or doomed or manifest or doubtful):
         raise Failure(
             f"There is no application {application_id!r}.",
@@ -329,19 +351,25 @@ async def _plan(
         settings = client_settings(bootstrap, "consumer")
         looked_up = await asyncio.to_thread(last_records, settings, names, where.start.number, ends)
     unmoved = {name: at for name, at in committed.items() if name[0] in kept.difference(topics)}
-    changes = targets(where, committed, starts, ends, looked_up)
-    return _Plan(changes, doomed, unmoved, manifest, doubtful)
+    changes = [
+        each._replace(new_offset=starts[each.topic, each.partition])
+        if each.topic in tables
+        else each
+        for each in targets(where, committed, starts, ends, looked_up)
+    ]
+    cut = {each.topic for each in changes if each.new_offset > starts[each.topic, each.partition]}
+    cut |= {topic for (topic, _), offset in unmoved.items() if offset}
+    stores = (part for part in deployed.parts if part.is_store and part.retired_at is None)
+    partial = [part.name for part in stores if any(reads(part, topic) for topic in cut)]
+    return _Plan(changes, doomed, unmoved, manifest, doubtful, tables, partial)
 
 
 async def _owned(
     cluster: Cluster, admin: Admin, application_id: str, existing: Collection[str], read: set[str]
-) -> tuple[set[str], Ownership]:
-    """Return the topics that the manifest records, and the application's internal topics.
-
-    When a manifest is first written, it also lists existing topics that merely have names like the
-    application's internal topics. Their owner is in doubt, so the first result omits them.
-    """
+) -> tuple[Manifest, Ownership]:
+    """Return the application's manifest, or an empty one, and its internal topics."""
     from barnabas.streams.config import streams_settings
+    from barnabas.streams.deployment.manifest import Manifest
     from barnabas.streams.deployment.ownership import ownership, readable_manifest
     from barnabas.streams.topics import MetadataAccess
 
@@ -352,9 +380,7 @@ async def _owned(
     except ValueError as error:
         raise Failure(sentence(error), Exit.USAGE) from None
     manifest = await readable_manifest(access, application_id)
-    owned = await ownership(access, manifest, existing, read)
-    adopted = {part.topic for part in manifest.parts if not part.shape} if manifest else set()
-    return set(manifest.topics if manifest else ()) - adopted, owned
+    return manifest or Manifest(), await ownership(access, manifest, existing, read)
 
 
 async def _wait_until_deleted(cluster: Cluster, topics: list[str]) -> None:

@@ -5,10 +5,11 @@ which are together called *parts*. A start compares its topology with the manife
 *verdict*: warnings, and refusals that prevent the start. Begin with `deployer`, which runs these
 steps:
 
-1. `survey` reads the manifest, the topics and the group's offsets.
+1. `survey` reads the manifest, the topics and the group's offsets into a `snapshot`.
 2. `parts` describes the new topology, with hashes of its functions from `source_hash`. `renaming`
    gives parts with generated names the names that they were deployed under.
-3. `verdict` compares the two. `positions` decides where each input resumes.
+3. `decision` judges the snapshot: `verdict` compares the two topologies, and `positions` says where
+   each input resumes.
 4. `reconcile` creates the internal topics, and gives them the configs in `topic_configs`.
 5. `manifest_topic` writes the new manifest, in the format of `manifest`.
 

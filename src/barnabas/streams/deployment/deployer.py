@@ -15,10 +15,12 @@ from msgspec.structs import replace
 
 from barnabas import AdminError, OffsetAndMetadata
 from barnabas.client.errors import ClientError, is_denial
+from barnabas.streams.deployment.decision import Decision, decide
 from barnabas.streams.deployment.manifest import InputPosition, Manifest
 from barnabas.streams.deployment.manifest_topic import ManifestTopic
+from barnabas.streams.deployment.positions import resume_all
 from barnabas.streams.deployment.reconcile import Reconciler, without_manifest
-from barnabas.streams.deployment.survey import Survey, resumed_offsets
+from barnabas.streams.deployment.survey import read_positions, read_snapshot
 from barnabas.streams.deployment.verdict import Verdict
 from barnabas.streams.errors import root_cause
 from barnabas.streams.protocol import Topics
@@ -71,22 +73,23 @@ class Deployer:
         self._input_ids: dict[str, str] = {}
         self._warned: set[str] = set()
 
-    async def _survey(self, *, rename: bool) -> Survey:
-        async def attempt() -> Survey:
-            survey = Survey(self.access, self.plan, self._had_changelog)
+    async def _decide(self, *, rename: bool) -> Decision:
+        async def attempt() -> Decision:
             try:
-                await survey.run(rename=rename)
+                snapshot = await read_snapshot(
+                    self.access, self.plan, self._had_changelog, rename=rename
+                )
             except AdminError as error:
                 raise root_cause(error) from None
-            return survey
+            return decide(snapshot, self.access.settings)
 
         cluster = self.access.cluster
-        survey = await cluster.retrying(attempt)
-        if survey.lacks_topics or (survey.first and survey.verdict.refusals):
+        decision = await cluster.retrying(attempt)
+        if decision.lacks_topics or (decision.first and decision.verdict.refusals):
             # Another instance may be creating the topics right now, so wait and check again.
             await cluster.ports.clock.sleep(PROPAGATION_MS)
-            survey = await cluster.retrying(attempt)
-        return survey
+            decision = await cluster.retrying(attempt)
+        return decision
 
     def _enforce(self, verdict: Verdict) -> None:
         if verdict.refusals:
@@ -101,10 +104,10 @@ class Deployer:
         try:
             Timing(self.plan, sorts=self.access.settings.streams.max_task_idle_ms >= 0).check()
             await current_topics(self.access.cluster, self.plan)
-            survey = await self._survey(rename=True)
-            self.plan = survey.plan
-            if not survey.verdict.refusals:
-                reconciler = Reconciler(self.access, survey, dry_run=True)
+            decision = await self._decide(rename=True)
+            self.plan = decision.plan
+            if not decision.verdict.refusals:
+                reconciler = Reconciler(self.access, decision, dry_run=True)
                 await reconciler.configure()
                 await reconciler.create()
                 await reconciler.grow()
@@ -112,43 +115,43 @@ class Deployer:
             return Verdict([str(error)])
         outputs = output_topics(self.plan, self.access.settings)
         found = await describe(self.access.cluster, self.plan, outputs)
-        survey.verdict.warnings += [
+        decision.verdict.warnings += [
             f"Output topic {topic!r} does not exist. The start fails unless the cluster creates it."
             for topic in outputs
             if topic not in found
         ]
-        return survey.verdict
+        return decision.verdict
 
-    async def start(self, check_local: Callable[[Survey], None]) -> Topics:
+    async def start(self, check_local: Callable[[Decision], None]) -> Topics:
         """Check the topology at an instance's start, and create and configure its topics.
 
         Nothing is created if the comparison refuses the start, or if `check_local` raises.
         """
         await self.access.cluster.retrying(lambda: current_topics(self.access.cluster, self.plan))
-        survey = await self._survey(rename=True)
-        self.plan = survey.plan
-        self._enforce(survey.verdict)
-        check_local(survey)
+        decision = await self._decide(rename=True)
+        self.plan = decision.plan
+        self._enforce(decision.verdict)
+        check_local(decision)
         await check_sinks(self.access, self.plan)
-        return await self._apply(survey, leads=False)
+        return await self._apply(decision, leads=False)
 
     async def deploy(self) -> Topics:
         """As the group's leader, check and record the topology before its tasks are assigned."""
-        survey = await self._survey(rename=False)
-        self._enforce(survey.verdict)
-        return await self._apply(survey, leads=True)
+        decision = await self._decide(rename=False)
+        self._enforce(decision.verdict)
+        return await self._apply(decision, leads=True)
 
-    async def _apply(self, survey: Survey, *, leads: bool) -> Topics:
-        reconciler = Reconciler(self.access, survey, dry_run=False)
+    async def _apply(self, decision: Decision, *, leads: bool) -> Topics:
+        reconciler = Reconciler(self.access, decision, dry_run=False)
 
         async def attempt() -> Topics:
             try:
                 if not leads:
                     await reconciler.configure()
-                    self._enforce(survey.verdict)
+                    self._enforce(decision.verdict)
                 await reconciler.create()
-                self._enforce(survey.verdict)
-                if leads or survey.first:
+                self._enforce(decision.verdict)
+                if leads or decision.first:
                     await reconciler.grow()
             except AdminError as error:
                 raise root_cause(error) from None
@@ -158,20 +161,20 @@ class Deployer:
                 for t in self.plan.internal_topics
             ):
                 raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "internal topics are being made")
-            await self._record(survey, reconciler, leads=leads)
-            return Topics(survey.layout, topics.ids)
+            await self._record(decision, reconciler, leads=leads)
+            return Topics(decision.layout, topics.ids)
 
         return await self.access.cluster.retrying(attempt)
 
-    async def _record(self, survey: Survey, reconciler: Reconciler, *, leads: bool) -> None:
+    async def _record(self, decision: Decision, reconciler: Reconciler, *, leads: bool) -> None:
         records = await reconciler.records()
         home = records.pop(self.plan.manifest_topic, None)
-        manifest = replace(survey.manifest, topics=survey.manifest.topics | records)
+        manifest = replace(decision.manifest, topics=decision.manifest.topics | records)
         if home is None:
             self.manifest = self.manifest if self.manifest.sources else manifest
             return
         self.manifest = manifest = replace(manifest, home=home.id)
-        if not leads and not survey.first and (stored := survey.stored) is not None:
+        if not leads and not decision.first and (stored := decision.stored) is not None:
             # Record how far retention may have deleted changelog records, without waiting for the
             # leader. This instance has just corrected the topics' configs, so the leader could not
             # tell that retention had been on.
@@ -181,14 +184,14 @@ class Deployer:
                 if (new := records.get(name))
             }
             manifest = replace(stored, topics=stored.topics | seen)
-        if manifest == survey.stored or (
-            not leads and await self._topic.manifest() != survey.stored
+        if manifest == decision.stored or (
+            not leads and await self._topic.manifest() != decision.stored
         ):
             return
         try:
-            await self._topic.write(manifest, survey.positions(manifest))
+            await self._topic.write(manifest, decision.positions(manifest))
         except (ClientError, KafkaError) as error:
-            if survey.stored is not None or not is_denial(root_cause(error)):
+            if decision.stored is not None or not is_denial(root_cause(error)):
                 raise
             self.manifest = replace(manifest, home="")
             self._enforce(Verdict([], without_manifest(self.plan, root_cause(error))))
@@ -213,7 +216,8 @@ class Deployer:
         await cluster.retrying(lambda: cluster.refresh(topics))
         self._input_ids |= {topic: topic_id(await cluster.topic(topic)) for topic in topics}
         offsets, verdict = {name: committed.get(name) for name in inputs}, Verdict()
-        found = await resumed_offsets(self.access, self.manifest, self._input_ids, offsets, verdict)
+        saved = await read_positions(self.access, self.manifest, self._input_ids, offsets)
+        found = resume_all(self.plan.application_id, self.manifest, offsets, saved, verdict)
         self._enforce(verdict)
         return found
 

@@ -57,6 +57,8 @@ class Part(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
     None if the manifest was written before these hashes existed. The code then cannot be compared.
     """
+    fields: tuple[str, ...] | None = None
+    """`name:hash` for each field of the classes that those steps use. None up to release 0.3.0."""
     persistent: bool | None = None
     retired_at: int | None = None
     """For a part that was removed from the topology, the sum of its inputs' offsets at that time.
@@ -101,6 +103,8 @@ class Manifest(Struct, frozen=True):
     While this is True, each offset is checked against its `InputPosition`.
     """
     sources: tuple[str, ...] = ()
+    tables: tuple[str, ...] | None = None
+    """The inputs that a reset must rewind to their beginning. None up to release 0.3.0."""
     parts: tuple[Part, ...] = ()
     topics: dict[str, TopicRecord] = field(default_factory=dict)
     earlier: tuple[str, ...] = ()
@@ -130,6 +134,8 @@ class InputPosition(Struct, frozen=True, array_like=True):
     offset: int
     metadata: str
     """The metadata that was committed with the offset, which has the watermark and closed bounds.
+
+    It is empty if a deployment has chosen the offset. That overrides an offset that a tool has set.
     """
     epoch: int
     home: str

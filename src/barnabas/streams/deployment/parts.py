@@ -10,9 +10,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from barnabas.streams.deployment.manifest import REPARTITION, Manifest, Part
-from barnabas.streams.deployment.source_hash import source_hash
+from barnabas.streams.deployment.source_hash import class_fields, source_hash
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.graph import (
+    RESEQUENCE,
     Node,
     ProcessorNode,
     SinkNode,
@@ -59,11 +60,12 @@ def _code(node: Node, config: TaskConfig) -> str:
         return ""
     if not node.code and function is not None and role != "peek":
         node.code = f"{role or 'step'}:{source_hash(function)}"
+        node.fields = class_fields(function)
     return node.code
 
 
-def _functions(nodes: list[Node], config: TaskConfig) -> tuple[str, ...]:
-    """Return the `role:hash` of these nodes and all upstream ones, in processing order."""
+def _steps(nodes: list[Node]) -> list[Node]:
+    """Return these nodes and all upstream ones, in processing order."""
     found: dict[Node, None] = {}
     pending = [(node, False) for node in reversed(nodes)]
     while pending:
@@ -77,7 +79,7 @@ def _functions(nodes: list[Node], config: TaskConfig) -> tuple[str, ...]:
     # Leave out the joiner function of a join that these nodes belong to. The join's stores hold its
     # input records, which the joiner does not affect.
     joins = [node for node in _processors(nodes) if node.meaning.role == "join"]
-    return tuple(filter(None, (_code(node, config) for node in found if node not in joins)))
+    return [node for node in found if node not in joins]
 
 
 def _serde(serde: object, default: object) -> str:
@@ -122,15 +124,30 @@ def local_sources(nodes: Iterable[Node]) -> list[SourceNode]:
 
 def by_murmur2(source: SourceNode) -> bool:
     """Whether the source reads a repartition topic that uses the default partitioner, murmur2."""
-    return source.writer is not None and source.writer.route is None
+    writer = source.writer
+    return writer is not None and writer.route is None and writer.tickets == "none"
 
 
 def table_sources(plan: TopologyPlan) -> set[str]:
     """Return the names of the source nodes whose records become table rows, even by `to_table`."""
     nodes = _processors(node for sub in plan.subtopologies.values() for node in sub.nodes)
     tables = [node for node in nodes if node.meaning.role == "table"]
-    before = ancestors(tables, lambda node: isinstance(node, ProcessorNode) and bool(node.stores))
+    filters = ("drop_duplicates", RESEQUENCE)
+    stateful = {node for node in nodes if node.stores and node.meaning.role not in filters}
+    before = ancestors(tables, stateful.__contains__)
     return {node.name for node in before if isinstance(node, SourceNode)}
+
+
+def table_inputs(manifest: Manifest) -> set[str]:
+    """Return the topics that fill the deployed tables.
+
+    For a manifest that does not list them, these are the certain ones. The next start rewinds any
+    others (`decision.py`).
+    """
+    if manifest.tables is not None:
+        return set(manifest.tables)
+    direct = [p for p in manifest.parts if p.role == "table" and len(p.inputs) == 1]
+    return {t for t in manifest.topics for p in direct if reads(p, t) and not p.functions}
 
 
 def _connected(
@@ -138,11 +155,14 @@ def _connected(
 ) -> Part:
     """Return the part with its input topics, output topics and function hashes filled in."""
     sources = [n for n in ancestors(nodes) if isinstance(n, SourceNode) and n.writer is None]
+    steps = _steps(nodes)
+    functions = tuple(filter(None, (_code(node, config) for node in steps)))
     return replace(
         part,
         inputs=tuple(sorted(source_name(topic) for node in sources for topic in node.topics)),
         outputs=tuple(sorted(topic for topic, each in sinks.items() if not each.isdisjoint(nodes))),
-        functions=_functions(nodes, config),
+        functions=functions,
+        fields=tuple(sorted({name for node in steps for name in node.fields})),
     )
 
 
@@ -183,12 +203,13 @@ def parts_of(plan: TopologyPlan, config: TaskConfig) -> list[Part]:
             before[plan.stored_name(name)] = {source.writer for source in local_sources(nodes)}
     for sink in all_sinks:
         if sink.internal:
+            shape = "changes" if sink.subtracts else "records"
             part = Part(
                 name=str(sink.topic),
                 topic=f"{plan.application_id}-{sink.topic}",
                 role=REPARTITION,
                 generated=_GENERATED.search(str(sink.topic)) is not None,
-                shape="changes" if sink.subtracts else "records",
+                shape=RESEQUENCE if sink.tickets == "returns" else shape,
                 key_serde=_serde(sink.key, config.default_key_serde),
                 value_serde=_serde(sink.value, config.default_value_serde),
                 feeds=tuple(sorted(store for store, each in before.items() if sink in each)),

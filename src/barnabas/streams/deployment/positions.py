@@ -8,9 +8,23 @@ backup.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import NamedTuple
+
 from barnabas import OffsetAndMetadata
-from barnabas.streams.deployment.manifest import InputPosition
-from barnabas.wire.lineage import Kinship, Verdict
+from barnabas.streams.deployment.manifest import InputPosition, Manifest
+from barnabas.streams.deployment.parts import reads
+from barnabas.streams.deployment.verdict import Verdict, reset_advice
+from barnabas.wire.lineage import Kinship
+from barnabas.wire.lineage import Verdict as Lineage
+from barnabas.wire.partitions import TopicPartition
+
+
+class SavedPosition(NamedTuple):
+    """The manifest's copy of an offset, and whether it still means the same in its topic."""
+
+    position: InputPosition
+    lineage: Lineage
 
 
 class WouldRepeat(Exception):
@@ -22,11 +36,47 @@ def committed_by_task(committed: OffsetAndMetadata | None) -> bool:
     return committed is not None and bool(committed.metadata)
 
 
+def no_offset(application_id: str, problem: object) -> str:
+    """Return the error message for an input without an offset, under `auto.offset.reset=none`."""
+    return (
+        f"Cannot read on: {problem}. Set auto.offset.reset=earliest, or choose the offsets with "
+        f"`barnabas groups reset-offsets {application_id}`."
+    )
+
+
+def resume_all(
+    application_id: str,
+    manifest: Manifest,
+    offsets: Mapping[TopicPartition, OffsetAndMetadata | None],
+    saved: Mapping[TopicPartition, SavedPosition],
+    verdict: Verdict,
+) -> dict[TopicPartition, OffsetAndMetadata]:
+    """Return the offsets at which inputs resume: the group's, corrected from the manifest's copy.
+
+    If resuming would add records to the state again, a refusal is added to `verdict`.
+    """
+    found = {name: at for name, at in offsets.items() if at is not None}
+    sums = [p for p in manifest.parts if p.is_store and p.retired_at is None and not p.holds_rows]
+    for name, (position, lineage) in saved.items():
+        try:
+            found[name] = resume(
+                application_id,
+                offsets[name],
+                position,
+                lineage,
+                restored=position.home != manifest.home,
+                accumulates=any(reads(part, position.topic) for part in sums),
+            )
+        except WouldRepeat as error:
+            verdict.refusals.append(f"{error} {reset_advice(application_id)}")
+    return found
+
+
 def resume(
     application_id: str,
     committed: OffsetAndMetadata | None,
     saved: InputPosition,
-    lineage: Verdict,
+    lineage: Lineage,
     *,
     restored: bool,
     accumulates: bool,
@@ -49,6 +99,8 @@ def resume(
             return OffsetAndMetadata(saved.offset, saved.metadata)
         if committed.metadata:
             return committed
+        if not saved.metadata:
+            return OffsetAndMetadata(saved.offset)
         if committed.offset >= saved.offset:
             return OffsetAndMetadata(committed.offset, saved.metadata)
         if accumulates:

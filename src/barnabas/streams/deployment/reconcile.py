@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Final
 
 from barnabas import AdminError
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, NewTopic, ResourceType
 from barnabas.client.errors import is_denial
+from barnabas.streams.deployment.decision import Decision
 from barnabas.streams.deployment.manifest import TopicRecord
-from barnabas.streams.deployment.survey import Survey
 from barnabas.streams.deployment.topic_configs import (
     ESSENTIAL,
+    TIME_LIMIT,
     deletes,
     differing,
     overruled,
@@ -23,6 +25,8 @@ from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.windows import FOREVER
 from barnabas.wire.errors import ErrorCode, KafkaError
+
+_INVALID: Final = (ErrorCode.INVALID_CONFIG, ErrorCode.POLICY_VIOLATION)
 
 
 def without_manifest(plan: TopologyPlan, error: BaseException) -> list[str]:
@@ -40,20 +44,20 @@ def without_manifest(plan: TopologyPlan, error: BaseException) -> list[str]:
 
 
 class Reconciler:
-    """Makes the internal topics match the plan in a `Survey`, the result of a deployment check.
+    """Makes the internal topics match the plan in a `Decision`, the result of a deployment check.
 
-    If it cannot correct a config or create the manifest topic, it adds a message to the survey's
+    If it cannot correct a config or create the manifest topic, it adds a message to the decision's
     `verdict`: a warning, or a refusal that prevents the start. With `dry_run`, the broker only
     validates the changes.
     """
 
-    def __init__(self, access: MetadataAccess, survey: Survey, *, dry_run: bool) -> None:
+    def __init__(self, access: MetadataAccess, decision: Decision, *, dry_run: bool) -> None:
         self._access = access
-        self._survey = survey
+        self._decision = decision
         self._dry_run = dry_run
-        self._plan = plan = survey.plan
+        self._plan = plan = decision.plan
         self._wanted = wanted_configs(plan, access.settings.topic_configs)
-        counts = survey.layout.partitions
+        counts = decision.layout.partitions
         self._needed = {name: counts[name] for name in plan.internal_topics if counts[name]}
         self._needed[plan.manifest_topic] = 2
         self._configs: dict[str, dict[str, str]] = {}
@@ -65,12 +69,19 @@ class Reconciler:
         missing = [
             NewTopic(name, count, replicas, self._wanted[name])
             for name, count in self._needed.items()
-            if name not in self._survey.found
+            if name not in self._decision.existing
         ]
         try:
             if missing:
                 await self._access.admin.create_topics(missing, validate_only=self._dry_run)
         except AdminError as failed:
+            # An old broker does not know the limit on future times, and a hosted one may forbid it.
+            invalid = (
+                n for n, e in failed.failures.items() if getattr(e, "code", None) in _INVALID
+            )
+            if [name for name in invalid if self._wanted[name].pop(TIME_LIMIT, None)]:
+                await self.create()
+                return
             for name, error in failed.failures.items():
                 if isinstance(error, KafkaError) and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
                     continue
@@ -81,13 +92,13 @@ class Reconciler:
                         f"Cannot create internal topic {name!r} with {self._needed[name]} partitions: {error}"
                     ) from error
                 del self._needed[name]
-                self._survey.verdict.warnings += without_manifest(self._plan, error)
+                self._decision.verdict.warnings += without_manifest(self._plan, error)
         self._configs |= {topic.name: self._wanted[topic.name] for topic in missing}
 
     async def grow(self) -> None:
         """Add missing partitions. The deployment check has ensured that no key moves."""
         for name, count in self._needed.items():
-            if name in self._survey.found and len(self._survey.found[name].partitions) < count:
+            if name in self._decision.existing and self._decision.existing[name].partitions < count:
                 try:
                     await self._access.admin.create_partitions(
                         {name: count}, validate_only=self._dry_run
@@ -104,9 +115,9 @@ class Reconciler:
 
     async def configure(self) -> None:
         """Correct the configs of the topics that exist."""
-        survey, given = self._survey, self._access.settings.topic_configs
-        survey.verdict.warnings += overruled(self._plan, given)
-        for name in filter(survey.found.__contains__, self._needed):
+        decision, given = self._decision, self._access.settings.topic_configs
+        decision.verdict.warnings += overruled(self._plan, given)
+        for name in filter(decision.existing.__contains__, self._needed):
             actual = await self._actual(name)
             changes = differing(self._wanted[name], actual)
             if name in self._plan.repartition_topics and "segment.bytes" not in given:
@@ -128,17 +139,21 @@ class Reconciler:
         except AdminError as error:
             if not is_denial(root_cause(error)):
                 raise
-            self._survey.verdict.warnings.append(
+            self._decision.verdict.warnings.append(
                 "The configs of the internal topics cannot be verified. Allow DescribeConfigs and "
                 f"AlterConfigs on the topics with prefix {self._plan.application_id}-."
             )
-            record = self._survey.manifest.topics.get(name)
+            record = self._decision.manifest.topics.get(name)
             return (record.configs if record else {}) or self._as_created(name)
+        if TIME_LIMIT not in found:
+            self._wanted[name].pop(TIME_LIMIT, None)
         return {key: entry.value or "" for key, entry in found.items()}
 
     def _note_expiry(self, name: str, actual: Mapping[str, str]) -> None:
         """Record the time before which retention may have deleted a changelog's records."""
-        trimmed = any(log.start for (topic, _), log in self._survey.bounds.items() if topic == name)
+        trimmed = any(
+            log.start for (topic, _), log in self._decision.bounds.items() if topic == name
+        )
         if not (trimmed and deletes(actual)) or name in self._plan.repartition_topics:
             return
         kept_ms = int(actual.get("retention.ms", -1))
@@ -166,7 +181,7 @@ class Reconciler:
             wrong_policy &= name not in windowed_changelogs(self._plan)
             unsafe = wrong_policy or "message.timestamp.type" in changes
             verdict, sets = (
-                self._survey.verdict,
+                self._decision.verdict,
                 "".join(f" --set {k}={v}" for k, v in changes.items()),
             )
             (verdict.refusals if unsafe else verdict.warnings).append(
@@ -181,7 +196,7 @@ class Reconciler:
         await self._access.cluster.refresh(self._needed)
         for name, count in self._needed.items():
             state = await self._access.cluster.topic(name)
-            before = self._survey.manifest.topics.get(name, TopicRecord("", 0))
+            before = self._decision.manifest.topics.get(name, TopicRecord("", 0))
             expired = max(before.expired_before_ms, self._expired.get(name, -1))
             records[name] = TopicRecord(
                 topic_id(state), count, (), self._configs.get(name, before.configs), expired

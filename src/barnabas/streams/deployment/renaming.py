@@ -17,7 +17,7 @@ from barnabas.streams.deployment.manifest import Part
 from barnabas.streams.deployment.parts import parts_of
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.errors import TopologyError
-from barnabas.streams.topology.graph import Node, SinkNode, SourceNode
+from barnabas.streams.topology.graph import RESEQUENCE, Node, SinkNode, SourceNode
 from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 
 
@@ -48,7 +48,7 @@ def _likeness(old: Part, new: Part) -> tuple[float, ...] | None:
 
     Returns None if `new` cannot be the successor of `old`.
     """
-    if old.role != new.role:
+    if old.role != new.role or (old.shape == RESEQUENCE) != (new.shape == RESEQUENCE):
         return None
     inputs, outputs = _overlap(old.inputs, new.inputs), _overlap(old.outputs, new.outputs)
     same_form = (old.shape, old.windows) == (new.shape, new.windows)

@@ -47,6 +47,23 @@ def source_hash(*values: object) -> str:
     return _digest([_Hasher().of(value, 0) for value in _unwrapped(values)])
 
 
+def class_fields(*values: object) -> frozenset[str]:
+    """Return `name:hash of its default` for the fields of the classes that functions use.
+
+    These are the user's dataclasses and pydantic models. They are kept apart from `source_hash`, so
+    that the hashes of earlier releases stay valid.
+    """
+    found = set()
+    for value in _unwrapped(values):
+        (hasher := _Hasher()).of(value, 0)
+        for kind in hasher.classes:
+            for attribute in ("__dataclass_fields__", "model_fields"):
+                with suppress(Exception):  # As in `_Hasher.of`, this may run code of the user.
+                    for name, each in getattr(kind, attribute).items():
+                        found.add(f"{name}:{source_hash([each.default, each.default_factory])}")
+    return frozenset(found)
+
+
 def _digest(parts: object) -> str:
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:10]
 
@@ -117,6 +134,7 @@ class _Hasher:
 
     def __init__(self) -> None:
         self._known: dict[int, tuple[object, str]] = {}
+        self.classes: list[type] = []
         self._package: str | None = None
         """The installed package that contains the step's function, or "" if it is not in one.
 
@@ -169,6 +187,7 @@ class _Hasher:
             defaults = of(value.__defaults__), of(value.__kwdefaults__)
             return self._function(value, depth), defaults
         if isinstance(value, type) and self.is_own(value):
+            self.classes.append(value)
             own = [each for each in reversed(value.__mro__) if self.is_own(each)]
             return of({n: v for each in own for n, v in vars(each).items() if _is_written(n, v)})
         if not isinstance(value, type | ModuleType) and self.is_own(type(value)):

@@ -2,7 +2,7 @@
 
 The timestamps of their records are event time, which the broker's retention would compare with the
 wall clock. So retention is turned off, and the application itself deletes the records that it no
-longer needs (`streams/purge.py`).
+longer needs (`streams/purge.py`). For the same reason they accept any time in the future.
 """
 
 from __future__ import annotations
@@ -11,7 +11,10 @@ from collections.abc import Mapping
 from typing import Final
 
 from barnabas.streams.topology.plan import InternalTopic, TopologyPlan
+from barnabas.streams.topology.windows import FOREVER
 
+TIME_LIMIT: Final = "message.timestamp.after.max.ms"
+"""Brokers before Kafka 3.6 lack this config, and by default have no limit."""
 _KEEP: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
 ESSENTIAL: Final = ("cleanup.policy", "message.timestamp.type", *_KEEP)
 """The configs for which a wrong value could lose or change state."""
@@ -40,6 +43,7 @@ def wanted_configs(plan: TopologyPlan, given: Mapping[str, str]) -> dict[str, di
     windowed, wanted = windowed_changelogs(plan), {plan.manifest_topic: {**given, **_MANIFEST}}
     for name, topic in plan.internal_topics.items():
         configs = {**topic.configs, **given, "message.timestamp.type": "CreateTime"}
+        configs.setdefault(TIME_LIMIT, str(FOREVER))
         if name in plan.repartition_topics:
             configs |= {"cleanup.policy": "delete", **_KEEP}
         elif name in windowed or deletes(configs):

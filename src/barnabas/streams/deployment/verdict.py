@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from barnabas.streams.config import StreamsConfig
 from barnabas.streams.deployment.manifest import Manifest, Part
 from barnabas.streams.deployment.parts import digest, is_fold, reads
+from barnabas.streams.topology.graph import RESEQUENCE
 
 _DRAIN: Final = (
     "Run the deployed version with stop.when.drained=true first, and if records are still waiting "
@@ -43,7 +44,7 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What `Survey` has found out about the application's topics in the cluster."""
+    """What a `Snapshot` shows about the application's topics in the cluster."""
 
     existing: Mapping[str, int]
     needed: Mapping[str, int]
@@ -122,6 +123,12 @@ def changed_steps(old: Part, new: Part) -> str | None:
     return "; ".join(found).replace("view ", "table ") or "in another order"
 
 
+def changed_fields(old: Part, new: Part) -> str:
+    """List the fields of classes that were added, removed or given another default."""
+    changed = set() if old.fields is None else {*old.fields} ^ {*(new.fields or ())}
+    return ", ".join(sorted({each.partition(":")[0] for each in changed}))
+
+
 def _joins_other_task(old: Part, new: Part, resumed: Set[str]) -> bool:
     moved = bool(old.task_inputs) and set(old.task_inputs).isdisjoint(new.task_inputs)
     return moved and not resumed.isdisjoint(new.task_inputs)
@@ -186,7 +193,11 @@ class Comparison:
             )
 
     def _new_store(self, new: Part) -> None:
-        if not self._facts.position(new) or new.topic in self._facts.filled:
+        if (
+            not self._facts.position(new)
+            or new.topic in self._facts.filled
+            or new.role == RESEQUENCE
+        ):
             return
         problem = f"Store {new.name!r} starts empty in the middle of its input"
         if new.holds_rows:
@@ -231,14 +242,20 @@ class Comparison:
             self._unless_allowed(
                 new, problem, f"Keep the repartition before it as it was. {self._reset}"
             )
-        elif steps := changed_steps(old, new):
-            self._changed_steps(new, steps, advice)
+        elif new.role != RESEQUENCE and (changed_steps(old, new) or changed_fields(old, new)):
+            self._changed_steps(old, new, advice)
 
-    def _changed_steps(self, store: Part, steps: str, advice: str) -> None:
+    def _changed_steps(self, old: Part, store: Part, advice: str) -> None:
+        steps = changed_steps(old, store) or "their classes"
         problem = (
             f"The steps that fill store {store.name!r} have changed ({steps}). If they give other "
             "keys or values than before, its state mixes old and new results."
         )
+        if fields := changed_fields(old, store):
+            problem += (
+                f" These fields differ: {fields}. In a stored value, a new or renamed field starts "
+                "from its default. In a key, it can move the key away from its state."
+            )
         if store.role.startswith("table "):
             problem += " It would also subtract other rows than it has added."
             if "table filter" in steps:

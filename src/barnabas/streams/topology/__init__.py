@@ -21,6 +21,7 @@ To follow a record, begin with `engine/executor.py`. For event time, begin with
 """
 
 from barnabas.streams.topology.description import Description
+from barnabas.streams.topology.dsl.branches import BranchedKStream
 from barnabas.streams.topology.dsl.builder import StreamsBuilder
 from barnabas.streams.topology.dsl.grouped import (
     CogroupedKStream,
@@ -30,7 +31,8 @@ from barnabas.streams.topology.dsl.grouped import (
     WindowedKStream,
 )
 from barnabas.streams.topology.dsl.recent import RollingKStream
-from barnabas.streams.topology.dsl.stream import BranchedKStream, KStream
+from barnabas.streams.topology.dsl.stream import KStream
+from barnabas.streams.topology.dsl.summary import Measure
 from barnabas.streams.topology.dsl.table import GlobalKTable, KTable
 from barnabas.streams.topology.errors import (
     ErrorContext,
@@ -57,6 +59,7 @@ from barnabas.streams.topology.state.stores import (
     ValueAndTimestamp,
     WindowStore,
 )
+from barnabas.streams.topology.state.timers import TimerStore
 from barnabas.streams.topology.state.versioned import VersionedRecord, VersionedStore
 from barnabas.streams.topology.topology import Topology
 from barnabas.streams.topology.windows import (
@@ -83,6 +86,7 @@ __all__ = [
     "KTable",
     "KeyValueStore",
     "LocalDayWindows",
+    "Measure",
     "Processor",
     "ProcessorContext",
     "PunctuationType",
@@ -103,6 +107,7 @@ __all__ = [
     "Suppressed",
     "TimeWindowedSerde",
     "TimeWindows",
+    "TimerStore",
     "Topology",
     "TopologyError",
     "UnlimitedWindows",

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from asyncio import CancelledError, current_task
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
+from contextvars import Context
 from dataclasses import dataclass, field
 from numbers import Integral
+from types import CoroutineType, coroutine
 from typing import Any, Protocol, TypeAlias
 
 from barnabas.records.record import Headers
@@ -119,6 +121,32 @@ class OutputBatch:
                     key, self.values[index], self.timestamps[index], self.headers[index]
                 )
         return list(parts.values())
+
+
+async def _awaited(work: Awaitable[Any]) -> Any:
+    return await work
+
+
+@coroutine
+def in_context(
+    context: Context, call: Callable[..., Any], *arguments: object
+) -> Generator[Any, None, Any]:
+    """Await a call with the variables of `context`. That is far cheaper than a task."""
+    work = context.run(call, *arguments)
+    if type(work) is not CoroutineType:
+        work = _awaited(work)
+    try:
+        awaited = context.run(work.send, None)
+        while True:
+            try:
+                yield awaited
+            except BaseException as error:
+                thrown: Any = error
+            else:
+                thrown = None
+            awaited = context.run(work.send if thrown is None else work.throw, thrown)
+    except StopIteration as stop:
+        return stop.value
 
 
 class AsyncCalls:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, fields
 from datetime import datetime
 from typing import Any, TypeAlias
 
@@ -45,26 +45,8 @@ class TaskConfig:
     timestamp_after_max_ms: int | None = None
     """How far a record's time may be ahead of the wall clock.
 
-    A record that is further ahead goes to the deserialization handler.
-
-    With None, the limit is an hour as on brokers, or `timestamp_skew_max_ms` if that is longer. A
-    record beyond this default limit does not stop the application. A timestamp that the brokers
-    have accepted counts as within the default limit, whatever this machine's clock shows.
+    A record that is further ahead goes to the deserialization handler. None means no limit.
     """
-
-    @property
-    def ahead_limit_ms(self) -> int:
-        """`timestamp_after_max_ms`, or its default."""
-        given = self.timestamp_after_max_ms
-        return max(3_600_000, self.timestamp_skew_max_ms) if given is None else given
-
-    def with_chosen_handler(self) -> TaskConfig:
-        """Return the config to use when the user has set a deserialization handler.
-
-        The returned config sets `timestamp_after_max_ms` explicitly. The handler then also decides
-        about records that are too far ahead of the wall clock, which are otherwise skipped.
-        """
-        return replace(self, timestamp_after_max_ms=self.ahead_limit_ms)
 
     @property
     def keys_as_read(self) -> bool:

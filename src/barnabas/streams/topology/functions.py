@@ -5,12 +5,20 @@ from __future__ import annotations
 import dis
 import inspect
 import re
+import sys
 from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, FunctionType
 from typing import Any, Final, NoReturn, TypeAlias
 
 from barnabas.streams.topology.errors import ProgramError
 from barnabas.streams.topology.names import check_function
+
+_UNEVALUATED: Final[dict[str, Any]] = {}
+"""Keeps `inspect` from evaluating annotations, which may name classes that are never imported."""
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _UNEVALUATED["annotation_format"] = Format.STRING
 
 Function: TypeAlias = Callable[..., Any]
 
@@ -32,7 +40,7 @@ def check_arity(what: str, function: Function, parameters: str) -> None:
     """Raise `TypeError` unless `function` accepts `parameters`, such as "key, value"."""
     check_function(what, function)
     try:
-        signature = inspect.signature(function, follow_wrapped=False)
+        signature = inspect.signature(function, follow_wrapped=False, **_UNEVALUATED)
     except (TypeError, ValueError):
         # Many built-in functions have no signature.
         return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
 from barnabas.streams.topology.batches import Route
 from barnabas.streams.topology.config import TimestampExtractor
@@ -25,6 +25,9 @@ Operator: TypeAlias = Callable[["Wiring"], Step]
 
 Partitioner: TypeAlias = Callable[[str, Any, Any, int], int | Iterable[int] | None]
 """Maps (topic, key, value, partition count) to a partition, several, or None for the default."""
+
+RESEQUENCE: Final = "resequence"
+"""The role of the step that restores the records' order after `drop_duplicates`."""
 
 
 class Meaning(NamedTuple):
@@ -49,6 +52,8 @@ class Node:
 
     It is computed only once, because the functions' variables change as they run.
     """
+    fields: frozenset[str] = field(default=frozenset(), repr=False)
+    """The fields of the classes that those functions use. It is computed together with `code`."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -106,6 +111,8 @@ class SinkNode(Node):
     keeps_null_keys: bool = True
     subtracts: bool = False
     """Whether its records subtract old rows from a table's groups, and so must not be repeated."""
+    tickets: Literal["none", "issues", "returns"] = "none"
+    """Whether it numbers its records, or sends them back to the partition that numbered them."""
 
 
 def ancestors(nodes: Iterable[Node], stop: Callable[[Node], bool] = lambda _: False) -> set[Node]:

@@ -24,9 +24,9 @@ def encoder(checked: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
     return cast("Callable[[Any], bytes]", Shortcut(encode, checked).write) if COMPILED else checked
 
 
-def decode_all(texts: Sequence[bytes]) -> list[Any]:
-    """Parse each JSON text. If the fast decoder fails on one, use the serde's decoder for all."""
+def decode_all(texts: Sequence[bytes], decode: Callable[[bytes], Any] = loaded) -> list[Any]:
+    """Parse each JSON text. If the fast decoder fails on one, use the serde's `decode` for all."""
     try:
         return list(map(_decode, texts))
     except (msgspec.DecodeError, RecursionError):
-        return list(map(loaded, texts))
+        return list(map(decode, texts))

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from contextvars import copy_context
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from enum import Enum
+from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar, overload
 
 from barnabas.records.record import Headers
 from barnabas.streams.topology.engine.task import Schedule, Wiring
+from barnabas.streams.topology.engine.watermark import Hold
 from barnabas.streams.topology.errors import StreamsError, TopologyError
 from barnabas.streams.topology.functions import check_sync, finished, refuse_coroutine
 from barnabas.streams.topology.graph import Operator, Step
 from barnabas.streams.topology.rows import offset_of
 from barnabas.streams.topology.state.spec import StoreOf, StoreSpec
+from barnabas.streams.topology.state.timers import TimerStore
 from barnabas.streams.topology.windows import FOREVER, epoch_ms, millis
 
 K = TypeVar("K")
@@ -50,7 +54,7 @@ class Record(Generic[K, V]):
         time = epoch_ms(timestamp) if isinstance(timestamp, datetime) else timestamp
         return Record(self.key, self.value, time, self.headers)
 
-    def with_headers(self, headers: Headers) -> Record[K, V]:
+    def with_headers(self, headers: Iterable[tuple[str, bytes | None]]) -> Record[K, V]:
         """Return a copy with these `headers`: (name, bytes) pairs."""
         return Record(self.key, self.value, self.timestamp, tuple(headers))
 
@@ -94,6 +98,9 @@ class ProcessorContext(Generic[KOut, VOut]):
         self.task_id = self._task.id
         self.fixed_key: tuple[Any] | None = None
         self._input_time: int | None = None
+        self._keeps_keys = False
+        self._timers: dict[TimerStore[Any], Callable[[Any, int], None]] = {}
+        """The stores whose timers follow the watermark, with their callbacks."""
         task = self._task
         self._output = wiring.restamping_watermark() if wiring.node.is_user_processor else None
         resumed = min(task.saved.stream_time, task.saved.watermark)
@@ -213,6 +220,65 @@ class ProcessorContext(Generic[KOut, VOut]):
         watermark = self._watermark if by_stream_time else None
         return self._task.schedule(self._wiring.name, every, watermark, punctuator, start_ms)
 
+    def on_timer(
+        self,
+        store: str | StoreOf[TimerStore[K]],
+        kind: PunctuationType,
+        callback: Callable[[K, int], object],
+    ) -> None:
+        """Call a function for each timer that becomes due. Call this in `init`; see `TimerStore`.
+
+        Timers fire once, in order of time. By stream time, a timer fires before the record that
+        takes the watermark to its time.
+
+        Args:
+            store: The name or the definition of a store from `Stores.timers`.
+            kind: The clock to follow.
+            callback: Takes the key, and the time at which the timer was due. Its errors go to
+                `processing.exception.handler`.
+
+        Raises:
+            TopologyError: The store is not connected, holds no timers, or has a callback already.
+        """
+        check_sync("A timer's callback", callback, "key, due_ms")
+        timers, task, mark = self.store(store), self._task, self._output
+        if not isinstance(timers, TimerStore) or mark is None:
+            raise TopologyError("on_timer is for a Processor with a store from Stores.timers(...).")
+        if PunctuationType(kind) is PunctuationType.STREAM_TIME:
+            self._timers[timers] = partial(self._call_timer, callback)
+            mark.fire, mark.hold = self._fire_timers, Hold(int, lambda: False, lambda: mark.due)
+            timers._connect(lambda: setattr(mark, "due", min(t._first_due() for t in self._timers)))
+            return
+
+        def fire(now_ms: int) -> None:
+            while timers._first_due() <= now_ms:
+                timers._fire_first(partial(self._call_timer, callback))
+
+        schedule = task.schedule(self._wiring.name, 1, None, fire, None)
+        # A schedule that is due at FOREVER would count as cancelled.
+        timers._connect(lambda: setattr(schedule, "due", min(timers._first_due(), FOREVER - 1)))
+
+    def _fire_timers(self) -> None:
+        while self._output is not None and self._output.due <= self._output.time:
+            timers = min(self._timers, key=TimerStore._first_due)
+            timers._fire_first(self._timers[timers])
+
+    def _call_timer(self, callback: Callable[[Any, int], object], key: Any, due_ms: int) -> None:
+        task, name = self._task, self._wiring.name
+        origin, timestamp = task.origin(), task.timestamp
+        task.enter()
+        task.timestamp = self._input_time = due_ms
+        self.fixed_key = (key,) if self._keeps_keys else None
+        try:
+            with task.surroundings.span(name):
+                finished("A timer's callback", copy_context().run(callback, key, due_ms))
+        except Exception as error:
+            task.failed("processing", name, error)
+        task.pass_on_updates()
+        self.fixed_key = self._input_time = None
+        task.enter(origin)
+        task.timestamp = timestamp
+
     def commit(self) -> None:
         """Request a commit. It happens soon, but not during this call."""
         self._task.commit_requested = True
@@ -312,6 +378,7 @@ def run_processor(supplier: Callable[[], Any], fixed_key: bool = False) -> Opera
     def build(wiring: Wiring) -> Step:
         processor, task = instantiate(supplier, wiring), wiring.task
         context = processor.context
+        context._keeps_keys = fixed_key
 
         def step(key: Any, value: Any, timestamp: int) -> None:
             task.timestamp = context._input_time = timestamp
@@ -322,6 +389,8 @@ def run_processor(supplier: Callable[[], Any], fixed_key: bool = False) -> Opera
                 context.fixed_key = context._input_time = None
             if result is not None and hasattr(finished("process", result), "__await__"):
                 refuse_coroutine("process", result)
+            if context._timers:
+                context._fire_timers()
 
         return step
 

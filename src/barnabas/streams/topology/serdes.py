@@ -77,6 +77,10 @@ class WrappingSerde:
         """Return this serde's codec, given the codec of the `inner` serde."""
         raise NotImplementedError
 
+    def wrap_output(self, inner: Codec) -> Codec:
+        """Like `wrap`, with the same `inner`, for a topic that other programs read."""
+        return self.wrap(inner)
+
     def serialize(self, value: Any, context: Context, /) -> bytes:
         """Return the bytes of `value`. `context` is passed to the inner serde."""
         return bind(self, TaskConfig(), context.topic, context.part).encode(value)
@@ -187,7 +191,9 @@ class Codec:
         if not all(column):
             return list(map(self.load, column))
         return (
-            plain_json.decode_all(column) if self.is_plain_json else list(map(self.decode, column))
+            plain_json.decode_all(column, self.decode)
+            if self.is_plain_json
+            else list(map(self.decode, column))
         )
 
     def dump(self, value: Any) -> bytes | None:
@@ -231,7 +237,8 @@ def bind(serde: Any, config: TaskConfig, topic: str, part: Part, *, output: bool
     if serde is None:
         serde = BYTES
     if isinstance(serde, WrappingSerde):
-        return serde.wrap(bind(serde.inner, config, topic, part, output=output))
+        wrap = serde.wrap_output if output else serde.wrap
+        return wrap(bind(serde.inner, config, topic, part, output=output))
     context = Context(topic, part)
     if type(serde) is String and serde.serialize("é", context) == "é".encode():
         return Codec(str.encode, bytes.decode)

@@ -165,7 +165,11 @@ class Timing:
 
     def waits_for_time(self, source: SourceNode) -> bool:
         """Whether a step downstream of the source emits or expires data as time advances."""
-        return any(n.holds or self.expires(n) for n in processors(descendants(source)))
+        steps = processors(descendants(source))
+        return any(n.holds or self.expires(n) or self._has_timers(n) for n in steps)
+
+    def _has_timers(self, node: ProcessorNode) -> bool:
+        return any(self.sub_of[node].stores[name].timers for name in node.stores)
 
     def expires(self, node: ProcessorNode) -> bool:
         """Whether the node fills a table with a time to live, or reads another step's windows."""
@@ -176,8 +180,12 @@ class Timing:
 
     @cached_property
     def windowed(self) -> set[SourceNode]:
-        """The sources whose records reach a window or a step that holds results, in any task."""
-        steps = (n for n in processors(self.sub_of) if n.holds or n.meaning.windows)
+        """The sources whose records reach a window, a timer or a step that holds results."""
+        steps = (
+            n
+            for n in processors(self.sub_of)
+            if n.holds or n.meaning.windows or self._has_timers(n)
+        )
         return set(self.sources).intersection(ancestors(steps))
 
     def is_behind_cache(self, node: Node) -> bool:

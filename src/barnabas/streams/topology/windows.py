@@ -143,6 +143,8 @@ class LocalDayWindows:
         """Return the start and the end of the day that `time_ms` is in."""
         start, end = self._last
         if not start <= time_ms < end:
+            if time_ms >= YEAR_9999_MS:  # No zone has rules for such a time, so use days of UTC.
+                return (start := time_ms - time_ms % 86_400_000), start + 86_400_000
             day = (_EPOCH + timedelta(milliseconds=time_ms)).astimezone(self.zone).date()
             while (start := self._start(day)) > time_ms:
                 day -= _DAY

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
-from datetime import timedelta
-from typing import Any, Self, TypedDict, TypeVar, Unpack, cast, overload
+from datetime import datetime, timedelta
+from typing import Any, Generic, Self, TypedDict, TypeVar, Unpack, cast, overload
 
-from barnabas.streams.topology.config import TimestampExtractor
 from barnabas.streams.topology.dsl import stream as streams
 from barnabas.streams.topology.dsl import table as tables
 from barnabas.streams.topology.dsl.base import Flow, Graph, Materialized, StoreSettings, checked
@@ -21,15 +21,15 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class Consumed(TypedDict, total=False):
+class Consumed(TypedDict, Generic[K, V], total=False):
     """The keywords that say how a topic is read."""
 
     name: str
-    timestamp_extractor: TimestampExtractor
+    timestamp_extractor: Callable[[K, V, int], int | datetime]
     offset_reset: str
 
 
-class ConsumedTable(Consumed, StoreSettings, total=False):
+class ConsumedTable(Consumed[K, V], StoreSettings, total=False):
     """The keywords for reading a topic as a table. `history_retention` makes it versioned."""
 
     caching: bool
@@ -52,26 +52,46 @@ class StreamsBuilder:
 
     def __init__(self) -> None:
         self._graph = Graph()
-        self._streams: dict[frozenset[Any], tuple[Flow, Consumed]] = {}
+        self._streams: dict[frozenset[Any], tuple[Flow, Consumed[Any, Any]]] = {}
 
     @overload
     def stream(
-        self, topics: Topics, *, key: Serde[K], value: Serde[V], **options: Unpack[Consumed]
+        self, topics: Topics, *, key: Serde[K], value: Serde[V], **options: Unpack[Consumed[K, V]]
     ) -> streams.KStream[K, V]: ...
     @overload
     def stream(
-        self, topics: Topics, *, value: Serde[V], **options: Unpack[Consumed]
+        self,
+        topics: Topics,
+        *,
+        key: None = None,
+        value: Serde[V],
+        **options: Unpack[Consumed[Any, V]],
     ) -> streams.KStream[Any, V]: ...
     @overload
     def stream(
-        self, topics: Topics, *, key: Serde[K], **options: Unpack[Consumed]
+        self,
+        topics: Topics,
+        *,
+        key: Serde[K],
+        value: None = None,
+        **options: Unpack[Consumed[K, Any]],
     ) -> streams.KStream[K, Any]: ...
     @overload
     def stream(
-        self, topics: Topics, *, key: Any = None, value: Any = None, **options: Unpack[Consumed]
+        self,
+        topics: Topics,
+        *,
+        key: None = None,
+        value: None = None,
+        **options: Unpack[Consumed[Any, Any]],
     ) -> streams.KStream[Any, Any]: ...
     def stream(
-        self, topics: Topics, *, key: Any = None, value: Any = None, **options: Unpack[Consumed]
+        self,
+        topics: Topics,
+        *,
+        key: Any = None,
+        value: Any = None,
+        **options: Unpack[Consumed[Any, Any]],
     ) -> streams.KStream[Any, Any]:
         """Read topics as a stream.
 
@@ -99,22 +119,42 @@ class StreamsBuilder:
 
     @overload
     def table(
-        self, topic: str, *, key: Serde[K], value: Serde[V], **options: Unpack[ConsumedTable]
+        self, topic: str, *, key: Serde[K], value: Serde[V], **options: Unpack[ConsumedTable[K, V]]
     ) -> tables.KTable[K, V]: ...
     @overload
     def table(
-        self, topic: str, *, value: Serde[V], **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: None = None,
+        value: Serde[V],
+        **options: Unpack[ConsumedTable[Any, V]],
     ) -> tables.KTable[Any, V]: ...
     @overload
     def table(
-        self, topic: str, *, key: Serde[K], **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: Serde[K],
+        value: None = None,
+        **options: Unpack[ConsumedTable[K, Any]],
     ) -> tables.KTable[K, Any]: ...
     @overload
     def table(
-        self, topic: str, *, key: Any = None, value: Any = None, **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: None = None,
+        value: None = None,
+        **options: Unpack[ConsumedTable[Any, Any]],
     ) -> tables.KTable[Any, Any]: ...
     def table(
-        self, topic: str, *, key: Any = None, value: Any = None, **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: Any = None,
+        value: Any = None,
+        **options: Unpack[ConsumedTable[Any, Any]],
     ) -> tables.KTable[Any, Any]:
         """Read a topic as the latest value of each key. A null value deletes its key.
 
@@ -134,22 +174,42 @@ class StreamsBuilder:
 
     @overload
     def global_table(
-        self, topic: str, *, key: Serde[K], value: Serde[V], **options: Unpack[ConsumedTable]
+        self, topic: str, *, key: Serde[K], value: Serde[V], **options: Unpack[ConsumedTable[K, V]]
     ) -> tables.GlobalKTable[K, V]: ...
     @overload
     def global_table(
-        self, topic: str, *, value: Serde[V], **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: None = None,
+        value: Serde[V],
+        **options: Unpack[ConsumedTable[Any, V]],
     ) -> tables.GlobalKTable[Any, V]: ...
     @overload
     def global_table(
-        self, topic: str, *, key: Serde[K], **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: Serde[K],
+        value: None = None,
+        **options: Unpack[ConsumedTable[K, Any]],
     ) -> tables.GlobalKTable[K, Any]: ...
     @overload
     def global_table(
-        self, topic: str, *, key: Any = None, value: Any = None, **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: None = None,
+        value: None = None,
+        **options: Unpack[ConsumedTable[Any, Any]],
     ) -> tables.GlobalKTable[Any, Any]: ...
     def global_table(
-        self, topic: str, *, key: Any = None, value: Any = None, **options: Unpack[ConsumedTable]
+        self,
+        topic: str,
+        *,
+        key: Any = None,
+        value: Any = None,
+        **options: Unpack[ConsumedTable[Any, Any]],
     ) -> tables.GlobalKTable[Any, Any]:
         """Read a table that every instance holds in full, so that a stream can join it by any key.
 
@@ -211,7 +271,7 @@ class StreamsBuilder:
         return self._graph.topology
 
     def _table_source(
-        self, topic: str, key: Any, value: Any, options: ConsumedTable
+        self, topic: str, key: Any, value: Any, options: ConsumedTable[Any, Any]
     ) -> tuple[Flow, str, str]:
         checked(options, ConsumedTable)
         check_name("A table's topic", topic)
@@ -222,7 +282,9 @@ class StreamsBuilder:
         cast(SourceNode, flow.node).is_table = True
         return flow, name, store
 
-    def _source(self, name: str, topics: Topics, key: Any, value: Any, options: Consumed) -> Flow:
+    def _source(
+        self, name: str, topics: Topics, key: Any, value: Any, options: Consumed[Any, Any]
+    ) -> Flow:
         node = SourceNode(name=name, topics=topic_tuple(topics), key=key, value=value)
         node = replace(node, timestamp_extractor=options.get("timestamp_extractor"))
         node.offset_reset = options.get("offset_reset")

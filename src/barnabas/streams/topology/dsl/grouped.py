@@ -2,19 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from operator import truediv
-from typing import Any, Final, Generic, TypeVar, Unpack, cast
+from typing import Any, Generic, TypeVar, Unpack, cast, overload
 
-from barnabas.serialization.json_ import Json
 from barnabas.serialization.primitives import Long
 from barnabas.streams.topology.dsl import recent
 from barnabas.streams.topology.dsl import stream as streams
 from barnabas.streams.topology.dsl import table as tables
 from barnabas.streams.topology.dsl.base import Aggregated, Flow, Materialized, checked, store_spec
+from barnabas.streams.topology.dsl.summary import Divisible, Measure, Summary
 from barnabas.streams.topology.errors import TopologyError
+from barnabas.streams.topology.exact_json import ExactJson
 from barnabas.streams.topology.functions import check_sync, folding
 from barnabas.streams.topology.graph import Node, Operator, ProcessorNode, SinkNode, SourceNode
 from barnabas.streams.topology.operators import measures
@@ -47,14 +48,6 @@ V = TypeVar("V")
 VO = TypeVar("VO")
 A = TypeVar("A")
 
-_COUNT: Final = Aggregation(
-    int,
-    lambda _key, _value, count: count + 1,
-    lambda _key, one, other: one + other,
-    lambda _key, _value, count: count - 1,
-    name="count",
-)
-
 
 def _counted(options: Materialized) -> Materialized:
     return {"value": Long(), **options}
@@ -66,7 +59,11 @@ def _as_json(options: Materialized, selector: object = True) -> Materialized:
     `min` and `max` pass their argument `of` as `selector`. If it is None, the result is one of the
     stream's values, so the stream's serde stays the default.
     """
-    return options if selector is None else {"value": Json(), **options}
+    return options if selector is None else {"value": ExactJson(), **options}
+
+
+def _rows(summary: Summary, states: tables.KTable[Any, Any]) -> tables.KTable[Any, Any]:
+    return states.map_values(summary.result) if summary.means else states
 
 
 def _reduction(reducer: Callable[[Any, Any], Any], subtractor: Any = None) -> Aggregation:
@@ -149,7 +146,7 @@ class _Windowing:
         operator = self.operator(table, aggregation)
         flow = flow.then(name, operator, flow.graph.add_store(table.spec)).needing_every_update()
         flow.processor.fills_table, flow.processor.holds = not self.on_close, self.on_close
-        if aggregation.name in ("aggregate", "collect"):
+        if aggregation.needs_order:
             flow.processor.order = "results"
         elif self.windows is not None:
             # The order of the records decides which of them are late for their window.
@@ -189,7 +186,7 @@ class KGroupedStream(Generic[K, V]):
         Example:
             orders.group_by_key().count(store="order-counts")
         """
-        return _aggregate(self, _Windowing(), _COUNT, _counted(options))
+        return _aggregate(self, _Windowing(), measures.COUNT, _counted(options))
 
     def reduce(
         self, reducer: Callable[[V, V], V], **options: Unpack[Materialized]
@@ -224,6 +221,12 @@ class KGroupedStream(Generic[K, V]):
         """
         return _aggregate(self, _Windowing(), _aggregation(initializer, aggregator), options)
 
+    @overload
+    def sum(self, of: None = None, **options: Unpack[Materialized]) -> tables.KTable[K, V]: ...
+    @overload
+    def sum(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[K, A]: ...
     def sum(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[K, Any]:
@@ -235,25 +238,51 @@ class KGroupedStream(Generic[K, V]):
         """
         return _aggregate(self, _Windowing(), measures.total(of), _as_json(options))
 
+    @overload
+    def mean(
+        self, of: Callable[[V], Divisible[A] | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[K, A]: ...
+    @overload
+    def mean(self, of: None = None, **options: Unpack[Materialized]) -> tables.KTable[K, Any]: ...
     def mean(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
-    ) -> tables.KTable[K, float]:
+    ) -> tables.KTable[K, Any]:
         """Average the values. `of` and `options` are as in `sum`. The store holds [sum, count]."""
         sums = _aggregate(self, _Windowing(), measures.total_and_count(of), _as_json(options))
         return sums.map_values(lambda sum_and_count: truediv(*sum_and_count))
 
+    @overload
+    def min(self, of: None = None, **options: Unpack[Materialized]) -> tables.KTable[K, V]: ...
+    @overload
+    def min(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[K, A]: ...
     def min(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[K, Any]:
         """Keep the least value. `of` and `options` are as in `sum`."""
         return _aggregate(self, _Windowing(), measures.extreme(min, of), _as_json(options, of))
 
+    @overload
+    def max(self, of: None = None, **options: Unpack[Materialized]) -> tables.KTable[K, V]: ...
+    @overload
+    def max(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[K, A]: ...
     def max(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[K, Any]:
         """Keep the greatest value. `of` and `options` are as in `sum`."""
         return _aggregate(self, _Windowing(), measures.extreme(max, of), _as_json(options, of))
 
+    @overload
+    def collect(
+        self, of: None = None, **options: Unpack[Materialized]
+    ) -> tables.KTable[K, list[V]]: ...
+    @overload
+    def collect(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[K, list[A]]: ...
     def collect(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[K, list[Any]]:
@@ -262,6 +291,23 @@ class KGroupedStream(Generic[K, V]):
         For dataclasses pass `value=Json(list[X])`.
         """
         return _aggregate(self, _Windowing(), measures.collected(of), _as_json(options))
+
+    def summarize(
+        self, columns: Mapping[str, Measure[V]], **options: Unpack[Materialized]
+    ) -> tables.KTable[K, dict[str, Any]]:
+        """Compute several aggregates in one store. Each result is a dict.
+
+        Args:
+            columns: The `Measure` for each of the result's keys.
+            **options: See `KTable`. The store holds a mean as [sum, count].
+
+        Example:
+            orders.group_by_key().summarize({"n": Measure.count(), "all": Measure.collect()})
+        """
+        summary = Summary(columns)
+        return _rows(
+            summary, _aggregate(self, _Windowing(), summary.aggregation, _as_json(options))
+        )
 
     def windowed_by(
         self, windows: Windows, *, emit: EmitStrategy = "on_window_update"
@@ -348,7 +394,7 @@ class WindowedKStream(Generic[K, V]):
 
     def count(self, **options: Unpack[Materialized]) -> tables.KTable[Windowed[K], int]:
         """Count each window's records. For `options` see `KTable`."""
-        return self._aggregate(_COUNT, _counted(options))
+        return self._aggregate(measures.COUNT, _counted(options))
 
     def reduce(
         self, reducer: Callable[[V, V], V], **options: Unpack[Materialized]
@@ -381,6 +427,14 @@ class WindowedKStream(Generic[K, V]):
         """
         return self._aggregate(_aggregation(initializer, aggregator, merger), options)
 
+    @overload
+    def sum(
+        self, of: None = None, **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], V]: ...
+    @overload
+    def sum(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], A]: ...
     def sum(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[Windowed[K], Any]:
@@ -392,25 +446,57 @@ class WindowedKStream(Generic[K, V]):
         """
         return self._aggregate(measures.total(of), _as_json(options))
 
+    @overload
+    def mean(
+        self, of: Callable[[V], Divisible[A] | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], A]: ...
+    @overload
+    def mean(
+        self, of: None = None, **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], Any]: ...
     def mean(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
-    ) -> tables.KTable[Windowed[K], float]:
+    ) -> tables.KTable[Windowed[K], Any]:
         """Average the values. `of` and `options` are as in `sum`. The store holds [sum, count]."""
         sums = self._aggregate(measures.total_and_count(of), _as_json(options))
         return sums.map_values(lambda sum_and_count: truediv(*sum_and_count))
 
+    @overload
+    def min(
+        self, of: None = None, **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], V]: ...
+    @overload
+    def min(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], A]: ...
     def min(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[Windowed[K], Any]:
         """Keep the least value. `of` and `options` are as in `sum`."""
         return self._aggregate(measures.extreme(min, of), _as_json(options, of))
 
+    @overload
+    def max(
+        self, of: None = None, **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], V]: ...
+    @overload
+    def max(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], A]: ...
     def max(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[Windowed[K], Any]:
         """Keep the greatest value. `of` and `options` are as in `sum`."""
         return self._aggregate(measures.extreme(max, of), _as_json(options, of))
 
+    @overload
+    def collect(
+        self, of: None = None, **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], list[V]]: ...
+    @overload
+    def collect(
+        self, of: Callable[[V], A | None], **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], list[A]]: ...
     def collect(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[Materialized]
     ) -> tables.KTable[Windowed[K], list[Any]]:
@@ -419,6 +505,13 @@ class WindowedKStream(Generic[K, V]):
         For dataclasses pass `value=Json(list[X])`.
         """
         return self._aggregate(measures.collected(of), _as_json(options))
+
+    def summarize(
+        self, columns: Mapping[str, Measure[V]], **options: Unpack[Materialized]
+    ) -> tables.KTable[Windowed[K], dict[str, Any]]:
+        """Compute several aggregates of each window. For `columns` and `options` see `KGroupedStream`."""
+        summary = Summary(columns)
+        return _rows(summary, self._aggregate(summary.aggregation, _as_json(options)))
 
     def late_records(self) -> streams.KStream[K, V]:
         """Return the records that came too late for all their windows.
@@ -465,7 +558,7 @@ class CogroupedKStream(Generic[K, A]):
         return CogroupedKStream([*self._inputs, (other, aggregator)])
 
     def aggregate(
-        self, initializer: Callable[[], A], **options: Unpack[Materialized]
+        self, initializer: Callable[[], A], **options: Unpack[Aggregated[A]]
     ) -> tables.KTable[K, A]:
         """Aggregate all the streams into one table, and return it.
 
@@ -498,7 +591,7 @@ class WindowedCogroupedKStream(Generic[K, A]):
         self,
         initializer: Callable[[], A],
         merger: Callable[[K, A, A], A] | None = None,
-        **options: Unpack[Materialized],
+        **options: Unpack[Aggregated[A]],
     ) -> tables.KTable[Windowed[K], A]:
         """Aggregate all the streams into one windowed table, and return it.
 
@@ -552,7 +645,7 @@ class KGroupedTable(Generic[K, V]):
 
     def count(self, **options: Unpack[Materialized]) -> tables.KTable[K, int]:
         """Count each group's rows. For `options` see `KTable`."""
-        return self._aggregate(_COUNT, _counted(options))
+        return self._aggregate(measures.COUNT, _counted(options))
 
     def reduce(
         self,
@@ -575,7 +668,7 @@ class KGroupedTable(Generic[K, V]):
         initializer: Callable[[], A],
         adder: Callable[[K, V, A], A],
         subtractor: Callable[[K, V, A], A],
-        **options: Unpack[Materialized],
+        **options: Unpack[Aggregated[A]],
     ) -> tables.KTable[K, A]:
         """Fold each group's values into an aggregate of any type.
 

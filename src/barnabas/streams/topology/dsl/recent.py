@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import builtins
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 from datetime import timedelta
-from typing import Any, Generic, TypeVar, Unpack
+from typing import Any, Generic, TypeVar, Unpack, overload
 
 from barnabas.serialization.json_ import Json
 from barnabas.serialization.primitives import Long
@@ -18,11 +18,15 @@ from barnabas.streams.topology.dsl.base import (
     checked,
     internal_store,
 )
+from barnabas.streams.topology.dsl.summary import Divisible, Measure, Summary
+from barnabas.streams.topology.engine.task import Wiring
 from barnabas.streams.topology.errors import TopologyError
+from barnabas.streams.topology.exact_json import ExactJson
 from barnabas.streams.topology.functions import check_sync, folding, plain
-from barnabas.streams.topology.graph import Operator, SourceNode
+from barnabas.streams.topology.graph import RESEQUENCE, Operator, SinkNode, SourceNode, Step
 from barnabas.streams.topology.operators import recent
 from barnabas.streams.topology.operators.measures import number
+from barnabas.streams.topology.operators.resequence import Resequencer
 from barnabas.streams.topology.serdes import BYTES
 from barnabas.streams.topology.windows import millis
 
@@ -59,33 +63,57 @@ def without_duplicates(
     """Add the nodes and the store of `drop_duplicates`, and return the resulting flow.
 
     Records are duplicates if they have the same id, which is the key or the result of the function
-    `by`. With `by`, a repartition topic sends records with equal ids to the same task. The records
-    keep their keys.
+    `by`. With `by`, a repartition topic sends records with equal ids to the same task, and a second
+    one brings them back, to be put in their original order.
     """
     checked(options, DeduplicationOptions)
     graph, within_ms = flow.graph, millis("within", within, 1)
     store = graph.store_name("KSTREAM-DEDUPLICATE", options)
     name = graph.name("KSTREAM-DEDUPLICATE", options.get("name"))
-    identify = None
+    # Ids are kept for twice `within`, because records may be out of order by up to `within`.
+    ttl_ms = 2 * within_ms + 1
     if by is None:
         flow = flow.by_key(store)
         graph.keep_null_keys(flow.node)
-    else:
-        find = plain("The function of by=", by, "key, value")
+        operator = recent.drop_duplicates(store, None, within_ms)
+        flow = _with_store(flow, name, operator, store, options, key=flow.key, ttl_ms=ttl_ms)
+        return flow.meaning("drop_duplicates", (by, within_ms))
+    find = plain("The function of by=", by, "key, value")
 
-        def identify(key: object, value: object) -> bytes | None:
-            return recent.id_bytes(find(key, value))
+    def identify(key: object, value: object) -> bytes | None:
+        return recent.id_bytes(find(key, value))
 
-        flow = replace(graph.repartition(flow, store), rekeyed=True)
-        assert isinstance(flow.node, SourceNode)
-        assert flow.node.writer is not None
-        flow.node.writer.keeps_null_keys = True
-        flow.node.writer.route = lambda _topic, key, value: identify(key, value) or b""
-    operator = recent.drop_duplicates(store, identify, within_ms)
-    # Ids are kept for twice `within`, because records may be out of order by up to `within`.
-    kept = {"key": flow.key if by is None else BYTES, "ttl_ms": 2 * within_ms + 1}
-    flow = _with_store(flow, name, operator, store, options, **kept)
-    return flow.meaning("drop_duplicates", (by, within_ms))
+    flow = graph.repartition(flow, store)
+    source = flow.node
+    assert isinstance(source, SourceNode)
+    assert source.writer is not None
+    source.key = source.value = BYTES
+    source.writer.keeps_null_keys, source.writer.tickets = True, "issues"
+    source.writer.route = lambda _topic, key, value: identify(key, value) or b""
+    detour = recent.Detour(str(source.writer.topic), flow.key, flow.value)
+    operator = detour.filtering(recent.drop_duplicates(store, identify, within_ms))
+    flow = _with_store(flow, name, operator, store, options, key=BYTES, ttl_ms=ttl_ms)
+    flow.meaning("drop_duplicates", (by, within_ms))
+    return _resequenced(flow, f"{store}-order", detour, options)
+
+
+def _resequenced(flow: Flow, store: str, detour: recent.Detour, options: StoreSettings) -> Flow:
+    """Send records back to the partitions that numbered them, and restore their order there.
+
+    The nodes take no generated numbers, so later steps keep the names that release 0.3.0 gave them.
+    """
+    name = f"{flow.node.name}-order"
+    sink = SinkNode(name=f"{name}-sink", topic=f"{store}-repartition", key=BYTES, value=BYTES)
+    sink.tickets = "returns"
+    source = flow.graph.internal_topic(sink, [flow.node], f"{name}-source")
+    flow = replace(flow, node=source, sources=frozenset([source.name]), rekeyed=True)
+
+    def build(wiring: Wiring) -> Step:
+        return Resequencer(wiring, store, detour.decoder(wiring.task)).step
+
+    # The store holds records, so it needs its changelog even if the ids have none.
+    logged: StoreSettings = {**options, "logging": True}
+    return _with_store(flow, name, build, store, logged, key=BYTES).meaning(RESEQUENCE)
 
 
 class RollingKStream(Generic[K, V]):
@@ -123,6 +151,12 @@ class RollingKStream(Generic[K, V]):
         counted: RollingOptions = {"value": Long(), **options}
         return self._roll("count", lambda _: None, Json(), lambda _, rows: len(rows), counted)
 
+    @overload
+    def sum(self, of: None = None, **options: Unpack[RollingOptions]) -> streams.KStream[K, V]: ...
+    @overload
+    def sum(
+        self, of: Callable[[V], A | None], **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, A]: ...
     def sum(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, Any]:
@@ -134,24 +168,52 @@ class RollingKStream(Generic[K, V]):
         """
         return self._measure("sum", of, builtins.sum, options)
 
+    @overload
+    def mean(
+        self, of: Callable[[V], Divisible[A] | None], **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, A]: ...
+    @overload
+    def mean(
+        self, of: None = None, **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, Any]: ...
     def mean(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
-    ) -> streams.KStream[K, float]:
+    ) -> streams.KStream[K, Any]:
         """Average the window's values. `of` and `options` are as in `sum`."""
         return self._measure("mean", of, lambda rows: builtins.sum(rows) / len(rows), options)
 
+    @overload
+    def min(self, of: None = None, **options: Unpack[RollingOptions]) -> streams.KStream[K, V]: ...
+    @overload
+    def min(
+        self, of: Callable[[V], A | None], **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, A]: ...
     def min(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, Any]:
         """Take the window's least value. `of` and `options` are as in `sum`."""
         return self._measure("min", of, builtins.min, options)
 
+    @overload
+    def max(self, of: None = None, **options: Unpack[RollingOptions]) -> streams.KStream[K, V]: ...
+    @overload
+    def max(
+        self, of: Callable[[V], A | None], **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, A]: ...
     def max(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, Any]:
         """Take the window's greatest value. `of` and `options` are as in `sum`."""
         return self._measure("max", of, builtins.max, options)
 
+    @overload
+    def collect(
+        self, of: None = None, **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, list[V]]: ...
+    @overload
+    def collect(
+        self, of: Callable[[V], A | None], **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, list[A]]: ...
     def collect(
         self, of: Callable[[V], Any] | None = None, **options: Unpack[RollingOptions]
     ) -> streams.KStream[K, list[Any]]:
@@ -182,6 +244,25 @@ class RollingKStream(Generic[K, V]):
 
         return self._roll("values", lambda value: value, self._flow.value, fold, options)
 
+    def summarize(
+        self, columns: Mapping[str, Measure[V]], **options: Unpack[RollingOptions]
+    ) -> streams.KStream[K, dict[str, Any]]:
+        """Compute several aggregates of the window. The store holds values in the stream's serde.
+
+        Args:
+            columns: The `Measure` for each of the result's keys.
+            **options: See `RollingKStream`.
+        """
+        summary = Summary(columns)
+
+        def fold(key: K, rows: list[V]) -> dict[str, Any]:
+            state: dict[str, Any] = {}
+            for value in rows:
+                state = summary.aggregation.add(key, value, state)
+            return summary.result(state)
+
+        return self._roll("values", lambda value: value, self._flow.value, fold, options)
+
     def _measure(
         self, kind: str, of: Any, combine: Callable[[list[Any]], Any], options: RollingOptions
     ) -> streams.KStream[Any, Any]:
@@ -195,7 +276,7 @@ class RollingKStream(Generic[K, V]):
             present = [value for value in rows if value is not None]
             return combine(present) if present else None
 
-        serde = self._flow.value if of is None else Json()
+        serde = self._flow.value if of is None else ExactJson()
         if kind in ("min", "max"):
             options = {"value": serde, **options}
         return self._roll("values", select, serde, result, options)
@@ -217,5 +298,6 @@ class RollingKStream(Generic[K, V]):
         rolling = recent.Rolling(store, self._size, kept_ms, select, serde, result)
         flow = _with_store(flow, name, rolling.build, store, options, key=flow.key, ttl_ms=kept_ms)
         role = f"rolling {stored} by {'count' if kept_ms is None else 'time'}"
-        flow.meaning(role, (select, result, self._size, type(serde).__name__))
-        return streams.KStream(replace(flow, value=options.get("value") or Json()))
+        format_ = "Json" if isinstance(serde, ExactJson) else type(serde).__name__
+        flow.meaning(role, (select, result, self._size, format_))
+        return streams.KStream(replace(flow, value=options.get("value") or ExactJson()))

@@ -10,18 +10,16 @@ from functools import partial
 from typing import Any, Final, Generic, TextIO, TypedDict, TypeVar, Unpack, cast, overload
 
 from barnabas.records.record import Headers
-from barnabas.streams.topology.dsl import grouped, recent, stream_joins
+from barnabas.streams.topology.dsl import branches, grouped, recent, stream_joins
 from barnabas.streams.topology.dsl import table as tables
 from barnabas.streams.topology.dsl.base import Flow, Materialized, StepOptions, checked
 from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.functions import check_arity, plain
 from barnabas.streams.topology.graph import Partitioner, SinkNode, route_by
 from barnabas.streams.topology.operators.batch_sink import BatchSink
-from barnabas.streams.topology.operators.deferred import ArrowStep, import_arrow
+from barnabas.streams.topology.operators.deferred import ArrowStep, import_arrow, merging
 from barnabas.streams.topology.operators.stateless import (
     Kind,
-    branch,
-    pass_through,
     set_headers,
     stateless,
     with_headers,
@@ -160,11 +158,19 @@ class KStream(Generic[K, V]):
         """
         return self._step("select_key", mapper, options)
 
+    @overload
     def map(
         self,
         mapper: Callable[[K, V], tuple[KR, VR] | Awaitable[tuple[KR, VR]]],
+        **options: Unpack[Stateless[KR, VR]],
+    ) -> KStream[KR, VR]: ...
+    @overload
+    def map(  # A serde never gets None, so its type cannot be compared with a tombstone's.
+        self: KStream[K, VO | None],
+        mapper: Callable[[K, VO | None], tuple[KR, VR] | Awaitable[tuple[KR, VR]]],
         **options: Unpack[Stateless[KR, Any]],
-    ) -> KStream[KR, VR]:
+    ) -> KStream[KR, VR]: ...
+    def map(self, mapper: Any, **options: Unpack[Stateless[Any, Any]]) -> KStream[Any, Any]:
         """Replace each key and value. A later grouping or join repartitions the stream.
 
         Args:
@@ -328,7 +334,7 @@ class KStream(Generic[K, V]):
         """Drop a record if another with the same id and a nearby event time was passed on.
 
         Args:
-            by: Maps `(key, value)` to a JSON-serializable id, by which records are repartitioned.
+            by: Maps `(key, value)` to a JSON-serializable id, which is compared across all keys.
                 By default the id is the key. A record whose id is None is passed on.
             within: How far apart in event time duplicates may be. It is measured from the record
                 that was passed on, not from a dropped one.
@@ -453,7 +459,7 @@ class KStream(Generic[K, V]):
         flow.processor.maps_batches = True
         return KStream(flow.meaning("map_batches", mapper).with_new_keys().with_serdes(options))
 
-    def split(self, *, name: str | None = None) -> BranchedKStream[K, V]:
+    def split(self, *, name: str | None = None) -> branches.BranchedKStream[K, V]:
         """Divide the stream. Each record goes to the first branch that takes it.
 
         Args:
@@ -462,7 +468,7 @@ class KStream(Generic[K, V]):
         Example:
             orders.split().branch(lambda _, order: order["price"] > 100).to("large")
         """
-        return BranchedKStream(self.flow, name)
+        return branches.BranchedKStream(self.flow, name)
 
     def merge(self, other: KStream[K, V], *, name: str | None = None) -> KStream[K, V]:
         """Interleave the records of two streams.
@@ -477,9 +483,7 @@ class KStream(Generic[K, V]):
         if not isinstance(other, KStream):
             raise TypeError(f"merge takes a KStream, not a {type(other).__name__}.")
         one, two = self.flow, other.flow
-        node = one.graph.add(
-            one.graph.name("KSTREAM-MERGE", name), pass_through, [one.node, two.node]
-        )
+        node = one.graph.add(one.graph.name("KSTREAM-MERGE", name), merging, [one.node, two.node])
         rekeyed = one.rekeyed or two.rekeyed
         return KStream(replace(one, node=node, sources=one.sources | two.sources, rekeyed=rekeyed))
 
@@ -755,46 +759,3 @@ class KStream(Generic[K, V]):
                 f"Join a KStream, KTable or GlobalKTable, not a {type(other).__name__}."
             )
         return KStream(join(joiner, options).with_serdes(options))
-
-
-class BranchedKStream(Generic[K, V]):
-    """The result of `KStream.split`. A record that no branch takes is dropped.
-
-    Example:
-        branches = orders.split()
-        branches.branch(lambda _, order: order["price"] > 100).to("large")
-        branches.default_branch().to("small")
-    """
-
-    def __init__(self, flow: Flow, name: str | None) -> None:
-        self._branches: list[tuple[Callable[..., Any], str]] = []
-        self._flow = flow.then(flow.graph.name("KSTREAM-BRANCH", name), branch(self._branches))
-        self._complete = False
-
-    def branch(
-        self, predicate: Callable[[K, V], object], *, name: str | None = None
-    ) -> KStream[K, V]:
-        """Add a branch for the records that match `predicate` and no earlier branch.
-
-        Args:
-            predicate: Tests `(key, value)`.
-            name: The suffix of the node's name.
-
-        Raises:
-            TopologyError: The default branch was already added.
-        """
-        predicate = plain("A branch's predicate", predicate, "key, value")
-        return self._add(predicate, name or str(len(self._branches) + 1))
-
-    def default_branch(self, *, name: str | None = None) -> KStream[K, V]:
-        """Add a branch for all remaining records. `name` is the suffix of the node's name."""
-        stream = self._add(lambda _key, _value: True, name or "0")
-        self._complete = True
-        return stream
-
-    def _add(self, predicate: Callable[..., Any], suffix: str) -> KStream[K, V]:
-        if self._complete:
-            raise TopologyError("No record can reach a branch after the default branch.")
-        name = self._flow.graph.name("", self._flow.node.name, suffix)
-        self._branches.append((predicate, name))
-        return KStream(self._flow.then(name, pass_through).meaning("filter", predicate))

@@ -9,7 +9,14 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 
 from barnabas.streams.topology.dsl import grouped
 from barnabas.streams.topology.dsl import stream as streams
-from barnabas.streams.topology.dsl.base import Flow, Materialized, StepOptions, checked, store_spec
+from barnabas.streams.topology.dsl.base import (
+    Aggregated,
+    Flow,
+    Materialized,
+    StepOptions,
+    checked,
+    store_spec,
+)
 from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.functions import plain
 from barnabas.streams.topology.graph import Partitioner, SinkNode, route_by
@@ -152,7 +159,7 @@ class KTable(Generic[K, V]):
         return kept._meaning("view filter_not", predicate)
 
     def map_values(
-        self, mapper: Callable[[V], VR], **options: Unpack[Materialized]
+        self, mapper: Callable[[V], VR | None], **options: Unpack[Aggregated[VR]]
     ) -> KTable[K, VR]:
         """Replace each value.
 
@@ -168,7 +175,7 @@ class KTable(Generic[K, V]):
         return self.map_values_with_key(lambda _key, value: mapper(value), **options)
 
     def map_values_with_key(
-        self, mapper: Callable[[K, V], VR], **options: Unpack[Materialized]
+        self, mapper: Callable[[K, V], VR | None], **options: Unpack[Aggregated[VR]]
     ) -> KTable[K, VR]:
         """Like `map_values` (same `options`), but `mapper` takes `(key, value)`.
 
@@ -471,3 +478,15 @@ def _joiner(other: object, joiner: Callable[..., Any]) -> Callable[..., Any]:
             "To join a stream with a table, call join on the stream."
         )
     return plain("A joiner", joiner, "value, other_value")
+
+
+def name_of_store(store: str | StoreSpec | KTable[Any, Any]) -> str:
+    """Return the name of a store. Raises `TopologyError` for a table whose rows are in none."""
+    if not isinstance(store, KTable):
+        return store.name if isinstance(store, StoreSpec) else store
+    if store.store_name is None:
+        raise TopologyError(
+            "This table computes its rows, and has no store of them. Give it one: "
+            'table.map_values(lambda row: row, store="rows").'
+        )
+    return store.store_name

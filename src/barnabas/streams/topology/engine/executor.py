@@ -26,6 +26,8 @@ when an async step has calls to make. This gives the executor three states:
   waiting  `_work`, `_calls` set  the runtime runs the calls of `awaiting()`, then `resume()`
   failed   (a method has raised)  only `close`, because the state is partly updated
 
+The context variables that a step sets reach the later steps of that record, and no other record.
+
 To commit, the runtime calls `flush`, sends the batches of `take_output`, and commits the offsets
 together with `commit_metadata`. After `flush`, no update is left in a cache and no record in a
 deferred step, so the output covers every record that the offsets include.
@@ -33,9 +35,11 @@ deferred step, so the output covers every record that the offsets include.
 
 from __future__ import annotations
 
+import decimal
 from asyncio import CancelledError
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from contextvars import Context, copy_context
 from operator import attrgetter
 from typing import Any, TypeAlias
 
@@ -52,7 +56,9 @@ from barnabas.streams.topology.engine.metadata import (
     cursor_entries,
 )
 from barnabas.streams.topology.engine.outlets import Outlet
+from barnabas.streams.topology.engine.surroundings import Surroundings
 from barnabas.streams.topology.engine.task import Schedule, Task, TaskMetrics, log
+from barnabas.streams.topology.engine.tickets import void_refused
 from barnabas.streams.topology.engine.watermark import FOLLOWS_INPUT
 from barnabas.streams.topology.engine.wiring import wire
 from barnabas.streams.topology.errors import ErrorContext, StreamsError, as_failure
@@ -93,14 +99,15 @@ class TaskExecutor:
         global_stores: GlobalExecutor | None = None,
         metadata: Mapping[str, str] | None = None,
         ordering: Ordering | None = None,
-        trusts_brokers: Callable[[str], bool] | None = None,
+        surroundings: Surroundings | None = None,
     ) -> None:
         self._sub = sub = {**plan.subtopologies, **plan.global_subtopologies}[subtopology_id]
         self._ordering = ordering or Ordering(Timing(plan, sorts=False))
         timing = self._ordering.timing
         self._task = task = Task(plan, sub, partition, config, timing)
         task.now_ms = self._opened_ms = now_ms
-        task.trusts_brokers = trusts_brokers or task.trusts_brokers
+        task.surroundings = surroundings or task.surroundings
+        decimal.getcontext()  # It is made on first use, which would otherwise be in every record.
         self.cache_max_bytes = config.statestore_cache_max_bytes
         self._merge = Merge(timing, self._new_queue)
         self._work: Work | None = None
@@ -123,7 +130,8 @@ class TaskExecutor:
             store.cache for store in task.stores.values() if isinstance(store, CachedStore)
         ]
         task.eager_flushes = [c.flush for c in self._caches if c.name in sub.eager_stores]
-        self._steps = wire(sub.nodes, task, self._outlets)
+        with task.surroundings.blocking():
+            self._steps = wire(sub.nodes, task, self._outlets)
         connect_stores(task, sub)
         task.watermarks.link(timing.overtaken)
         # Nodes register these as they are built, children first. They must run parents first.
@@ -133,7 +141,8 @@ class TaskExecutor:
         for node in task.watermarks.sources:
             if node.writer is not None and timing.topic(node) not in self._ordering.absent:
                 self._merge.queue(timing.topic(node))
-        self._initialize()
+        with task.surroundings.blocking():
+            self._initialize()
 
     def _initialize(self) -> None:
         task = self._task
@@ -191,7 +200,8 @@ class TaskExecutor:
         """
         queue = self._merge.queue(topic)
         if queue.sorter is not None:
-            queue.fill()
+            with self._task.surroundings.blocking():
+                queue.fill()
         return len(queue)
 
     def needs_input(self, topic: str) -> bool:
@@ -273,8 +283,8 @@ class TaskExecutor:
         """Continue the paused work, once the calls from `awaiting` have finished."""
         work, self._work, self._calls = self._work, None, None
         if work is not None:
-            with self._handling(None):
-                self._calls = next(work, None)
+            with self._handling(None), self._task.surroundings.blocking():
+                self._calls = copy_context().run(next, work, None)
             self._work = None if self._calls is None else work
 
     def take_output(self) -> list[OutputBatch]:
@@ -292,7 +302,7 @@ class TaskExecutor:
         offset that is still unprocessed, or `read` if there is none.
         """
         queue = self._merge.queue(topic)
-        if not queue.fill():
+        if not self.buffered(topic):
             queue.read = read
         first, _ = queue.resume_point()
         return min(first, read)
@@ -353,7 +363,10 @@ class TaskExecutor:
         context = ErrorContext(
             task.id, None, output.topic, partition, -1, *record, output.headers[index]
         )
-        task.failed("production", None, error, context)
+        with task.surroundings.blocking():
+            task.failed("production", None, error, context)
+        if output.topic in self._outlets:
+            void_refused(task.output(output.topic), context.timestamp, context.headers)
 
     def store(self, name: str) -> Any:
         """Return a read-only view of a store, for queries. It includes unflushed updates."""
@@ -373,7 +386,8 @@ class TaskExecutor:
         self._work = self._calls = None
         while self._task.closers:
             try:
-                finished("A processor's close", self._task.closers.pop()())
+                with self._task.surroundings.blocking():
+                    finished("A processor's close", self._task.closers.pop()())
             except Exception:
                 log.exception("A processor of task %s failed to close.", self._task.id)
 
@@ -437,12 +451,17 @@ class TaskExecutor:
                 # End the chunk, or this input would overtake records that wait in a deferred step.
                 return
             previous = turn.queue
-            self._run(turn, goal - metrics.processed)
+            (context := copy_context()).run(self._run, turn, goal - metrics.processed, context)
             if task.punctuation_due:
                 return
 
-    def _run(self, turn: Turn, count: int) -> None:
-        """Process up to `count` records of one queue. This is the engine's inner loop."""
+    def _run(self, turn: Turn, count: int, context: Context) -> None:
+        """Process up to `count` records of one queue. This is the engine's inner loop.
+
+        It runs in `context`, and ends after a record that has changed a variable there. That costs
+        less than a copy for each record.
+        """
+        unchanged = context.copy()
         queue, limit, stop = turn
         task, rows, times, step = self._task, queue.rows, queue.times, queue.step
         first, latest, source = queue.index, -1, queue.source
@@ -469,7 +488,7 @@ class TaskExecutor:
                 task.drop("its extracted timestamp is negative")
             else:
                 task.failed("deserialization", queue.node.name, error, advice=queue.advice())
-            if task.punctuation_due:
+            if task.punctuation_due or context != unchanged:
                 stop = index + 1
                 break
         queue.index, queue.position = stop, offset_of(rows[stop - 1]) + 1
@@ -508,8 +527,8 @@ class TaskExecutor:
         Afterwards, finish the records that the function has forwarded to deferred steps.
         """
         self._task.enter()
-        with self._handling(node):
-            finished("A punctuator", function(*arguments))
+        with self._handling(node), self._task.surroundings.span(node) if node else nullcontext():
+            finished("A punctuator", copy_context().run(function, *arguments))
             self._task.record_done()
         yield from self._settle()
 
@@ -561,14 +580,14 @@ class GlobalExecutor:
         backends: Mapping[str, Backend],
         config: TaskConfig,
         now_ms: int,
-        trusts_brokers: Callable[[str], bool] | None = None,
+        surroundings: Surroundings | None = None,
     ) -> None:
         self.stores: dict[str, Any] = {}
         """A read-only view of each global store, by name."""
         self._executors: dict[object, TaskExecutor] = {}
         for sub in plan.global_subtopologies.values():
             executor = TaskExecutor(
-                plan, sub.id, 0, backends, config, now_ms, trusts_brokers=trusts_brokers
+                plan, sub.id, 0, backends, config, now_ms, surroundings=surroundings
             )
             self._executors[sub.sources[0].topic] = executor
             self.stores |= {name: executor.store(name) for name in sub.stores}

@@ -53,6 +53,9 @@ class Outlet:
             if len(headers) == count:
                 return
             place = time if time <= task.stream_time else min(time, task.reached(mark))
+            if sorts and place < time and mark.holders:
+                # The record is ahead, and was delayed. The task may since have read later records.
+                place = self._sent
             if sorts and place < mark.time:
                 place = mark.time
             if place > self._sent:

@@ -9,11 +9,13 @@ A *watermark* is the event time up to which the input of a step counts as comple
 
 from __future__ import annotations
 
+import itertools
 import logging
 import re
 from collections.abc import Callable, Mapping
+from contextvars import copy_context
 from dataclasses import dataclass
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Final, Literal, Protocol, TypeAlias
 
 from barnabas.records.record import Headers
 from barnabas.serialization.base import Part
@@ -21,6 +23,7 @@ from barnabas.serialization.registry.schemas import RegistryUnavailable
 from barnabas.streams.topology.batches import AsyncCalls, OutputBatch
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.metadata import EXACT, TaskTimes
+from barnabas.streams.topology.engine.surroundings import Surroundings
 from barnabas.streams.topology.engine.watermark import Hold, Watermark, Watermarks
 from barnabas.streams.topology.errors import (
     ErrorContext,
@@ -38,18 +41,18 @@ from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 from barnabas.streams.topology.rows import NO_ROW, Origin, Stored
 from barnabas.streams.topology.serdes import Codec, bind
 from barnabas.streams.topology.timing import Timing, sources_of
-from barnabas.streams.topology.windows import FOREVER, YEAR_9999_MS, time_text
+from barnabas.streams.topology.windows import FOREVER, time_text
 
 log = logging.getLogger("barnabas.streams")
+
+_MAX_TIMESTAMP: Final = 1 << 62
+"""Leaves enough of an int64 to add a window's size, and still admits nanoseconds."""
 
 Stage: TypeAlias = Literal["deserialization", "processing", "production"]
 
 
 class TooFarAhead(ValueError):
-    """A record's timestamp is too far ahead of the clock for its results to be written."""
-
-    stops = True
-    """False if even the default handler skips the record."""
+    """A record's timestamp is further ahead of the clock than `timestamp.after.max.ms` allows."""
 
 
 @dataclass(slots=True)
@@ -134,14 +137,7 @@ class Task:
         If False, an exception ends the task, and its partly updated state is never committed.
         """
         self.now_ms = 0
-        self._accepted_ms = 0
-        self.trusts_brokers: Callable[[str], bool] = lambda _topic: False
-        """Returns whether the brokers checked a topic's timestamps against their usual limit.
-
-        The limit is on how far a timestamp may be in the future. Brokers that have accepted a
-        timestamp will also accept results with it, so the timestamps of such a topic are passed to
-        `note_accepted`.
-        """
+        self.surroundings = Surroundings()
         self.topic: str | None = None
         self.row = NO_ROW
         self.headers: Headers = ()
@@ -172,6 +168,9 @@ class Task:
         """The watermark of each processor or `map_batches` step, which may change timestamps."""
         self._last_late: tuple[str | None, int] = (None, -1)
         self.deferred: dict[str, Deferred] = {}
+        self.turns = itertools.count(1)
+        self.turn = 0
+        """While a deferred step forwards a result, the number that its record drew from `turns`."""
         self.stream_schedules: list[Schedule] = []
         self.wall_schedules: list[Schedule] = []
         self.initializers: list[tuple[str, Callable[[], object]]] = []
@@ -188,28 +187,17 @@ class Task:
         """Bind a serde to one of the application's internal topics."""
         return bind(serde, self.config, f"{self.application_id}-{internal_topic}", part)
 
-    def note_accepted(self, timestamp: int) -> None:
-        """Note that the brokers, under their default limit, have stored a record with this time.
-
-        If the timestamp looks too far ahead, either this machine's clock is behind the brokers'
-        clocks, or the brokers have no limit. In both cases they will accept the record's results
-        too, so the record must not be skipped.
-        """
-        if self.now_ms + self.config.ahead_limit_ms < timestamp < YEAR_9999_MS:
-            self._accepted_ms = max(self._accepted_ms, timestamp)
-
     def check_timestamp(self, timestamp: int) -> None:
-        """Raise `TooFarAhead` for a timestamp that brokers would refuse in the results."""
-        given = self.config.timestamp_after_max_ms
-        if timestamp > max(self.now_ms, self._accepted_ms) + self.config.ahead_limit_ms:
-            error = TooFarAhead(
+        """Raise `ValueError` for a timestamp beyond the user's limit, or too large to store."""
+        limit = self.config.timestamp_after_max_ms
+        if limit is not None and timestamp > self.now_ms + limit:
+            raise TooFarAhead(
                 f"The timestamp {time_text(timestamp)} is further ahead of the clock than "
                 "timestamp.after.max.ms allows. Check its unit (milliseconds) and the clock of "
                 "its producer, or raise that setting"
             )
-            wrong_unit = timestamp >= YEAR_9999_MS and self.stream_time < 0
-            error.stops = given is not None or wrong_unit
-            raise error
+        if timestamp > _MAX_TIMESTAMP:
+            raise ValueError(f"{timestamp} is too large for a timestamp in milliseconds")
 
     def ahead(self, origin: str, timestamp: int, reference: str) -> None:
         """Warn of a record whose timestamp is so far ahead that it does not move the watermark.
@@ -219,8 +207,8 @@ class Task:
         if self.timing.uses_time and (count := self._count_warning(f"{origin} is ahead")):
             log.warning(
                 "A record of %s in task %s has the time %s, far ahead of %s (%d so far). It is "
-                "processed, but does not move the watermark. Check the clocks. If such "
-                "times are right, raise timestamp.skew.max.ms.",
+                "processed, but does not move the watermark. Check the clocks, and the unit "
+                "(milliseconds). If such times are right, raise timestamp.skew.max.ms.",
                 *(origin, self.id, time_text(timestamp), reference, count),
             )
 
@@ -280,7 +268,7 @@ class Task:
         """
         before, self.stored = self.stored, stored
         try:
-            step(key, value, time)
+            copy_context().run(step, key, value, time)
         finally:
             self.stored = before
 
@@ -376,9 +364,8 @@ class Task:
             # The record is not at fault, so it must never be skipped.
             raise RecordError(summary, context) from error
         handler = getattr(self.config, setting)
-        skips = isinstance(error, TooFarAhead) and not error.stops and handler is log_and_fail
         try:
-            response = Response.RESUME if skips else Response(handler(context, error))
+            response = Response(handler(context, error))
         except Exception as failure:
             raise RecordError(f"{summary}. Then {setting} failed: {failure}", context) from failure
         if (topic := self.config.errors_dead_letter_queue_topic_name) is not None:

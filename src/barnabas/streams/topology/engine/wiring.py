@@ -13,8 +13,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from barnabas.serialization.base import Context, Part, SerializationError, frozen
+from barnabas.streams.topology.batches import Route
 from barnabas.streams.topology.engine.outlets import Outlet
 from barnabas.streams.topology.engine.task import Task, Wiring
+from barnabas.streams.topology.engine.tickets import numbering, ticket_of
 from barnabas.streams.topology.errors import as_failure
 from barnabas.streams.topology.functions import finished
 from barnabas.streams.topology.graph import Node, ProcessorNode, SinkNode, Step
@@ -32,12 +34,15 @@ def wire(nodes: Sequence[Node], task: Task, outlets: Mapping[str, Outlet]) -> di
         step = _fan_out([steps[child.name] for child in children])
         if isinstance(node, SinkNode):
             step = _sink(node, task)
+            if node.tickets == "issues":
+                step = numbering(step, task, task.timing.topic(node))
             if node.internal:
                 step = outlets[task.timing.topic(node)].placing(step)
         elif isinstance(node, ProcessorNode):
             by_name = {child.name: steps[child.name] for child in children}
             side = _fan_out([steps[child.name] for child in late]) if late else None
             step = node.operator(Wiring(task, node, step, by_name, side))
+        step = task.surroundings.traced(step, node, task)
         steps[node.name] = _guard(step, node.name, task) if guarded and node.parents else step
     return steps
 
@@ -98,10 +103,19 @@ def _encoder(node: SinkNode, task: Task, topic: str, part: Part) -> Callable[[An
     )
 
 
+def _route_back(task: Task) -> Callable[[str, Any, Any], Route]:
+    def route(_topic: str, _key: Any, _value: Any) -> Route:
+        ticket = ticket_of(task.headers)
+        return (task.partition if ticket is None else ticket.partition).__mod__
+
+    return route
+
+
 def _writer(node: SinkNode, task: Task, topic: str) -> Step:
     encode_key = _encoder(node, task, topic, "key")
     encode_value = _encoder(node, task, topic, "value")
-    output, route = task.output(topic), node.route
+    output = task.output(topic)
+    route = _route_back(task) if node.tickets == "returns" else node.route
     keys, values, timestamps, headers = (
         output.keys,
         output.values,

@@ -25,12 +25,19 @@ class Aggregation:
     name: str = "aggregate"
     select: Callable[[Any], Any] | None = None
     """The user's `of` function in a built-in aggregation. It selects the value to aggregate."""
+    parts: tuple[Aggregation, ...] = ()
+    """The aggregations that this one combines, if it is made by `summarize`."""
+
+    @property
+    def needs_order(self) -> bool:
+        """Whether the final result can depend on the order of the records."""
+        return any(each.name in ("aggregate", "collect") for each in self.parts or [self])
 
     @property
     def functions(self) -> tuple[object, ...]:
         """The functions that the user supplied."""
         if self.name != "aggregate":
-            return (self.select,)
+            return tuple(each.select for each in self.parts or [self])
         return self.initializer, self.add, self.merge, self.subtract
 
     def first(self) -> Callable[[Any, Any], Any]:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterator
+from contextvars import copy_context
 from typing import Any
 
-from barnabas.streams.topology.batches import AsyncCalls
+from barnabas.streams.topology.batches import AsyncCalls, in_context
 from barnabas.streams.topology.engine.task import Wiring
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.topology.functions import Function, finished, is_async
@@ -45,17 +46,20 @@ class BatchSink:
         """
         if len(self.pending) < self._max_records and not self._task.committing:
             return None
-        batches = self._due()
+        batches, span = self._due(), self._task.surroundings.span
 
         async def write() -> None:
             for batch in batches:
-                await self._action(batch)
+                with span(self._name):
+                    await in_context(copy_context(), self._action, batch)
 
         if is_async(self._action):
             return AsyncCalls([write], 1)
         for batch in batches:
             try:
-                result = finished("The function of foreach_batch", self._action(batch))
+                with span(self._name):
+                    result = copy_context().run(self._action, batch)
+                finished("The function of foreach_batch", result)
             except Exception as error:
                 raise self._failure(error) from error
             if inspect.isawaitable(result):

@@ -7,15 +7,19 @@ The *watermark* is the event time up to which the input counts as complete (`eng
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import Context, copy_context
+from dataclasses import dataclass
 from functools import partial
+from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
-from barnabas.streams.topology.batches import AsyncCalls
+from barnabas.streams.topology.batches import AsyncCalls, in_context
 from barnabas.streams.topology.engine.task import Wiring
 from barnabas.streams.topology.engine.watermark import Hold, Watermark
 from barnabas.streams.topology.errors import StreamsError
-from barnabas.streams.topology.graph import Step
+from barnabas.streams.topology.graph import SinkNode, Step, ancestors
 from barnabas.streams.topology.rows import Origin
+from barnabas.streams.topology.timing import is_held_back, processors
 from barnabas.streams.topology.windows import FOREVER
 
 _CALLS_PER_WORKER: Final = 8
@@ -26,10 +30,11 @@ That is enough to even out slow calls, and few enough that a commit never waits 
 
 _RESERVED: Final = ("_key", "_timestamp", "_row")
 
-_Pending: TypeAlias = tuple[Any, Any, int, Origin, int]
-"""A collected record: its key, value and timestamp, and two more fields.
+_Pending: TypeAlias = tuple[Any, Any, int, Origin, int, int, Context]
+"""A collected record: its key, value and timestamp, and four more fields.
 
-These are the input record that it came from (`Origin`), and the step's watermark when it arrived.
+These are the input record that it came from (`Origin`), the step's watermark when it arrived, its
+place in the order in which the task first deferred records, and its context variables.
 """
 
 
@@ -54,7 +59,23 @@ class _Collector:
         """Keep a record until the chunk ends."""
         if not self.pending:
             self._passed = self._watermark.time
-        self.pending.append((key, value, time, self._task.origin(), self._watermark.time))
+        task, watermark = self._task, self._watermark.time
+        turn = task.turn or next(task.turns)
+        self.pending.append((key, value, time, task.origin(), watermark, turn, copy_context()))
+
+    def finish(self, calls: AsyncCalls) -> None:
+        """Called only if `start` has returned calls to await."""
+
+    def _forward(self, record: _Pending) -> None:
+        key, value, time, origin, watermark, self._task.turn, context = record
+        self._task.enter(origin)
+        self._pass(watermark)
+        context.copy().run(self._wiring.forward, key, value, time)
+        self._task.record_done()
+
+    def _end(self) -> None:
+        self._task.turn = 0
+        self._pass(FOREVER)
 
     def _pass(self, watermark: int) -> None:
         if watermark > self._passed:
@@ -76,7 +97,7 @@ class AsyncStep(_Collector):
         super().__init__(
             wiring, concurrency * _CALLS_PER_WORKER, wiring.task.watermarks.at([wiring.node])
         )
-        self._call = call
+        self._call = wiring.task.surroundings.traced_call(call, wiring.name)
         self._concurrency = concurrency
         self._order_by_key = order_by_key
         self._result: Any = None
@@ -85,16 +106,18 @@ class AsyncStep(_Collector):
 
     def start(self) -> AsyncCalls:
         """Return the calls for the pending records."""
-        calls = [partial(self._call, key, value) for key, value, *_ in self.pending]
+        calls = [
+            partial(in_context, c, self._call, key, value)
+            for key, value, _, _, _, _, c in self.pending
+        ]
         keys = [key for key, *_ in self.pending] if self._order_by_key else None
         return AsyncCalls(calls, self._concurrency, keys)
 
     def finish(self, calls: AsyncCalls) -> None:
         """Forward each call's result, or pass its error to the handler, in the records' order."""
         records, self.pending = self.pending, []
-        for (key, value, time, origin, watermark), outcome in zip(
-            records, calls.results, strict=True
-        ):
+        for record, outcome in zip(records, calls.results, strict=True):
+            key, value, time, origin, watermark, self._task.turn, context = record
             if outcome is None:
                 raise StreamsError(f"The calls of {self._wiring.name} were cancelled.")
             self._task.enter(origin)
@@ -103,11 +126,50 @@ class AsyncStep(_Collector):
             try:
                 if error is not None:
                     raise error
-                self._apply(key, value, time)
+                context.run(self._apply, key, value, time)
             except Exception as failure:
                 self._task.failed("processing", self._wiring.name, failure)
             self._task.record_done()
-        self._pass(FOREVER)
+        self._end()
+
+
+@dataclass(frozen=True, slots=True)
+class AsyncOperator:
+    """The operator that builds an `AsyncStep`."""
+
+    build: Callable[[Wiring], AsyncStep]
+
+    def __call__(self, wiring: Wiring) -> Step:
+        """Build the step for one task."""
+        return self.build(wiring).step
+
+
+class _Rejoin(_Collector):
+    """Merges two paths of one stream, of which one has deferred its records, in their first order."""
+
+    def start(self) -> None:
+        records, self.pending = sorted(self.pending, key=itemgetter(5)), []
+        in_order = not is_held_back(self._wiring.node)
+        for record in records:
+            # The other path held the watermark back when the record arrived, so catch up now.
+            _, _, time, _, _, self._task.turn, _ = record
+            if in_order and time <= self._task.stream_time:
+                self._pass(time)
+            self._forward(record)
+        self._end()
+
+
+def merging(wiring: Wiring) -> Step:
+    """The operator of `merge`. It just forwards, unless one path could overtake the other."""
+    parents, task = wiring.node.parents, wiring.task
+    one, two = ({node} | ancestors([node], lambda n: isinstance(n, SinkNode)) for node in parents)
+    apart = processors(one ^ two) if one & two else []
+    if not any(node.maps_batches or isinstance(node.operator, AsyncOperator) for node in apart):
+        return wiring.forward
+    task.deferred[wiring.name] = rejoin = _Rejoin(
+        wiring, 1 << 30, task.watermarks.at([wiring.node])
+    )
+    return rejoin.step
 
 
 def import_arrow() -> Any:
@@ -142,17 +204,15 @@ class ArrowStep(_Collector):
         """Map the pending records, and forward the results."""
         records, self.pending = self.pending, []
         self._run(records)
-        self._pass(FOREVER)
-
-    def finish(self, calls: AsyncCalls) -> None:
-        """Never called, because `start` returns no calls to await."""
+        self._end()
 
     def _run(self, records: list[_Pending]) -> None:
         try:
-            results = self._mapped(records)
+            with self._task.surroundings.span(self._wiring.name):
+                results = copy_context().run(self._mapped, records)
         except Exception as error:
             if len(records) == 1:
-                [(_, _, _, origin, _)] = records
+                [(_, _, _, origin, *_)] = records
                 self._task.enter(origin)
                 self._task.failed("processing", self._wiring.name, error)
                 return
@@ -161,17 +221,16 @@ class ArrowStep(_Collector):
             self._run(records[: len(records) // 2])
             self._run(records[len(records) // 2 :])
             return
-        for (key, value, time, origin, watermark), original in results:
+        for record, original in results:
+            _, _, time, origin, _, _, _ = record
             self._task.enter(origin)
             self._task.stamp(self._watermark, time, original)
-            self._pass(watermark)
-            self._wiring.forward(key, value, time)
-            self._task.record_done()
+            self._forward(record)
 
     def _mapped(self, records: list[_Pending]) -> list[tuple[_Pending, int]]:
         """Call the user's function. Return each result with the timestamp of its input record."""
         arrow = self._arrow
-        keys, values, times, origins, watermarks = zip(*records, strict=True)
+        keys, values, times, origins, *_ = zip(*records, strict=True)
         fields = arrow.array(values, self._type)
         added = [
             arrow.array(keys),
@@ -196,5 +255,5 @@ class ArrowStep(_Collector):
             if not isinstance(time, int) or time < 0:
                 raise ValueError(f"_timestamp must be milliseconds from 0 on, not {time!r}")
             origin = (last_topic, last_row, (), None) if row is None else origins[row]
-            mapped.append(((key, value, time, origin, watermarks[row or 0]), original))
+            mapped.append(((key, value, time, origin, *records[row or 0][4:]), original))
         return mapped

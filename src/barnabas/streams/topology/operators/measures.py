@@ -5,10 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from numbers import Number
 from operator import add
-from typing import Any
+from typing import Any, Final
 
 from barnabas.streams.topology.functions import Function, plain
 from barnabas.streams.topology.operators.aggregates import Aggregation
+
+COUNT: Final = Aggregation(
+    int,
+    lambda _key, _value, count: count + 1,
+    lambda _key, one, other: one + other,
+    lambda _key, _value, count: count - 1,
+    name="count",
+)
 
 
 def _measure(

@@ -9,15 +9,19 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import itemgetter
 from typing import Any, Final
 
 import msgspec
 
-from barnabas.streams.topology.engine.task import Wiring
+from barnabas.records.record import Headers
+from barnabas.serialization.base import Context, Part
+from barnabas.streams.topology.engine.task import Stage, Task, Wiring
+from barnabas.streams.topology.engine.tickets import ticket_of, voided
 from barnabas.streams.topology.graph import Operator, Step
 from barnabas.streams.topology.rows import NO_ENTRY
+from barnabas.streams.topology.serdes import Codec, bind
 from barnabas.streams.topology.state.expiring import ExpiringCache
 
 _TIME: Final = itemgetter(0)
@@ -58,6 +62,57 @@ def drop_duplicates(
         return step
 
     return build
+
+
+@dataclass(frozen=True, slots=True)
+class Detour:
+    """The serdes of records that travel, serialized, to the tasks of their ids and back."""
+
+    topic: str
+    key: Any
+    value: Any
+
+    def decoder(self, task: Task) -> Callable[[Any, Any, Headers], tuple[Any, Any]]:
+        """Return a function that deserializes a record's key and value, given also its headers."""
+        topic = f"{task.application_id}-{self.topic}"
+        keys = bind(self.key, task.config, topic, "key")
+        values = bind(self.value, task.config, topic, "value")
+
+        def load(codec: Codec, part: Part, data: bytes | None, headers: Headers) -> Any:
+            if data is None or codec.serde is None:
+                return codec.load(data)
+            return codec.serde.deserialize(data, Context(topic, part, headers))
+
+        if keys.serde is None and values.serde is None:
+            return lambda key, value, _: (keys.load(key), values.load(value))
+        return lambda key, value, h: (load(keys, "key", key, h), load(values, "value", value, h))
+
+    def filtering(self, operator: Operator) -> Operator:
+        """Wrap a filter, so that a void ticket replaces each record that it drops or fails on."""
+
+        def build(wiring: Wiring) -> Step:
+            task, decode = wiring.task, self.decoder(wiring.task)
+            passed: list[int] = []
+            test = operator(replace(wiring, forward=lambda _key, _value, t: passed.append(t)))
+
+            def step(key: Any, value: Any, time: int) -> None:
+                ticket = ticket_of(task.headers)
+                stage: Stage = "deserialization"
+                try:
+                    if ticket is None or not ticket.is_void:
+                        record, stage = decode(key, value, task.headers), "processing"
+                        test(*record, time)
+                except Exception as error:
+                    task.failed(stage, wiring.name, error)
+                if passed:
+                    wiring.forward(key, value, passed.pop())
+                elif ticket is not None:
+                    task.headers = voided(ticket)
+                    wiring.forward(None, None, time)
+
+            return step
+
+        return build
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from barnabas.streams.topology.functions import (
     refuse_coroutine,
 )
 from barnabas.streams.topology.graph import Operator, SinkNode, Step
-from barnabas.streams.topology.operators.deferred import AsyncStep
+from barnabas.streams.topology.operators.deferred import AsyncOperator, AsyncStep
 
 Kind: TypeAlias = Literal[
     "filter", "filter_not", "map", "map_values", "select_key", "flat_map", "flat_map_values", "peek"
@@ -154,7 +154,7 @@ def stateless(
     limit = DEFAULT_CONCURRENCY if concurrency is None else concurrency
     if limit < 1:
         raise ValueError(f"concurrency must be at least 1, not {limit}.")
-    return lambda wiring: AsyncStep(wiring, call, _STEPS[kind], limit, order_by_key).step
+    return AsyncOperator(lambda wiring: AsyncStep(wiring, call, _STEPS[kind], limit, order_by_key))
 
 
 def _map_value(function: Function, forward: Step) -> Step:

@@ -30,6 +30,7 @@ Invariants:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextvars import copy_context
 from heapq import merge
 from itertools import islice
 from typing import Any, Final, Protocol, TypeAlias
@@ -305,7 +306,7 @@ class Cache:
             if self.listener_key is not None:
                 key_object = self.listener_key(key, key_object)
             previous = self.values.decode(old[8:]) if old and self.send_old else None
-            self.listener(key_object, (new, previous, True), time)
+            copy_context().run(self.listener, key_object, (new, previous, True), time)
 
     def _encoded(self, value: Any) -> bytes | None:
         if value is None:

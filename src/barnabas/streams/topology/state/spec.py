@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import Any, Generic, Literal, TypeAlias, TypedDict, TypeVar, Unpack
 
 from barnabas.records.record import Headers
+from barnabas.serialization.primitives import Long
 from barnabas.streams.topology.batches import InputBatch, OutputBatch
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.errors import TopologyError
@@ -27,6 +28,7 @@ from barnabas.streams.topology.state.stores import (
     StateStore,
     WindowStore,
 )
+from barnabas.streams.topology.state.timers import TimerStore
 from barnabas.streams.topology.state.versioned import VersionedStore, Versions, restore_versions
 from barnabas.streams.topology.windows import FOREVER, LocalDayWindows, Windowed, millis
 
@@ -72,6 +74,7 @@ class StoreSpec:
     ttl_ms: int | None = None
     days: LocalDayWindows | None = None
     """The window definition, if the windows are local days and so differ in length."""
+    timers: bool = False
 
     def __post_init__(self) -> None:
         check_name("A store's name", self.name)
@@ -179,6 +182,8 @@ class StoreSpec:
             )
         if self.kind == "session":
             return SessionStore(cache, keys, current)
+        if self.timers and current is not None:
+            return TimerStore(cache, keys, current)
         if self.max_entries is not None and current is not None:
             return LruStore(cache, keys, current, self.max_entries)
         return KeyValueStore(cache, keys, current)
@@ -242,6 +247,18 @@ class Stores:
         """
         ttl_ms = None if ttl is None else millis("ttl", ttl, 1)
         return _defined(name, "key_value", key, value, options, ttl_ms=ttl_ms)
+
+    @staticmethod
+    def timers(
+        name: str, *, key: Serde[K] | None = None, **options: Unpack[StoreOptions]
+    ) -> StoreOf[TimerStore[K]]:
+        """Define a `TimerStore`, which is cached. For `name`, `key` and `options` see `Stores`.
+
+        Example:
+            Stores.timers("deadlines", key=String())
+        """
+        check_options(options, ["key", *StoreOptions.__annotations__])
+        return _defined(name, "key_value", key, Long(), {"caching": True, **options}, timers=True)
 
     @staticmethod
     def lru(

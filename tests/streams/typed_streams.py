@@ -1,21 +1,20 @@
-"""An editor knows the arguments of each lambda: mypy checks the `assert_type` calls of this file."""
+"""An editor knows the arguments of each lambda: mypy and pyright check this file."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from dataclasses import dataclass
 from datetime import timedelta
+from decimal import Decimal
 from typing import Any, assert_type
-
-import pytest
 
 from barnabas.serialization import Double, Json, Long, String
 from barnabas.streams import (
     JoinWindows,
+    KafkaStreams,
     KeyValueStore,
     KStream,
     KTable,
+    Measure,
     ProcessorContext,
     Stores,
     StreamsBuilder,
@@ -23,9 +22,6 @@ from barnabas.streams import (
     TopologyTestDriver,
     Windowed,
 )
-from tests.support.paths import REPOSITORY
-
-pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 
 @dataclass
@@ -76,13 +72,12 @@ def typed(builder: StreamsBuilder) -> None:
 
 
 def mistakes(orders: KStream[int, Order], counts: KTable[str, int]) -> None:
-    """mypy reports an ignore comment that is not needed, so each of these must be an error."""
-    orders.to("out", value=Long())  # type: ignore[arg-type]
-    orders.to("out", key=String())  # type: ignore[arg-type]
-    orders.map_values(cents, value=String())  # type: ignore[arg-type]
-    orders.group_by(lambda key, _: key, key=String())  # type: ignore[arg-type, return-value]
-    orders.group_by_key().aggregate(int, add, value=String())  # type: ignore[arg-type]
-    counts.to_stream().filter(lambda _, count: count > 1)  # type: ignore[operator]
+    orders.to("out", value=Long())  # mistake
+    orders.to("out", key=String())  # mistake
+    orders.map_values(cents, value=String())  # mistake
+    orders.group_by(lambda key, _: key, key=String())  # mistake
+    orders.group_by_key().aggregate(int, add, value=String())  # mistake
+    counts.to_stream().filter(lambda _, count: count > 1)  # mistake
 
 
 def stores(driver: TopologyTestDriver, context: ProcessorContext[str, int]) -> None:
@@ -92,11 +87,34 @@ def stores(driver: TopologyTestDriver, context: ProcessorContext[str, int]) -> N
     assert_type(
         driver.output_topic("out", value=Json(list[Order])).read_values(), list[list[Order] | None]
     )
-    driver.input_topic("in", key=String(), value=Long()).pipe("ann", "1")  # type: ignore[arg-type]
+    driver.input_topic("in", key=String(), value=Long()).pipe("ann", "1")  # mistake
 
 
-def test_types_follow_from_the_serdes() -> None:
-    command = [sys.executable, "-m", "mypy", __file__]
-    root = REPOSITORY
-    done = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+def aggregates(orders: KStream[str, Order], app: KafkaStreams, driver: TopologyTestDriver) -> None:
+    grouped = orders.group_by_key()
+    daily = grouped.windowed_by(TimeWindows(timedelta(1)))
+    sums = grouped.sum(lambda order: order.cents)
+    assert_type(sums, KTable[str, int])
+    assert_type(grouped.mean(cents), KTable[str, float])
+    assert_type(grouped.mean(lambda order: Decimal(order.cents)), KTable[str, Decimal])
+    assert_type(daily.max(lambda order: order.customer), KTable[Windowed[str], str])
+    assert_type(grouped.rolling(3).collect(), KStream[str, list[Order]])
+    assert_type(app.store(sums).get("ann"), int | None)
+    assert_type(app.store(daily.count()).fetch("ann"), list[tuple[Windowed[str], int]])
+    assert_type(driver.store(sums).get("ann"), int | None)
+    daily.summarize({"n": Measure.count(), "sum": Measure.sum(lambda order: order.cents)})
+    daily.summarize({"sum": Measure.sum(lambda order: order.cent)})  # mistake
+    app.store(sums).get(1)  # mistake
+    orders.map(lambda key, order: (key, order.cents), value=String())  # mistake
+    sums.map_values(lambda total: total + 1, value=String())  # mistake
+    sums.to_stream().map(lambda key, total: (key, total), value=Long())
+    assert_type(orders.map(lambda key, order: (key, order.cents), value=Long()), KStream[str, int])
+
+
+def settings(builder: StreamsBuilder) -> None:
+    builder.stream("a", value=Json(Order), timestamp_extractor=lambda _, o, __: o.cents)
+    builder.stream("b", value=Json(Order), timestamp_extractor=lambda _, o, __: o.at)  # mistake
+    KafkaStreams(builder.build(), commit_interval_ms=timedelta(1), linger_ms=5, http_listener=80)
+    KafkaStreams(builder.build(), aplication_id="shop")  # mistake
+    KafkaStreams(builder.build(), processing_guarantee="exactly_once")  # mistake
+    TopologyTestDriver(builder.build(), default_serde=Json())  # mistake

@@ -1,0 +1,196 @@
+"""Steps may block, keep their context to their record and have spans; failures and health show."""
+
+import asyncio
+import sys
+import threading
+from dataclasses import fields
+from datetime import timedelta
+
+import pytest
+import sentry_sdk
+from opentelemetry import baggage, trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from sentry_sdk.transport import Transport
+from structlog.contextvars import bind_contextvars, bound_contextvars, get_contextvars
+
+from barnabas.client.options import ConsumerOptions, ProducerOptions
+from barnabas.streams import (
+    KafkaStreams,
+    Processor,
+    Record,
+    RecordError,
+    StreamsBuilder,
+    TopologyError,
+    TopologyTestDriver,
+)
+from barnabas.streams.config import StreamsConfig
+from barnabas.streams.options import StreamsOptions
+from barnabas.streams.topology.config import TaskConfig
+from barnabas.sync import Producer
+from barnabas.testing import Broker
+from tests.sim.stream_queries import SERDES
+from tests.streams.simulated import copying, counted, simulated
+from tests.support.served import FAST
+from tests.support.waiting import eventually
+
+
+@pytest.fixture
+def application(tmp_path):
+    """Makes an application whose input has one record."""
+    with Broker(FAST) as broker:
+        with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+            producer.send("in", b"1", key=b"k")
+        config = {"bootstrap.servers": broker.bootstrap_servers, "state.dir": tmp_path}
+        config |= {"application.id": "app", "source.idle.ms": 0}
+        yield lambda topology, **more: KafkaStreams(topology, config, **more)
+
+
+@pytest.mark.slow
+def test_plain_functions_see_no_event_loop(application):
+    """`asyncio.run` makes the same check as Django's ORM."""
+    builder, called = StreamsBuilder(), []
+
+    def block(name):
+        called.append(asyncio.run(asyncio.sleep(0, name)))
+        return 1
+
+    async def wait(value):
+        return await asyncio.sleep(0.001, value)
+
+    class Blocking(Processor):
+        def init(self, _context):
+            block("init")
+
+        def process(self, record):
+            assert app.status()
+            self.context.forward(record.with_value(block("process")))
+
+        def close(self):
+            block("close")
+
+    stream = builder.stream("in", timestamp_extractor=lambda *_: block("time"))
+    stream.map_values(wait).process(Blocking).foreach_batch(lambda _: block("batch"))
+    (app := application(builder.build())).run(until_drained=True)
+    assert called == ["init", "time", "process", "batch", "close"]
+
+
+@pytest.mark.slow
+def test_a_step_that_hangs_and_then_fails_shows_in_the_health_and_in_sentry(application):
+    events, entered, release = [], threading.Event(), threading.Event()
+
+    class InMemory(Transport):
+        def capture_envelope(self, envelope):
+            events.extend(filter(None, [envelope.get_event()]))
+
+    def hang(_value):
+        entered.set()
+        release.wait(120)
+        raise KeyError("price")
+
+    app = application(copying(hang), max_poll_interval_ms=1_000)
+    assert not app.health()
+    options = {"default_integrations": False}
+    sentry_sdk.init("http://key@127.0.0.1:1/1", transport=InMemory, **options)
+    try:
+        app.start()
+        eventually(lambda: entered.is_set() and "has not returned" in app.health().reason)
+        release.set()
+        with pytest.raises(RecordError):
+            app.close()
+    finally:
+        sentry_sdk.get_client().close()
+        sentry_sdk.get_global_scope().set_client(None)
+    assert "KeyError" in app.health().reason
+    (event,) = events
+    cause = event["exception"]["values"][0]
+    assert (cause["type"], cause["stacktrace"]["frames"][-1]["function"]) == ("KeyError", "hang")
+
+
+@pytest.mark.simulated
+@simulated
+async def test_an_application_is_unhealthy_while_its_broker_is_gone(sim):
+    app, (node,) = await counted(sim), sim.nodes
+    assert app.worker.health()
+    node.host.kill()
+    await sim.until(lambda: "keeps failing" in app.worker.health().reason, "it is unhealthy", 30)
+    await node.start()
+    await sim.until(app.worker.health, "it is healthy", 60)
+
+
+def test_context_variables_follow_their_record_and_reach_no_other():
+    builder, seen = StreamsBuilder(), []
+
+    def bind(key, _value):
+        seen.append((key, get_contextvars()))
+        bind_contextvars(**{key: get_contextvars().get(key, 0) + 1})
+
+    async def later(key, value):
+        await asyncio.sleep(0)
+        bind(key, value)
+
+    stream = builder.stream("in", **SERDES).peek(bind).peek(later, concurrency=1).peek(bind)
+    stream.group_by_key().count().to_stream().foreach(bind)
+    with TopologyTestDriver(builder.build()) as driver, bound_contextvars(service="shop"):
+        driver.input_topic("in").pipe_batch(Record(key, 1, 0) for key in "ab")
+        assert get_contextvars() == {"service": "shop"}
+    expected = [
+        (k, {"service": "shop"} | ({k: n} if n else {})) for n in (0, 1, 2, 0) for k in "ab"
+    ]
+    assert seen == expected
+
+
+def test_steps_have_spans_in_the_trace_of_their_record(monkeypatch):
+    provider, exporter = TracerProvider(shutdown_on_exit=False), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
+
+    async def look_up(value):
+        await asyncio.sleep(0)
+        assert (trace.get_current_span().name, baggage.get_baggage("n")) == ("fetch", str(value))
+        return 6 // value
+
+    def record(n):
+        headers = ("traceparent", b"00-%032x-%016x-01" % (n + 1, 7)), ("baggage", b"n=%d" % n)
+        return Record(f"k{n}", n, 0, headers)
+
+    builder = StreamsBuilder()
+    stream = builder.stream("in", **SERDES).drop_duplicates(lambda k, _: k, within=timedelta(1))
+    sums = stream.map_values(look_up, name="fetch").group_by_key().sum(name="add")
+    sums.to_stream().map_values(str, name="text").to("out")
+    skip = {"processing.exception.handler": "log_and_continue"}
+    with TopologyTestDriver(builder.build(), skip) as driver:
+        driver.input_topic("in").pipe_batch(map(record, range(3)))
+        results = driver.output_topic("out").read_records()
+    spans = {(each.context.trace_id - 1, each.name): each for each in exporter.get_finished_spans()}
+    assert spans[0, "fetch"].attributes["error.type"] == "ZeroDivisionError"
+    for n, result in zip((1, 2), results, strict=True):
+        assert spans[n, "process in"].parent.span_id == 7
+        assert {(n, "fetch"), (n, "add")} <= spans.keys()
+        parent = b"00-%032x-%016x-01" % (n + 1, spans[n, "text"].context.span_id)
+        assert sorted(result.headers) == [("baggage", b"n=%d" % n), ("traceparent", parent)]
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy from Python 3.14 on")
+def test_annotations_are_not_evaluated():
+    def same(order: NeverImported):  # noqa: F821
+        return order
+
+    assert "MAPVALUES" in str(copying(same).describe())
+
+
+def test_the_driver_refuses_what_a_start_would_refuse():
+    with pytest.raises(ValueError, match=r"did you mean 'commit\.interval\.ms'"):
+        TopologyTestDriver(copying(), {"commit.intervall.ms": 1})
+    builder = StreamsBuilder()
+    stream = builder.stream("in")
+    stream.join(stream.group_by(lambda key, _: key).count(), max)
+    with pytest.raises(TopologyError, match="its own stream fills"):
+        TopologyTestDriver(builder.build())
+
+
+def test_every_setting_has_a_type():
+    clients = ProducerOptions.__annotations__ | ConsumerOptions.__annotations__
+    own = {each.name for kind in (StreamsConfig, TaskConfig) for each in fields(kind)}
+    assert StreamsOptions.__annotations__.keys() - clients.keys() == own
