@@ -174,6 +174,15 @@ PARTS = (
         "replicas and one record.",
     ),
     Part(
+        "balancing",
+        "While the balancer moves replicas",
+        "balancing:measure",
+        3,
+        "Three Barnabas nodes. confluent-kafka sends 500 records a second to 12 partitions with two "
+        "replicas and 160 MB. The balancer moves one replica of each at its default throttle, some of "
+        "them leaders. The target is a p99 of at most twice the usual.",
+    ),
+    Part(
         "security",
         "Logins and 10,000 ACLs",
         "security:measure",

@@ -13,16 +13,10 @@ from barnabas.backup.manifest import decode_manifest
 from barnabas.backup.repository import manifest_key
 from barnabas.sync import Admin
 from barnabas.testing import Cluster
-from tests.cli.test_operator_commands import create, fill
+from tests.cli.placing import CRAWLING, begin_moves, create, described
 from tests.interop.kafka import java_tool
 from tests.support.clusters import Load, Member, barnabas, partitions_of
 from tests.support.waiting import eventually
-
-CRAWLING = {
-    "barnabas.balancer.delay.ms": 1_000,
-    "barnabas.balancer.bytes.per.second": 1,
-    "replica.fetch.max.bytes": 1_000,
-}
 
 
 def cluster_of(nodes, configs, **options):
@@ -35,25 +29,8 @@ def cluster_of(nodes, configs, **options):
     return Uneven(nodes, controllers=1, **options)
 
 
-def described(*at):
-    return json.loads(barnabas("cluster", "describe", "-o", "json", *at).stdout)
-
-
 def follow(advice, *at):
     barnabas(*re.search(r"barnabas (cluster rebalance [^`\n]*)", advice)[1].split(), *at)
-
-
-def begin_moves(cluster, topics="t", partitions=3):
-    """Leave the balancer in the middle of moves to broker 3."""
-    at = ("-b", cluster.bootstrap_servers)
-    for topic in topics:
-        create(cluster, topic, *[[1, 2]] * partitions)
-        for _ in range(4):
-            fill(cluster, topic, *[5_000] * partitions)
-    assert described(*at)["balancer"]["state"] == "off"
-    barnabas("configs", "alter", "broker", "default", "--set", "barnabas.balancer.enable=true", *at)
-    eventually(lambda: any(each["copied"] for each in described(*at)["balancer"]["moves"]))
-    return at
 
 
 @pytest.mark.slow

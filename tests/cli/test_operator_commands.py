@@ -8,27 +8,14 @@ from pathlib import Path
 
 import pytest
 
-from barnabas.admin import NewTopic
 from barnabas.cli.cluster import moves
 from barnabas.cli.common.exits import Exit
 from barnabas.cli.common.lazy import Interrupted
 from barnabas.records.batch import iter_batches, write_crc
-from barnabas.sync import Admin, Producer
 from barnabas.testing import Cluster
+from tests.cli.placing import create, fill
 from tests.support.clusters import barnabas, quorum_of
 from tests.support.waiting import eventually
-
-
-def create(cluster: Cluster, name: str, *layout: list[int]) -> None:
-    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-        admin.create_topics([NewTopic(name, assignments=dict(enumerate(layout)))])
-    cluster._everywhere(lambda image: name in image.topics.by_name, name)
-
-
-def fill(cluster: Cluster, name: str, *sizes: int) -> None:
-    with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-        for index, size in enumerate(sizes):
-            producer.send(name, value=b"x" * size, partition=index)
 
 
 def findings(bootstrap: str, *settings: str) -> list[str]:

@@ -18,6 +18,7 @@ from barnabas.serialization import Json, RegistryClient, Schema, String
 from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker, Cluster
+from tests.cli.placing import CRAWLING, begin_moves
 from tests.console.browser import Page
 from tests.console.running import OPENER, PROGRAM, console
 from tests.support.ports import free_port
@@ -561,3 +562,17 @@ def test_schema_pages_are_shown_with_markup_escaped(driver, schema_registry):
         page.shows('{"id":9007199254740993,"note":""}', "main")
         page.driver.get("about:blank")
     assert [each for each in driver.get_log("browser") if each["source"] != "network"] == []
+
+
+@pytest.mark.release
+def test_the_cluster_page_shows_what_the_balancer_moves(driver):
+    with Cluster(3, CRAWLING, controllers=1) as moving:
+        begin_moves(moving)
+        with console(moving.bootstrap_servers) as served:
+            page = Page(driver, served.url)
+            page.open("cluster")
+            page.shows("broker 3 joined")
+            page.shows("B of ")
+            page.picture("balancer")
+            assert served("cluster")["under_replicated"] == 0
+            driver.get("about:blank")

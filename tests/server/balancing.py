@@ -34,6 +34,7 @@ class Rig:
     def __init__(self, roles, settings):
         self.world = SimWorld(1)
         self.cluster = SimCluster(self.world, roles, settings)
+        del self.cluster.settings[ENABLE]
         self.sessions = {m.id: Session(self.world, m) for m in self.cluster.brokers}
         self.client = self.image = None
         self.moved, self.harms = [], []

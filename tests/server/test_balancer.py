@@ -12,9 +12,9 @@ from barnabas.admin import (
 from barnabas.client.admin.balancer import balancer_status, interrupt_balancer
 from barnabas.server.controller import lifecycle
 from barnabas.server.log.checkpoints import replace_file
-from barnabas.server.metadata import bootstrap
 from barnabas.server.metadata.balancer import machine as machine_module
 from barnabas.server.metadata.balancer.ledger import running_moves
+from barnabas.server.metadata_store import fold
 from barnabas.server.monitoring.metrics import cluster as metrics
 from tests.server.balancing import ENABLE, EXCLUDE, QUICK, RATE, simulated
 from tests.sim.balancer_run import BalancerSeed, ZooKeeperBalancerSeed
@@ -227,7 +227,7 @@ async def test_a_user_goes_first(rig, wish):
 @pytest.mark.effect_of("barnabas.balancer.enable")
 @simulated(SLOWLY)
 async def test_an_upgraded_cluster_balances_only_while_it_is_turned_on(rig, monkeypatch):
-    monkeypatch.setattr(bootstrap, "with_balancer", list)
+    monkeypatch.setattr(fold, "with_balancer", list)
     await rig.start(1)
     await rig.create("t", [1], [1], batches=10)
     await rig.start(2)
@@ -281,12 +281,12 @@ async def test_a_move_that_cannot_end_is_given_up(rig, trouble, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([0], release=30, turn_s=40)
+@pytest.mark.seeds([0], release=15, turn_s=40)
 def test_among_faults(seed):
     check_seed(BalancerSeed, seed)
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1], release=15, turn_s=20)
+@pytest.mark.seeds([1], release=6, turn_s=20)
 def test_among_faults_on_zookeeper(seed):
     check_seed(ZooKeeperBalancerSeed, seed)

@@ -59,6 +59,8 @@ def harm(old, new):
 class Balancing:
     """Mixed into a kind of seed."""
 
+    upgraded = False
+
     @staticmethod
     def draw(seed: int) -> Knobs:
         workload = GROUPS if seed % 4 == 3 else RECORDS
@@ -71,6 +73,7 @@ class Balancing:
 
     async def _start(self) -> None:
         self._faults_s, self.moved = 10, set()
+        del self.cluster.settings["barnabas.balancer.enable"]
         check_states = self.invariants._partition_states
 
         def check(old, new):

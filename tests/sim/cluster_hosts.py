@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 
 from barnabas.server.config.broker import BrokerConfig
+from barnabas.server.config.own import BALANCER_ENABLE
 from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.metadata.features import KRAFT_VERSION, initial_levels
 from barnabas.server.node import Node
@@ -191,7 +192,8 @@ class SimCluster:
         voters: int | None = None,
     ) -> None:
         self.world = world
-        self.settings = dict(settings or {})
+        # Most tests place replicas themselves, fill disks or keep nodes down for long.
+        self.settings = {BALANCER_ENABLE: "false", **(settings or {})}
         self.dynamic = dynamic
         self.violations: list[Violation] = []
         self.fired: set[str] = set()

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from barnabas.cli.cluster.cluster_state import first_few
 from barnabas.cli.cluster.moves import disks_of, layout_of
 from barnabas.cli.doctor.causes import listed_brokers
 from barnabas.cli.doctor.findings import Finding, note, warning
@@ -40,7 +39,6 @@ def judge_placement(seen: ClusterFacts) -> Iterator[Finding]:
     layout = layout_of(replicas, {b.id: b.rack for b in seen.brokers}, disks_of(seen.directories))
     if len(seen.brokers) > 1:
         yield from _fragile(seen, replicas, len(layout.racks.keys() - layout.closed))
-    yield from _indispensable(seen, replicas)
     if len(set(layout.racks.values())) > 1:
         yield from _racks(layout)
     if seen.balancer is not None:
@@ -59,6 +57,8 @@ def _fragile(seen: ClusterFacts, replicas: Assignment, brokers: int) -> Iterator
     """Find the topics that cannot spare a replica even when all are in sync."""
     groups: dict[tuple[Cost, int], list[str]] = {}
     for topic in seen.topics:
+        if all((topic.name, each.partition) in seen.moves for each in topic.partitions):
+            continue  # the advice could contradict a reassignment that is under way
         factors = [len(replicas[topic.name, each.partition]) for each in topic.partitions]
         least = seen.min_isr.get(topic.name, 1)
         if factors and (cost := cost_of_stop(min(factors) - 1, min(factors), least)) in _FRAGILE:
@@ -73,25 +73,6 @@ def _fragile(seen: ClusterFacts, replicas: Assignment, brokers: int) -> Iterator
         yield warning(
             "partitions", f"{len(topics)} topics {_FRAGILE[cost]}: {_named(topics)}.", fix
         )
-
-
-def _indispensable(seen: ClusterFacts, replicas: Assignment) -> Iterator[Finding]:
-    """Find the brokers that must not stop while other replicas are out of sync."""
-    names, brokers = [], set[int]()
-    for topic in seen.topics:
-        least = seen.min_isr.get(topic.name, 1)
-        for each in topic.partitions:
-            factor, in_sync = len(replicas[topic.name, each.partition]), len(each.isr)
-            if (
-                each.leader >= 0
-                and in_sync < factor
-                and cost_of_stop(in_sync - 1, factor, least) in _FRAGILE
-            ):
-                names.append(f"{topic.name}-{each.partition}")
-                brokers.update(each.isr)
-    if names:
-        text = f"do not stop {listed_brokers(brokers)} now: no in-sync replica can be spared in"
-        yield note("partitions", f"{text} {first_few(names)}")
 
 
 def _racks(layout: Layout) -> Iterator[Finding]:

@@ -15,6 +15,7 @@ from barnabas.client.admin.cluster import QuorumDescription
 from barnabas.client.admin.configs import ConfigEntry, ConfigSource
 from barnabas.client.admin.storage import LogDirDescription
 from barnabas.client.admin.topic_pages import PartitionDescription
+from barnabas.server.metadata.availability import Cost, cost_of_stop
 from barnabas.server.storage.disk_space import low_mark
 from barnabas.wire.addresses import format_address
 from barnabas.wire.partitions import TopicPartition
@@ -158,6 +159,18 @@ def _out_of_sync(seen: ClusterFacts, partitions: Partitions) -> str:
         sentences.append(
             f"The replicas on {who} must catch up{_copied(seen, late)}. If they do not, look at the "
             f"disks, and at the network to {leaders}."
+        )
+    needed: set[int] = set()
+    for (topic, _), each in partitions.items():
+        least = seen.min_isr.get(topic, 1)
+        if (
+            len(each.isr) >= least
+            and cost_of_stop(len(each.isr) - 1, len(each.replicas), least) >= Cost.NO_WRITES
+        ):
+            needed.update(each.isr)
+    if needed:
+        sentences.append(
+            f"Until then, do not stop {causes.listed_brokers(needed)}: writes would fail."
         )
     return " ".join(sentences)
 

@@ -22,7 +22,7 @@ BROKER: Final[Mapping[str, str]] = {
     "barnabas.balancer.broker.lost.ms": "How long a broker must be down before the balancer replaces its replicas.",
     "barnabas.balancer.bytes.per.second": "How fast each broker copies old records for the balancer's moves.",
     "barnabas.balancer.delay.ms": "How long the balancer waits after a join, a restart or a user's reassignment.",
-    "barnabas.balancer.enable": "Whether the controller moves replicas by itself. Unset, it does if the cluster first started with a balancer.",
+    "barnabas.balancer.enable": "Whether the controller moves replicas by itself; unset means yes, unless upgraded.",
     "barnabas.balancer.exclude.topics": "Topics that the balancer never moves; * matches any text.",
     "barnabas.clock.jump.hold.ms": "How long time-based deletion ignores a forward jump of the clock; 0 disables this.",
     "barnabas.configs.max.bytes": "Memory limit for dynamic configs and client quotas.",

@@ -132,7 +132,7 @@ def with_balancer(bootstrap: Sequence[Message]) -> list[Message]:
 def _first_activation(
     bootstrap: Sequence[Message], default_min_isr: int, open_transaction: bool
 ) -> list[list[Message]]:
-    records = with_cluster_min_isr(with_balancer(bootstrap), default_min_isr)
+    records = with_cluster_min_isr(bootstrap, default_min_isr)
     if _metadata_version(bootstrap) < MV_TRANSACTIONS:
         if open_transaction:
             raise MetadataError("a transaction is open at a metadata.version without transactions")

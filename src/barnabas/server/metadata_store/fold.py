@@ -40,7 +40,7 @@ from barnabas.records.batch import BatchHeader, read_header
 from barnabas.records.control import build_control
 from barnabas.records.record import read_records
 from barnabas.server.log.errors import StorageError
-from barnabas.server.metadata.bootstrap import activation_records
+from barnabas.server.metadata.bootstrap import activation_records, with_balancer
 from barnabas.server.metadata.controller.decision import MAX_RECORDS_PER_BATCH, Deciding, Decision
 from barnabas.server.metadata.delta import MetadataDelta
 from barnabas.server.metadata.errors import MetadataError
@@ -393,7 +393,7 @@ class MetadataFold:
         image, transaction = self._applied, copy.deepcopy(self._transaction)
         needed = activation_records(
             image,
-            self._activation.bootstrap,
+            with_balancer(self._activation.bootstrap),
             default_min_isr=self._activation.default_min_isr,
             open_transaction=transaction.open,
         )

@@ -219,3 +219,8 @@ def _topic_id(home: LogDirectory, path: str) -> bytes | None:
         return None if data is None else decode_partition_metadata(data)
     except LogDamaged:
         return None
+
+
+def made_late(topic: str, partition: Partition) -> bool:
+    """Whether a partition gets its files only when it is used."""
+    return made_when_used(topic) and len(partition.replicas) == 1

@@ -49,7 +49,6 @@ from barnabas.server.config import topics
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.config.values import ConfigError
-from barnabas.server.controller.topics import made_when_used
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.datapath.log.writer import LogWriter
 from barnabas.server.datapath.replicas.partition import HostedPartition
@@ -71,7 +70,7 @@ from barnabas.server.metadata.image.partition import (
 )
 from barnabas.server.replicas.balancer_moves import BalancerMoves
 from barnabas.server.replicas.digest import Digest, name_partitions
-from barnabas.server.replicas.directory_assignments import may_be_in_offline_directory
+from barnabas.server.replicas.directory_assignments import made_late, may_be_in_offline_directory
 from barnabas.server.replicas.partition_table import Partitions
 from barnabas.server.replicas.withdrawals import Withdrawals
 from barnabas.server.storage.folders import FolderAction, is_damaged_id
@@ -248,7 +247,7 @@ class ReplicaManager:
         for topic_id, change in delta.changed.items():
             name, before, node_id = change.base.name, change.base.partitions, self.config.node_id
             for index, partition in change.changed_partitions.items():
-                if node_id not in partition.replicas or _made_late(name, partition):
+                if node_id not in partition.replicas or made_late(name, partition):
                     continue
                 key = (name, index)
                 if index not in before or node_id not in before[index].replicas:
@@ -268,7 +267,7 @@ class ReplicaManager:
         if self._manager.any_offline:
             return
         for key, topic_id, partition in self.own_partitions():
-            if key not in self._manager.homes and not _made_late(key[0], partition):
+            if key not in self._manager.homes and not made_late(key[0], partition):
                 self._new[key] = topic_id
         if self._new:
             log.warning(
@@ -833,8 +832,3 @@ def _check_topic_id(own: Log, topic_id: bytes, existing: Container[bytes]) -> No
             f"the topic id in {own.path}/{PARTITION_METADATA} is damaged. If this is the only "
             "replica, stop the node, remove that file and start the node again"
         )
-
-
-def _made_late(topic: str, partition: Partition) -> bool:
-    """Whether a partition gets its files only when it is used."""
-    return made_when_used(topic) and len(partition.replicas) == 1

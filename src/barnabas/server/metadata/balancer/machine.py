@@ -23,7 +23,8 @@ Invariants:
 - A move replaces one replica, and ends in the record that adds the new one to the ISR. So neither
   its end nor its cancellation makes the ISR smaller.
 - A move starts only if the target's disk stays below the repair mark, with all moves to it.
-- The plan is only in memory, and is dropped when a broker, a config or a pin changes.
+- The plan is only in memory, and is dropped when a broker, a config or a pin changes, or a disk
+  passes the high mark.
 """
 
 from __future__ import annotations
@@ -123,7 +124,7 @@ class Machine:
         self._census, self._census_offset = Census(set(), 0, 0), -1
         self._lost: set[int] = set()
         self._waits_for = "the cluster to settle"
-        #: What the plan depends on, apart from the partitions and the disks.
+        #: What the plan depends on, apart from the partitions and their sizes.
         self._basis: object = None
         self._agenda: Agenda | None = None
         self._marks = marks(())
@@ -201,13 +202,8 @@ class Machine:
 
     def _basis_of(self, image: MetadataImage) -> object:
         ledger, racks = ledger_of(image), racks_of(image, self._lost)
-        return (
-            self._policy,
-            open_brokers(image),
-            racks,
-            set(ledger.brokers) - self._lost,
-            ledger.pins,
-        )
+        members, full = set(ledger.brokers) - self._lost, len(full_disks(self._reports))
+        return self._policy, open_brokers(image), racks, members, full, ledger.pins
 
     def _unreported(self, image: MetadataImage) -> list[int]:
         return [
