@@ -30,7 +30,8 @@ MODULES = [
 RETURNED_ONLY = re.findall(
     r"\w+",
     """BranchedKStream CogroupedKStream InputTopic KGroupedStream KGroupedTable KStream KTable
-    KeyValueStore OutputTopic ProcessorContext ReadOnlyStore SessionStore VersionedStore WindowStore
+    KeyValueStore OutputTopic ProcessorContext ReadOnlyStore SessionStore TimerStore VersionedStore
+    WindowStore
     WindowedCogroupedKStream WindowedKStream RollingKStream""",
 )
 EXAMPLE = re.compile(r"^Examples?:\n((?:(?: +.*)?(?:\n|\Z))+)", re.MULTILINE)

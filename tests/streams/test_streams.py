@@ -176,7 +176,7 @@ settings = {"bootstrap.servers": sys.argv[2], "heartbeat.interval.ms": 200}
 streams = KafkaStreams(builder.build(), settings, application_id=sys.argv[1], processes=2).start()
 while True:
     try:
-        if [len(each.tasks) for each in streams.status()] == [1, 1]:
+        if streams.health() and [len(each.tasks) for each in streams.status()] == [1, 1]:
             if [streams.store("values").get(f"k/{n}") for n in range(8)] == [1] * 8:
                 break
     except StoreNotAvailable:

@@ -10,10 +10,11 @@ import pytest
 
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.streams import Processor, StreamsBuilder, TimeWindows
+from barnabas.streams.deployment import reconcile, topic_configs
 from barnabas.streams.status import State, metrics_of, process_status
 from tests.sim.stream_queries import MINUTE, SERDES
 from tests.sim.stream_world import StreamWorld
-from tests.streams.simulated import EOS, copying
+from tests.streams.simulated import EOS, copying, counted, expect_counts
 
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
@@ -168,6 +169,19 @@ def test_a_limit_that_is_lowered_while_the_application_runs_drops_nothing():
         assert [len(each.headers) for each in (await sim.read("out"))[0]] == [0, 1]
 
     StreamWorld().run(scenario)
+
+
+def test_an_application_starts_on_a_broker_that_does_not_know_the_limit(monkeypatch, caplog):
+    for module in (reconcile, topic_configs):
+        monkeypatch.setattr(module, "TIME_LIMIT", "unknown.limit.ms")
+
+    async def scenario(sim):
+        await (app := await counted(sim)).stop()
+        app.start()
+        await expect_counts(sim, 1)
+
+    StreamWorld().run(scenario)
+    assert "Cannot correct" not in caplog.text
 
 
 def test_a_larger_skew_waits_for_a_slow_partition_and_reports_it(caplog):
