@@ -36,7 +36,8 @@ def write(db, chance, done):
         choices = (
             f"REPLACE INTO t (id, n) VALUES ({a}, {n}), ({b}, {n})",
             f"UPDATE t SET n = {n} WHERE id BETWEEN {a} AND {a + 20}",
-            f"UPDATE IGNORE t SET id = {b} WHERE id = {a}",
+            # With IGNORE, pt-online-schema-change's own trigger would lose the row on MariaDB.
+            f"UPDATE t SET id = {b} WHERE id = {a}",
             f"DELETE FROM t WHERE id = {a}",
         )
         with suppress(pymysql.Error):

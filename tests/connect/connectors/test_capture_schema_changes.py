@@ -280,7 +280,9 @@ def test_a_wrong_suspicion_names_the_setting_that_ends_it(users, caplog):
     assert [users.copy(each, "pin") for each in tables] == [[("open",)]] * 2
 
 
-@pytest.mark.parametrize("clause", ["DROP fax, ADD x", "DROP fax, ADD ssn", "DROP pin, ADD x"])
+@pytest.mark.parametrize(
+    "clause", ["DROP fax, ADD ssn", *in_release("DROP fax, ADD x", "DROP pin, ADD x")]
+)
 def test_a_drop_and_an_add_are_no_rename(users, clause):
     users.add(MASK, "users.ssn")
     users.run(f"INSERT INTO users {ROW}", f"ALTER TABLE users {clause} varchar(20)")
@@ -291,7 +293,7 @@ def test_a_drop_and_an_add_are_no_rename(users, clause):
     assert users.copy("_doors_new", "pin") == [("open",)]
 
 
-@pytest.mark.parametrize("way", ["setting", "signal", "no key"])
+@pytest.mark.parametrize("way", ["setting", *in_release("signal", "no key")])
 def test_the_warning_about_a_newly_listed_table_says_how_to_get_its_rows(site, way, caplog):
     site.run(USERS, f"CREATE TABLE t (id int {'PRIMARY KEY' * (way != 'no key')})")
     site.run(

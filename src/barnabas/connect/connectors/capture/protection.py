@@ -178,7 +178,7 @@ class Protection(Selection):
     def inherit(self, table: str, source: str, *, renamed: bool) -> None:
         """Follow DDL that renames `source` to `table`, or creates `table` with its columns."""
         unseen = (
-            () if table in self._seen else self._today.get(source) or self._today.get(table, ())
+            () if table in self._seen else self._today.get(source) or self._today.get(table, {})
         )
         columns = self._seen.get(source) or self._traced(source, unseen, {})
         # Templates and staging tables are excluded for their names, not for their data.

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import struct
 import zlib
+from functools import lru_cache
 from typing import Final, NamedTuple, TypeAlias
 from uuid import UUID
 
@@ -146,9 +147,13 @@ def start_of(event: Event) -> Start:
         time_us = int.from_bytes(body[49:56], "little")
     if code == ANONYMOUS_GTID:
         return Start(None, time_us or None)
-    text, number = body[1:17].hex(), int.from_bytes(body[17:25], "little")
-    uuid = f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
-    return Start(f"{uuid}:{number}", time_us or None)
+    number = int.from_bytes(body[17:25], "little")
+    return Start(f"{_uuid(body[1:17])}:{number}", time_us or None)
+
+
+@lru_cache(maxsize=64)
+def _uuid(data: bytes) -> str:
+    return str(UUID(bytes=data))
 
 
 def _tagged_start(body: bytes) -> Start:

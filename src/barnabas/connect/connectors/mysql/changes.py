@@ -126,7 +126,7 @@ class Changes:
         handle_signal(self._context, self._jobs, cells, self._server.captured())
 
     def records(self, transaction: Transaction) -> Iterator[list[Record]]:
-        """Yield the records of a transaction, one list for each of its log events.
+        """Yield the records of a transaction, one list for each event with rows or records.
 
         At every yield, `progress` has counted exactly the rows yielded so far. A poll can therefore
         end in the middle of a transaction, with a correct offset.
@@ -154,7 +154,8 @@ class Changes:
                     and self._config["include.query"]
                 ):
                     query = event[4][code == binlog.ROWS_QUERY :].decode(errors="replace")
-                yield records
+                if records or code in OPERATIONS:
+                    yield records
         except MALFORMED as error:
             assert event is not None
             raise undecodable(transaction.place[0], event, error) from None
@@ -182,7 +183,7 @@ class Changes:
             if op == "c"
             else (images, absent)
         )
-        first = self.progress.old_rows(mapped.name.oid, number, len(news))
+        first = self.progress.old_rows(mapped.oid, number, len(news))
         for cells in news[first:] if mapped.has_signals and op == "c" else ():
             self.signal(cells)
         if (table := mapped.table) is None or op in self._skipped:
@@ -193,7 +194,7 @@ class Changes:
         is_hidden = query and self._selection.may_quote_hidden(query, table.full_name)
         source["query"] = None if is_hidden else query
         for row in range(first, len(news)):
-            facts["source"] = {**source, "row": row}
+            facts["source"] = {**source, "row": row} if row else source
             try:
                 made = table.events(op, olds[row], news[row], facts)
             except DataError as error:

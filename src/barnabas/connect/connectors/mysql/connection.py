@@ -45,6 +45,10 @@ server from disconnecting while the connector waits for a slow Kafka cluster.
 _QUERY, _DUMP, _DUMP_BY_GTID = 0x03, 0x12, 0x1E
 _END_AT_LAST_EVENT, _WITH_STATEMENTS, _THROUGH_GTID = 1, 2, 4
 _LONGEST_PACKET: Final = 0xFFFFFF
+_READ_SIZE: Final = 1 << 18
+_PACKET_HEADER: Final = struct.Struct("<I")
+_CRC_RESIDUE: Final = 0x2144DF1C
+"""The CRC-32 of any data that ends with its own CRC-32."""
 _HEARTBEAT_NS: Final = 250_000_000
 _SILENCE_MS: Final = 60_000
 _LOG_UNREADABLE: Final = 1236
@@ -133,7 +137,7 @@ class Connection:
         )
         self.is_mariadb = "MariaDB" in self._driver.server_version
         self._buffer, self._at, self._parts = bytearray(), 0, list[bytes]()
-        self.heard_ms = monotonic_ms()
+        self.heard_ms, self._is_drained = monotonic_ms(), False
         seconds = max(-(-config["snapshot.lock.timeout.ms"] // 1000), 1)
         limit = "max_statement_time" if self.is_mariadb else "max_execution_time"
         try:
@@ -176,8 +180,9 @@ class Connection:
         """
         buffer = self._buffer
         while True:
-            start = self._at + 4
-            end = start + int.from_bytes(buffer[start - 4 : start - 1], "little")
+            start = end = self._at + 4
+            if start <= len(buffer):
+                end += _PACKET_HEADER.unpack_from(buffer, start - 4)[0] & _LONGEST_PACKET
             if end > len(buffer):
                 if not self._receive(wait_s):
                     return None
@@ -193,21 +198,33 @@ class Connection:
             return data
 
     def _receive(self, wait_s: float) -> bool:
+        # A reader that has caught up gets one None. It would otherwise chase a busy server, with
+        # several system calls for each transaction.
+        was_drained, self._is_drained = self._is_drained, False
+        if was_drained and not wait_s:
+            return False
         del self._buffer[: self._at]
         self._at, socket = 0, self._driver._sock
-        before = socket.gettimeout()
+        before, buffer, had = socket.gettimeout(), self._buffer, len(self._buffer)
         try:
             socket.settimeout(wait_s)
-            data = socket.recv(1 << 18)
+            buffer += (data := socket.recv(_READ_SIZE))
+            if not data:
+                raise Unavailable("the database is not available: it has closed the connection")
+            # TLS returns one record for each call, and the server sends one for each transaction.
+            socket.settimeout(0)
+            while len(buffer) < _READ_SIZE and (data := socket.recv(1 << 14)):
+                buffer += data
         except (TimeoutError, BlockingIOError, ssl.SSLWantReadError):
-            return False
+            if len(buffer) == had:
+                return False
+            self._is_drained = True
         except OSError as error:
-            raise Unavailable(f"the database is not available: {error}") from None
+            # What has arrived may be the server's explanation, so it is read first.
+            if len(buffer) == had:
+                raise Unavailable(f"the database is not available: {error}") from None
         finally:
             socket.settimeout(before)
-        if not data:
-            raise Unavailable("the database is not available: it has closed the connection")
-        self._buffer += data
         self.heard_ms = monotonic_ms()
         return True
 
@@ -301,7 +318,7 @@ class Dump(Connection):
             return None
         seconds, code, server_id, size, end, _ = HEADER.unpack_from(data, 1)
         trailer = self._trailer
-        is_intact = zlib.crc32(data[1:-4]) == int.from_bytes(data[-4:], "little")
+        is_intact = zlib.crc32(data[1:]) == _CRC_RESIDUE
         if code == binlog.FORMAT:
             self._trailer, self.created = 4 * data[-5], seconds
         elif code in (binlog.ROTATE, binlog.HEARTBEAT):
@@ -321,9 +338,9 @@ class Dump(Connection):
             )
         elif code == binlog.HEARTBEAT:
             self.pos = max(self.pos, end) if body.decode() == self.file else self.pos
-        elif end:
-            self.pos = max(self.pos, end)
-        elif seconds and code != binlog.FORMAT:
+        elif end > self.pos:
+            self.pos = end
+        elif not end and seconds and code != binlog.FORMAT:
             # MariaDB 11.4 omits the end position of events inside a transaction.
             self.pos += size
         return code, seconds, server_id, self.pos - size, body

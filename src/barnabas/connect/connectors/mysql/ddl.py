@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 from logging import Logger
+from typing import Any
 
 from barnabas.connect.connectors.capture.coverage import Coverage
 from barnabas.connect.connectors.capture.protection import Protection, originals
@@ -46,7 +47,7 @@ class Followed:
         """`stored` comes from `dump`. With None, every captured table counts as whole."""
         self._server, self._log, self._coverage, self._text = server, log, coverage, ""
         self._unchecked, self._end = set(server.captured()), server.status().place
-        state = json.loads(stored) if stored else {"tables": self._unchecked}
+        state: Any = json.loads(stored) if stored else {"tables": self._unchecked}
         self._names = set(filter(server.captures, map(Name._make, state["tables"])))
         self._altered: dict[str, str] = state.get("altered", {})
         """For each altered work table, why its rows differ from the original's, if they do."""

@@ -217,7 +217,7 @@ class IncrementalReader:
             )
             begun = job._replace(order=signature, last=None, end=end[0] if end else None)
         begun = begun._replace(secret=not table.clear.issuperset(each.name for each in order))
-        verbatim = partial(bytes.decode, errors="surrogateescape")
+        verbatim: Any = partial(bytes.decode, errors="surrogateescape")
         readers = [*map(text_reader, info.columns), *[verbatim] * len(order)]
 
         def fetch(end: Sequence[str], limit: str) -> list[Cells]:

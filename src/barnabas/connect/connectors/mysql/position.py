@@ -114,11 +114,14 @@ class BinlogProgress:
     def begin(self, transaction: Transaction) -> bool:
         """Start sending a transaction. Returns whether no part of it was sent before."""
         place, event, row = self._debezium
-        is_debeziums = (transaction.place[0], transaction.begin) == (place.file, place.pos)
+        is_debeziums = (event or row) and (transaction.place[0], transaction.begin) == (
+            place.file,
+            place.pos,
+        )
         self._skips = (event, row) if is_debeziums else (0, 0)
         self._notes.pop("event", None), self._notes.pop("row", None)
-        is_new = transaction.id not in self._sent and not self._skips[0]
-        self._seen, self._counts = {}, self._sent.setdefault(transaction.id, {})
+        is_new = (name := transaction.id) not in self._sent and not self._skips[0]
+        self._seen, self._counts = {}, self._sent.setdefault(name, {})
         return is_new
 
     def old_rows(self, table: str, event: int, count: int) -> int:

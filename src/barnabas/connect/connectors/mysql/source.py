@@ -75,6 +75,10 @@ from barnabas.host.clock import monotonic_ms, wall_ms
 
 _SAMPLE_MS: Final = 1000
 _LONGEST_POLL_MS: Final = 200
+_SHORTEST_POLL_MS: Final = 100
+"""A task that has caught up polls no more often than this. Waking up and sending cost more than a
+small transaction does, so many must share them. A lone change is still sent immediately.
+"""
 _RECOVERY: Final = ("recovery", "schema_only_recovery")
 
 
@@ -316,7 +320,7 @@ class MySqlSource(CaptureSource):
         self._assembler = self._resources.enter_context(
             closing(Assembler(self._changes.history.find_prepared))
         )
-        self._status_ms = self._sampled_ms = monotonic_ms()
+        self._status_ms = self._sampled_ms = self._next_read_ms = monotonic_ms()
         self._goal = self._sample = self._server.status()
         return self._dump
 
@@ -371,6 +375,9 @@ class MySqlSource(CaptureSource):
         changes, progress, assembler = self._changes, self._progress, self._assembler
         size, chunk = self.config["max.batch.size"], changes.incremental.chunk
         wait_s = 0.0 if chunk and chunk.end_of_log <= progress.place else 0.1
+        if not self.context.backlog and (early_ms := self._next_read_ms - monotonic_ms()) > 0:
+            self.context.wait(early_ms / 1000)
+            wait_s, deadline_ms = 0.0, deadline_ms + early_ms
         while len(records) < size and monotonic_ms() < deadline_ms:
             if self._sending is not None:
                 transaction, parts = self._sending
@@ -382,12 +389,13 @@ class MySqlSource(CaptureSource):
                 progress.commit(transaction, BinlogPosition.of(dump.file, dump.pos), dump.created)
                 self._sending = None
             if (event := dump.read(wait_s)) is None:
+                self._next_read_ms = monotonic_ms() + _SHORTEST_POLL_MS * bool(records)
                 break
-            wait_s = 0.0 if assembler.open is None else 0.01
             try:
                 ended = assembler.feed(event, dump.file)
             except MALFORMED as error:
                 raise undecodable(dump.file, event, error) from None
+            wait_s = 0.0 if assembler.open is None else 0.01
             if ended is not None:
                 self._sending = ended, changes.records(ended)
             elif assembler.open is None and dump.created:

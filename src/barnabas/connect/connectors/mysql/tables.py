@@ -52,6 +52,8 @@ class Mapped(NamedTuple):
     readers: list[Reader]
     table: Table | None
     has_signals: bool
+    oid: str
+    """`name.oid`, which every row event needs."""
 
 
 class Tables:
@@ -94,7 +96,7 @@ class Tables:
             if (captured or signals) and not self._is_sequence(name, body):
                 info, readers = self._read(name, body, BinlogPosition.of(file, pos))
                 mapped = Mapped(
-                    name, readers, self._types.table(info) if captured else None, signals
+                    name, readers, self._types.table(info) if captured else None, signals, name.oid
                 )
             self._known[key] = mapped
         return self._known[key]

@@ -34,6 +34,7 @@ from __future__ import annotations
 import marshal
 import tempfile
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from typing import IO, Any, Final
 
 import cramjam
@@ -48,6 +49,9 @@ _CONTENT: Final = frozenset(
     (binlog.TABLE_MAP, binlog.ROWS_QUERY, binlog.ANNOTATE_ROWS, *binlog.OPERATIONS)
 )
 _BETWEEN: Final = frozenset((binlog.ROTATE, binlog.FORMAT, binlog.HEARTBEAT, *binlog.WITHOUT_ROWS))
+_SHORT_STATEMENT: Final = 256
+_cached_query: Final = lru_cache(maxsize=1024)(binlog.query_of)
+"""A session's BEGIN has the same bytes in every transaction."""
 _MARK: Final = 0
 """The event type that stands in for BEGIN, SAVEPOINT and similar statements. They produce no
 record. They are still counted when a transaction's events are numbered, because Debezium's offsets
@@ -161,6 +165,9 @@ class Assembler:
         Raises one of `MALFORMED` for an unknown or damaged event.
         """
         code, current = event[0], self.open
+        if code in _CONTENT and current is not None:
+            current.events.add(event)
+            return None
         if code in _STARTS:
             self._abandon()
             current = self.open = Transaction(binlog.start_of(event), file, event[3])
@@ -183,9 +190,6 @@ class Assembler:
             )
         if current is None:
             raise ValueError("it is in a transaction whose start was not read")
-        if code in _CONTENT:
-            current.events.add(event)
-            return None
         if code == binlog.PAYLOAD:
             return self._payload(event, file)
         # If the first byte is set, this is XA COMMIT ONE PHASE, and the transaction has committed.
@@ -195,7 +199,8 @@ class Assembler:
         return current
 
     def _statement(self, event: Event, file: str) -> Transaction | None:
-        query = binlog.query_of(event[0], event[4])
+        is_short = len(event[4]) < _SHORT_STATEMENT
+        query = (_cached_query if is_short else binlog.query_of)(event[0], event[4])
         text, current = query.text, self.open or Transaction(Start(None), file, event[3])
         self.open, events = current, current.events
         if text == b"BEGIN" or text.startswith(b"XA START "):
