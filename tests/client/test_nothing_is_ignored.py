@@ -14,9 +14,10 @@ from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
 from tests.client.share.jobs import Queue
 from tests.support.served import FAST
+from tests.support.sets import in_release
 from tests.support.waiting import eventually
 
-SHORT = {"group.consumer.min.session.timeout.ms": 1000, "group.consumer.session.timeout.ms": 2000}
+SHORT = {"group.consumer.min.session.timeout.ms": 1000, "group.consumer.session.timeout.ms": 5000}
 
 
 @pytest.fixture(scope="module")
@@ -125,7 +126,7 @@ def test_until_end_says_that_a_topic_is_missing(served, caplog):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("other", ["is dead", "has committed", "idles"])
+@pytest.mark.parametrize("other", ["is dead", "has committed", *in_release("idles")])
 def test_until_end_waits_for_the_partitions_of_another_member(broker, caplog, other):
     queue = Queue(broker, 4, partitions=2)
     settings = {**queue.settings, "group.protocol": "consumer", "auto.offset.reset": "earliest"}

@@ -426,19 +426,8 @@ class Consumer(ConsumerBase[K, V]):
         if self._processor is not None:
             raise RuntimeError("process() is already running")
         setup = ProcessSetup(initializer, max_jobs_per_process)
-        plan = ProcessingPlan(
-            handler,
-            concurrency,
-            order,
-            processes,
-            retry,
-            dead_letter,
-            max_in_flight,
-            setup,
-            until_end,
-            on_error,
-            is_asyncio=True,
-        )
+        options = concurrency, order, processes, retry, dead_letter, max_in_flight
+        plan = ProcessingPlan(handler, *options, setup, until_end, on_error, is_asyncio=True)
         self._core().check_started()
         self._registered.reads()
         self._processor = Processor(self._core(), self._setup, plan)

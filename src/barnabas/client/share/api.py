@@ -260,17 +260,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         if self._processor is not None:
             raise RuntimeError("process() is already running")
         setup = ProcessSetup(initializer, max_jobs_per_process)
-        plan = SharePlan(
-            handler,
-            concurrency,
-            processes,
-            on_error,
-            timeout_ms,
-            setup,
-            until_empty,
-            max_per_second,
-            is_asyncio=True,
-        )
+        options = concurrency, processes, on_error, timeout_ms, setup, until_empty, max_per_second
+        plan = SharePlan(handler, *options, is_asyncio=True)
         self._processor = ShareProcessor(self._reading(), plan)
         try:
             return await run_on_loop(self._processor)
