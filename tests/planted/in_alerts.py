@@ -11,7 +11,7 @@ BUGS = (
         "under min ISR ignores the replication factor",
         "A partition that takes writes counts as refusing them, and pages for ever.",
         "server/monitoring/metrics/cluster.py",
-        "needed = min(least, len(partition.replicas))",
+        "needed = min(hosted.min_insync_replicas if hosted else least, len(partition.replicas))",
         "needed = least",
         (T + "a_topic_with_fewer_replicas_than_the_minimum_takes_writes_and_is_not_under_it",),
     ),

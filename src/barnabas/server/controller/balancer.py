@@ -44,6 +44,7 @@ class Balancer:
         self._node, self._settings, self._unreachable = node, settings, unreachable
         self._now_ms = node.clock.monotonic_ms
         self._machine: Machine | None = None
+        self._active = False
         self._wake = Signal(node.clock)
         brokers = node.image.cluster.brokers.values()
         self._down_since = {each.id: self._now_ms() for each in brokers if not each.active}
@@ -51,9 +52,16 @@ class Balancer:
 
     def set_active(self, active: bool) -> None:
         """End the machine of the former epoch, and start a new one if this controller is active."""
-        node, self._machine = self._node, None
-        if active:
-            policy = Policy.of(node.config, node.image)
+        self._active, self._machine = active, None
+        self.follow_policy()
+
+    def follow_policy(self) -> None:
+        """Run a machine only while the balancer is on, or has moves to cancel."""
+        node = self._node
+        policy = Policy.of(node.config, node.image)
+        if not self._active or (policy.off and not ledger_of(node.image).moves):
+            self._machine = None
+        elif self._machine is None:
             self._machine = Machine(self._settings, policy, self._down_since, self._now_ms())
             node.spawn(self._run(self._machine))
 
@@ -87,7 +95,12 @@ class Balancer:
 
     def status(self) -> BalancerStatus | None:
         """The machine's status, or None on a standby controller."""
-        return self._machine.status(self._node.image) if self._machine else None
+        node = self._node
+        if self._machine is not None:
+            return self._machine.status(node.image)
+        return (
+            BalancerStatus("off", Policy.of(node.config, node.image).off) if self._active else None
+        )
 
     async def _run(self, machine: Machine) -> None:
         while self._machine is machine:

@@ -360,6 +360,8 @@ class Controller:
             return
         self.sessions.committed(new, delta)
         self.recovery.committed(delta)
+        if self.balancer and (delta.cluster or delta.configs or delta.ledger):
+            self.balancer.follow_policy()
         if delta.delegation_tokens is not None:
             self._token_expiry.start_if_needed()
         if delta.topics is not None and len(new.cluster.brokers) > 1:
