@@ -36,8 +36,11 @@ from barnabas.streams.topology.windows import FOREVER
 _PATIENCE_MS: Final = 300_000
 _SERIES: Final = Struct(">iq")
 """The store's key of a series. The key of a waiting record also has its number."""
-_PROGRESS: Final = Struct(">qqq")
-"""A series' next number, the run of its last record, and the first number taken from that run."""
+_PROGRESS: Final = Struct(">qq")
+"""A series' next number, and the run of the record that took the number before."""
+_RUNS: Final = b"runs"
+"""Ends the key of a series' history: a `_PROGRESS` for each number at which the run changed."""
+_MAX_HISTORY_BYTES: Final = 1_000 * _PROGRESS.size
 
 
 class _Returned(NamedTuple):
@@ -65,7 +68,7 @@ class Resequencer:
         self._mark = wiring.watermark(store)
         self._mark.hold = Hold(lambda t: min(t, self._earliest()), lambda: False, self._earliest)
         stored = self._cache.scan(b"", None)
-        found = [(_read(v)[0].watermark, k) for k, (v, _) in stored if len(k) > _SERIES.size]
+        found = [(_read(v)[0].watermark, k) for k, (v, _) in stored if len(k) == _SERIES.size + 8]
         self._waiting = OrderedDict((key, watermark) for watermark, key in sorted(found))
         """The keys of the waiting records in order of arrival, with the watermark at that time."""
         self._overdue = -1, 0
@@ -81,10 +84,9 @@ class Resequencer:
             self._forward(*self._decode(key, value, headers), time)
             return
         series, number = _SERIES.pack(ticket.partition, ticket.series), ticket.number
-        data, _ = self._cache.get(series) or NO_ENTRY
-        wanted, run, first = _PROGRESS.unpack(data) if data else (0, ticket.run, 0)
+        wanted, run = self._progress(series)
         if number == wanted and run == ticket.run and not self._waiting:
-            self._put(series, _PROGRESS.pack(number + 1, run, first))
+            self._put(series, _PROGRESS.pack(number + 1, run))
             if not ticket.is_void:
                 self._task.headers = headers = headers[:-1]
                 self._forward(*self._decode(key, value, headers), time)
@@ -93,10 +95,10 @@ class Resequencer:
         record = _Returned(key, value, time, headers[:-1], ticket.run, ticket.is_void, *arrival)
         if number == wanted:
             self._emit(record)
-            self._release(series, number + 1, ticket.run, first if run == ticket.run else number)
+            self._release(series, number + 1, self._taken(series, number, ticket.run, run))
         elif number > wanted:
             self._keep(series + INT64.pack(number), record)
-        elif run != ticket.run or number < first:
+        elif not ticket.is_void and ticket.run != self._run_of(series, number):
             self._emit(record)
         if self._waiting and self._earliest() < self._mark.time:
             self._give_up_if_overdue()
@@ -114,18 +116,39 @@ class Resequencer:
     def _put(self, key: bytes, data: bytes | None) -> None:
         self._cache.put(key, data, max(self._task.stream_time, 0))
 
-    def _release(self, series: bytes, number: int, run: int, first: int) -> None:
+    def _progress(self, series: bytes) -> tuple[int, ...]:
+        data, _ = self._cache.get(series) or NO_ENTRY
+        return _PROGRESS.unpack(data) if data else (0, -1)
+
+    def _history(self, series: bytes) -> bytes:
+        data, _ = self._cache.get(series + _RUNS) or NO_ENTRY
+        return data or b""
+
+    def _taken(self, series: bytes, number: int, run: int, previous: int) -> int:
+        """Note that a record of `run` has taken `number`, and return `run`."""
+        if run != previous:
+            history = self._history(series) + _PROGRESS.pack(number, run)
+            self._put(series + _RUNS, history[-_MAX_HISTORY_BYTES:])
+        return run
+
+    def _run_of(self, series: bytes, number: int) -> int:
+        """Return the run of the record that took `number`, or -1 if that is not known."""
+        changes = _PROGRESS.iter_unpack(self._history(series))
+        return [-1, *(run for first, run in changes if first <= number)][-1]
+
+    def _release(self, series: bytes, number: int, run: int) -> None:
         """Forward the waiting records from `number` to the next gap, and save the progress."""
         while self._waiting and (key := series + INT64.pack(number)) in self._waiting:
-            for record in self._kept(key):
+            records = sorted(self._kept(key), key=lambda record: record.is_void)
+            run = self._taken(series, number, records[0].run, run)
+            for record in records:
                 self._task.record_done()
                 self._emit(record)
-                run, first = record.run, first if run == record.run else number
             self._put(key, None)
             if self._waiting.pop(key) < self._mark.time:
                 self._task.watermarks.advance(self._mark)
             number += 1
-        self._put(series, _PROGRESS.pack(number, run, first))
+        self._put(series, _PROGRESS.pack(number, run))
 
     def _emit(self, record: _Returned) -> None:
         if record.is_void:
@@ -146,4 +169,6 @@ class Resequencer:
             for key in sorted(self._waiting):
                 if key in self._waiting and self._earliest() < watermark:
                     (number,) = INT64.unpack_from(key, _SERIES.size)
-                    self._release(key[: _SERIES.size], number, -1, number)
+                    series = key[: _SERIES.size]
+                    wanted, run = self._progress(series)
+                    self._release(series, number, self._taken(series, wanted, -1, run))
