@@ -134,7 +134,7 @@ class Resequencer:
     def _run_of(self, series: bytes, number: int) -> int:
         """Return the run of the record that took `number`, or -1 if that is not known."""
         changes = _PROGRESS.iter_unpack(self._history(series))
-        return [-1, *(run for first, run in changes if first <= number)][-1]
+        return [-1, *(int(run) for first, run in changes if first <= number)][-1]
 
     def _release(self, series: bytes, number: int, run: int) -> None:
         """Forward the waiting records from `number` to the next gap, and save the progress."""
