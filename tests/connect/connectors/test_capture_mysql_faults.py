@@ -28,6 +28,13 @@ pytestmark = [
     pytest.mark.release,
     pytest.mark.parametrize("kind", [MySql, MariaDb]),
 ]
+QUICK_REBALANCE = {
+    "session.timeout.ms": "3000",
+    "heartbeat.interval.ms": "500",
+    "scheduled.rebalance.max.delay.ms": "0",
+    "consumer.session.timeout.ms": "3000",
+    "consumer.heartbeat.interval.ms": "500",
+}
 
 
 def write(db, chance, done):
@@ -60,16 +67,9 @@ def test_a_copy_in_postgresql_ends_equal_under_kills_and_online_schema_changes(
     kind, address, tmp_path, seed
 ):
     chance, done, group = random.Random(seed), threading.Event(), unique("kills")
-    settings = {
-        "session.timeout.ms": "3000",
-        "heartbeat.interval.ms": "500",
-        "scheduled.rebalance.max.delay.ms": "0",
-        "consumer.session.timeout.ms": "3000",
-        "consumer.heartbeat.interval.ms": "500",
-    }
 
     def new_worker():
-        return WorkerProcess("ours", address, group, tmp_path, **settings).ready()
+        return WorkerProcess("ours", address, group, tmp_path, **QUICK_REBALANCE).ready()
 
     def copied():
         with suppress(psycopg2.ProgrammingError):

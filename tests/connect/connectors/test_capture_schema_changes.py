@@ -343,8 +343,9 @@ def test_the_checks_of_the_start_run_again_after_ddl(users, caplog):
     )
     users.catch_up()
     assert f"nothing captured matches {users.schema}.users.pin" in caplog.text
-    warning = "replica identity" if users.is_postgres else "cascade" * users.db.is_mariadb
-    assert warning in caplog.text
+    warning = "replica identity" if users.is_postgres else "cascade"
+    logs_cascades = not users.is_postgres and users.db.server.has_vectors
+    assert (warning in caplog.text) != logs_cascades
 
 
 def test_the_one_setting_in_the_warning_keeps_null_through_a_pipeline(site, caplog, tmp_path):
