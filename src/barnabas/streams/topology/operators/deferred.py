@@ -79,8 +79,9 @@ class _Collector:
 
     def _pass(self, watermark: int) -> None:
         if watermark > self._passed:
-            self._passed = watermark
-            self._task.watermarks.advance()
+            self._passed, marks = watermark, self._task.watermarks
+            if len(marks.all) > 1:  # Otherwise no step but this one follows the watermark.
+                marks.advance()
 
 
 class AsyncStep(_Collector):
