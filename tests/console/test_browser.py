@@ -570,7 +570,7 @@ def test_the_cluster_page_shows_what_the_balancer_moves(driver):
         begin_moves(moving)
         with console(moving.bootstrap_servers) as served:
             page = Page(driver, served.url)
-            page.open("cluster")
+            page.open("")
             page.shows("broker 3 joined")
             page.shows("B of ")
             page.picture("balancer")
