@@ -77,6 +77,23 @@ def test_plain_functions_see_no_event_loop(application):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("step", ["foreach", "foreach_batch", "process"])
+def test_a_plain_function_can_start_a_task(application, step):
+    builder, tasks = StreamsBuilder(), []
+
+    def start():
+        tasks.append(asyncio.create_task(asyncio.sleep(0, "done")))
+
+    class Starting(Processor):
+        def process(self, _record):
+            start()
+
+    getattr(builder.stream("in"), step)(Starting if step == "process" else lambda *_: start())
+    application(builder.build()).run(until_drained=True)
+    assert [task.result() for task in tasks] == ["done"]
+
+
+@pytest.mark.slow
 def test_a_step_that_hangs_and_then_fails_shows_in_the_health_and_in_sentry(application):
     events, entered, release = [], threading.Event(), threading.Event()
 

@@ -58,7 +58,7 @@ from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.state.storage import StorageEngine
 from barnabas.streams.status import ProcessStatus, State, process_status
-from barnabas.streams.surroundings import HostSurroundings
+from barnabas.streams.surroundings import HostSurroundings, needs_event_loop
 from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.topology.plan import TopologyPlan
@@ -202,7 +202,9 @@ class Instance:
                 self._open_endpoint(stack),
                 application.restore_listener,
                 self._turned,
-                HostSurroundings(hides_loop=not self._shares_loop),
+                HostSurroundings(
+                    hides_loop=not (self._shares_loop or needs_event_loop(application.plan))
+                ),
             )
             worker = Worker(ports, application.plan, application.settings, directory, options)
             stack.push_async_callback(worker.close)

@@ -64,6 +64,13 @@ def class_fields(*values: object) -> frozenset[str]:
     return frozenset(found)
 
 
+def used_functions(*values: object) -> Iterator[FunctionType]:
+    """Yield the user's functions that these values are, or refer to."""
+    for value in _unwrapped(values):
+        (hasher := _Hasher()).of(value, 0)
+        yield from hasher.functions
+
+
 def _digest(parts: object) -> str:
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:10]
 
@@ -135,6 +142,7 @@ class _Hasher:
     def __init__(self) -> None:
         self._known: dict[int, tuple[object, str]] = {}
         self.classes: list[type] = []
+        self.functions: list[FunctionType] = []
         self._package: str | None = None
         """The installed package that contains the step's function, or "" if it is not in one.
 
@@ -184,6 +192,7 @@ class _Hasher:
         if isinstance(value, property):
             return of(value.fget)
         if isinstance(value, FunctionType) and self.is_own(value):
+            self.functions.append(value)
             defaults = of(value.__defaults__), of(value.__kwdefaults__)
             return self._function(value, depth), defaults
         if isinstance(value, type) and self.is_own(value):
