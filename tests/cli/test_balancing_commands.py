@@ -11,6 +11,7 @@ import pytest
 
 from barnabas.backup.manifest import decode_manifest
 from barnabas.backup.repository import manifest_key
+from barnabas.client.admin.api import Admin as AsyncAdmin
 from barnabas.sync import Admin
 from barnabas.testing import Cluster
 from tests.cli.placing import CRAWLING, begin_moves, create, described
@@ -105,6 +106,38 @@ def test_advice_mends_its_finding_and_nothing_else():
         assert "do not stop broker" in barnabas("doctor", *at, ok=None).stdout
         follow(barnabas("cluster", "decommission", 4, *at, ok=False).stderr, *at)
         barnabas("cluster", "decommission", 4, *at)
+
+
+@pytest.mark.slow
+def test_a_replication_factor_rises_by_one_at_a_time(monkeypatch):
+    sizes, alter = [], AsyncAdmin.alter_partition_reassignments
+
+    async def noting(admin, targets):
+        sizes.extend(map(len, targets.values()))
+        return await alter(admin, targets)
+
+    monkeypatch.setattr(AsyncAdmin, "alter_partition_reassignments", noting)
+    with cluster_of(3, {1: {"broker.rack": "a"}, 2: {"broker.rack": "b"}}) as cluster:
+        create(cluster, "t", [1])
+        at = ("-b", cluster.bootstrap_servers)
+        done = barnabas("cluster", "rebalance", "--replication-factor", 3, "--execute", *at)
+        assert sizes == [2, 3]
+        assert "broker.rack is not set on broker 3" in done.stderr
+
+
+@pytest.mark.slow
+def test_a_second_run_removes_the_rates_although_the_moves_have_ended():
+    rate = "leader.replication.throttled.rate"
+    with Cluster(1) as cluster:
+        at = ("-b", cluster.bootstrap_servers)
+
+        def is_set():
+            return "12345678" in barnabas("configs", "describe", "broker", 1, *at).stdout
+
+        barnabas("configs", "alter", "broker", 1, "--set", f"{rate}=12345678", *at)
+        eventually(is_set)
+        barnabas("cluster", "rebalance", "--execute", "--throttle", 12345678, *at)
+        eventually(lambda: not is_set())
 
 
 @pytest.mark.slow

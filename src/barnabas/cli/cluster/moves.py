@@ -13,7 +13,7 @@ from barnabas.client.admin.configs import AlterOp, ConfigChange, ConfigResource,
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.storage import LogDirDescription
 from barnabas.ports import Clock
-from barnabas.server.metadata.balancer.disks import Disk, largest_sizes, space_of
+from barnabas.server.metadata.balancer.disks import Disk, emptiest_disks, largest_sizes, space_of
 from barnabas.server.metadata.balancer.planner import Assignment, Layout
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.partitions import TopicPartition
@@ -61,6 +61,7 @@ def layout_of(
         {broker for broker, some in disks.items() if all(each.cordoned for each in some)},
         largest_sizes(each for some in disks.values() for each in some),
         {broker: space_of(some) for broker, some in disks.items()},
+        emptiest=emptiest_disks(disks),
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -172,12 +172,15 @@ def rebalance(
             await _execute(admin, clock, found, throttle, max_moves)
         else:
             note("Nothing was changed. Add --execute to carry this out.")
+        if execute and throttle is not None and not found.changes:
+            # The moves of an interrupted run may have ended since, with its rates still set.
+            await remove_throttles(admin, ())
         if execute and (drain or not topics):
             await interrupt_balancer(cluster, for_good=True)
         for broker in drain if execute else ():
             note(
-                f"Broker {broker} gets replicas of new topics unless it is cordoned. To cordon and "
-                f"remove it: barnabas cluster decommission {broker}"
+                f"Broker {broker} gets replicas of new topics, and from the balancer, unless it is "
+                f"cordoned. To cordon and remove it: barnabas cluster decommission {broker}"
             )
 
     with_cluster(bootstrap, work)
@@ -225,6 +228,11 @@ async def _plan(
                 hint=f"Start one of its brokers ({joined(each.replicas)}), or choose with --topic.",
             )
     racks = {broker: rack for broker, rack in brokers.items() if broker not in wanted.drain}
+    if any(racks.values()) and (bare := [b for b, rack in racks.items() if rack is None]):
+        note(
+            f"broker.rack is not set on broker {joined(bare)}. That counts as one more rack, which "
+            "may get a replica of every partition."
+        )
     disks = await describe_disks(admin, required=wanted.by_bytes)
     layout = layout_of({key: each.replicas for key, each in described.items()}, racks, disks)
     layout = layout._replace(fixed=described.keys() - partitions.keys())
@@ -283,7 +291,8 @@ async def _execute(
     changes = found.changes
     if throttle is not None and changes:
         await set_throttles(admin, found.current, changes, throttle)
-    await move(admin, clock, changes, max_moves, ())
+    for step in _rounds(found.current, changes):
+        await move(admin, clock, step, max_moves, ())
     if throttle is not None and changes:
         await remove_throttles(admin, {topic for topic, _ in changes})
     elected, failures = await _elect(admin, ElectionType.PREFERRED, found.elections)
@@ -293,6 +302,25 @@ async def _execute(
             f"{len(failures)} preferred leaders are not in sync yet; "
             "`barnabas cluster elect-leaders` hands over to them later."
         )
+
+
+def _rounds(current: Assignment, changes: Assignment) -> Iterator[Assignment]:
+    """Yield the assignments on the way to `changes`, raising a replication factor by one at a time.
+
+    A partition with fewer replicas than min.insync.replicas refuses writes while it gains several.
+    """
+    while True:
+        grown = {}
+        for key, target in changes.items():
+            now = current.get(key, target)
+            new = [each for each in target if each not in now]
+            if len(now) < len(target) and len(new) > 1:
+                grown[key] = [*now, new[0]]
+        if not grown:
+            break
+        yield grown
+        current = grown
+    yield changes
 
 
 async def _cancel(cluster: Cluster, topics: Sequence[str]) -> int:

@@ -86,6 +86,6 @@ def _racks(layout: Layout) -> Iterator[Finding]:
         yield warning(
             "racks",
             f"{len(crowded)} partitions have more replicas in one rack than necessary, so a rack's "
-            f"failure costs more: those of {_named(topics)}.",
+            f"failure costs more: those of {_named(topics)}. The fix also evens out these topics.",
             rebalance_command(topics[:NAMED_TOPICS], "--execute"),
         )

@@ -72,12 +72,20 @@ def judge_stop(image: MetadataImage, own: int, roll: Roll, default_min_isr: int)
                 left = len(up.intersection(each.isr))
                 factor = len(each.replicas) - len(each.adding_replicas)
                 cost, avoidable = cost_of_stop(left, factor, least), left < factor - 1
+                if cost > Cost.LAST_COPY and each.adding_replicas:
+                    after = set(each.replicas).difference(each.removing_replicas)
+                    avoidable |= cost_of_stop(len(after - {own}), len(after), least) < cost
                 if cost > Cost.LAST_COPY or (cost and avoidable):
                     costs.setdefault((cost, avoidable), {})[topic.name] = None
     brokers, replicas, *voters = others_are_up(image, own, roll)
     if not any(avoidable for _, avoidable in costs):
         brokers, replicas = (c._replace(ok=True, warns=not c.ok) for c in (brokers, replicas))
     checks = [brokers, replicas, *voters]
+    if own in roll.voters and len(roll.voters) <= 2 and up and not voters:
+        text = (
+            "the quorum would have no majority, so no leader could change; three voters avoid that"
+        )
+        checks.append(Check("cost of a stop", True, text, warns=True))
     for (cost, avoidable), topics in sorted(costs.items(), reverse=True):
         named = ", ".join([*topics][:MAX_LISTED_REPLICAS])
         more = f" and {n} more topics" if (n := len(topics) - MAX_LISTED_REPLICAS) > 0 else ""

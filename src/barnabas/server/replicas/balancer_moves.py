@@ -1,4 +1,4 @@
-"""What a broker does differently for a partition while the balancer moves it."""
+"""What a broker does differently for a partition while the balancer, or a user, moves it."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from barnabas.server.log.manager import LogManager
     from barnabas.server.metadata.balancer.ledger import Move
     from barnabas.server.metadata.image import MetadataImage
+    from barnabas.server.metadata.image.partition import Partition
 
 
 class BalancerMoves:
@@ -21,6 +22,8 @@ class BalancerMoves:
     def __init__(self, node_id: int) -> None:
         self._node_id = node_id
         self._moves: dict[TopicPartition, Move] = {}
+        #: The replicas that are being copied into each log directory, if there are several.
+        self._incoming: dict[str, set[TopicPartition]] = {}
 
     def follow(self, image: MetadataImage) -> None:
         """Adopt an image. A move begins and ends with a change of its partition."""
@@ -28,25 +31,55 @@ class BalancerMoves:
             from barnabas.server.metadata.balancer.ledger import running_moves
 
             self._moves = running_moves(image)
+        for keys in self._incoming.values():
+            for key in list(keys):
+                found = image.topics.partition(*key)
+                if found is None or self._node_id not in found.adding_replicas:
+                    keys.remove(key)
 
     def adds(self, key: TopicPartition) -> bool:
         """Whether a move is adding this broker's replica of a partition."""
         return key in self._moves and self._moves[key].target == self._node_id
 
-    def adjust(self, hosted: HostedPartition) -> None:
-        """Set a partition's throttle and minimum ISR, from its configs and its move if it has one."""
-        key, config = (hosted.topic, hosted.index), hosted.config
-        listed = is_listed(config.follower_throttled_replicas, hosted.index, self._node_id)
-        hosted.follower_throttled = listed or self.adds(key)
-        hosted.min_insync_replicas = config.min_insync_replicas
-        if move := self._moves.get(key):
-            # The minimum is capped at the number of replicas. If the new one counted, a topic with
-            # one replica and a minimum of two would refuse writes for the whole move.
-            hosted.min_insync_replicas = min(config.min_insync_replicas, len(move.before))
+    def adjust(self, hosted: HostedPartition, partition: Partition) -> None:
+        """Set a partition's throttles and minimum ISR, from its configs and its move if it has one.
 
-    def directory(self, key: TopicPartition, logs: LogManager) -> LogDirectory | None:
-        """For a replica that a move adds, the directory whose space the controller has checked."""
-        homes = (
-            [each for each in logs.live if each.path not in logs.cordoned] if self.adds(key) else []
-        )
-        return max(homes, key=lambda each: each.volume.usable, default=None)
+        Only the balancer's own throttle applies to its moves. Kafka's throttles count new writes
+        too, so one that a tool has left behind could keep a move from ever ending.
+        """
+        key, config = (hosted.topic, hosted.index), hosted.config
+        sends = is_listed(config.leader_throttled_replicas, hosted.index, self._node_id)
+        receives = is_listed(config.follower_throttled_replicas, hosted.index, self._node_id)
+        hosted.leader_throttled = sends and key not in self._moves
+        hosted.follower_throttled = receives or self.adds(key)
+        least, adding = config.min_insync_replicas, partition.adding_replicas
+        # The minimum is capped at the number of replicas. If the new one counted, a topic with one
+        # replica and a minimum of two would refuse writes for the whole move. Leaving it out is safe
+        # only if the move ends as it joins the ISR. Otherwise it could drop into the ELR, and stay
+        # eligible while records are committed without it.
+        ends_on_join = len(adding) == 1 and len(partition.removing_replicas) <= 1
+        if ends_on_join and adding[0] not in partition.elr:
+            least = min(least, len(partition.replicas) - 1)
+        hosted.min_insync_replicas = least
+
+    def directory(
+        self, key: TopicPartition, partition: Partition, logs: LogManager
+    ) -> LogDirectory | None:
+        """Choose the directory for a replica that a move adds. None for any other replica.
+
+        The balancer has checked the directory with the most free space. A user's plan counts on the
+        space of all directories, so its replicas are dealt out in proportion to that.
+        """
+        if self._node_id not in partition.adding_replicas or key in logs.homes:
+            return None
+        homes = [each for each in logs.live if each.path not in logs.cordoned]
+        if len(homes) < 2:
+            return None
+
+        def share(home: LogDirectory) -> tuple[int, int]:
+            rivals = 0 if self.adds(key) else len(self._incoming.get(home.path, set()))
+            return home.volume.usable // (1 + rivals), -len(home.partitions)
+
+        chosen = max(homes, key=share)
+        self._incoming.setdefault(chosen.path, set()).add(key)
+        return chosen

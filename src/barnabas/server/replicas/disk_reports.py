@@ -7,7 +7,13 @@ from typing import TYPE_CHECKING
 
 from barnabas.server.log.sizes import known_size
 from barnabas.server.log.usage import deleted_bytes, measure
-from barnabas.server.metadata.balancer.disks import HIGH, Disk, largest_sizes, plan_disks
+from barnabas.server.metadata.balancer.disks import (
+    HIGH,
+    Disk,
+    largest_sizes,
+    overflow_of,
+    plan_disks,
+)
 from barnabas.server.metadata.balancer.ledger import running_moves
 from barnabas.server.metadata.balancer.reports import Report, ReportRequest
 from barnabas.server.metadata.balancer.survey import Policy
@@ -28,13 +34,16 @@ async def report(node: NodeContext, logs: LogManager, moves: DirectoryMoves, ask
     """
     request = ReportRequest.decode(asked)
     disks = [await _disk(node, logs, home, request.all_sizes) for home in logs.live]
+    overflow = []
     is_full = any(each.used > HIGH * each.total for each in disks)
     if is_full and len(disks) > 1 and request.may_move and not moves.moves:
         disks = [await _disk(node, logs, home, True) for home in logs.live]
         policy = Policy.of(node.config, node.image)
         fixed = {key for each in disks for key in each.sizes if policy.excludes(key[0])}
         planned = plan_disks(disks, fixed=fixed.union(running_moves(node.image)))
-        if planned and not policy.off and not moves.moves:
+        if not planned:
+            overflow = overflow_of(disks, fixed)
+        elif not policy.off and not moves.moves:
             key, path = next(iter(planned.items()))
             log.info("the balancer moves %s-%d to %s: its disk is filling up", *key, path)
             await moves.request(key, path, automatic=True)
@@ -47,7 +56,7 @@ async def report(node: NodeContext, logs: LogManager, moves: DirectoryMoves, ask
     sizes = {
         (topics[t].id, n): size for (t, n), size in largest_sizes(disks).items() if t in topics
     }
-    return Report(request, disks, sizes, local).encode()
+    return Report(request, disks, sizes, local, overflow=overflow).encode()
 
 
 def cancel_unwanted(node: NodeContext, moves: DirectoryMoves) -> None:

@@ -57,7 +57,7 @@ from barnabas.server.datapath.replicas.following import (
 )
 from barnabas.server.log.errors import StorageError
 from barnabas.server.log.retention import raise_log_start
-from barnabas.server.quotas.replication import Backlog, MoveThrottle, is_listed
+from barnabas.server.quotas.replication import Backlog, MoveThrottle
 from barnabas.server.replicas.flipped_epoch import find_flipped_epoch
 from barnabas.server.replicas.outdated import MISSED_DELETES, WRONG_START, may_lack_deletes
 from barnabas.server.replicas.read_ahead import ReadAhead
@@ -377,15 +377,14 @@ class ReplicaFetcher:
         if 0 <= replica.leader_high_watermark <= own.end_offset or replica.node_id in replica.isr:
             self._backlogs.pop(followed, None)
             return False
-        if is_listed(own.config.follower_throttled_replicas, hosted.index, replica.node_id):
+        if not self._manager.balancer_moves.adds((hosted.topic, hosted.index)):
             delay_ms = self._rate_limit.delay_ms(now_ms)
-        lag = replica.leader_high_watermark - own.end_offset
-        if lag > 0 and self._manager.balancer_moves.adds((hosted.topic, hosted.index)):
+        elif (lag := replica.leader_high_watermark - own.end_offset) > 0:
             backlog = self._backlogs.setdefault(followed, Backlog())
             size = sum(each.size for each in own.segments) + own.appender.unstored_bytes()
             gain = backlog.gained(own.end_offset, size, lag)
             rate = self._node.config.get_int(BALANCER_RATE)
-            delay_ms = max(delay_ms, self._move_throttle.delay_ms(backlog, gain, rate, now_ms))
+            delay_ms = self._move_throttle.delay_ms(backlog, gain, rate, now_ms)
         if delay_ms:
             self._pause_for(followed, min(delay_ms, THROTTLE_CHECK_MS))
         return delay_ms > 0

@@ -405,10 +405,9 @@ class ReplicaManager:
 
     def _place(self, key: TopicPartition, partition: Partition) -> LogDirectory | None:
         """The directory for a new replica. None selects the one with the fewest partitions."""
-        preferred = self.preferred.pop(key, None) or self.balancer_moves.directory(
-            key, self._manager
-        )
-        return preferred if preferred and preferred.offline is None else self._assigned(partition)
+        preferred = self.preferred.pop(key, None)
+        home = preferred if preferred and preferred.offline is None else self._assigned(partition)
+        return home or self.balancer_moves.directory(key, partition, self._manager)
 
     def _reconfigure(self, delta: MetadataDelta) -> None:
         assert delta.configs is not None
@@ -639,7 +638,7 @@ class ReplicaManager:
         if leader == replica.node_id:
             hosted.log.integrity.confirm()
         isr, proposed = replica.isr, replica.proposed_isr
-        self.balancer_moves.adjust(hosted)
+        self.balancer_moves.adjust(hosted, partition)
         hosted.lead(
             leader,
             partition.leader_epoch,

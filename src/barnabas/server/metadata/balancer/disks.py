@@ -9,6 +9,8 @@ from barnabas.wire.partitions import TopicPartition
 
 #: Replicas are moved off a disk that is fuller than this.
 HIGH: Final = 0.8
+#: How many replicas of a full disk are offered to other brokers.
+OFFERED: Final = 20
 
 
 class Space(NamedTuple):
@@ -58,6 +60,34 @@ def space_of(disks: Sequence[Disk]) -> Space:
     return Space(sum(each.total for each in counted), sum(each.used for each in counted))
 
 
+def emptiest_disks(brokers: Mapping[int, Sequence[Disk]]) -> dict[int, Space]:
+    """For each broker with several disks that take replicas, the one with the most free bytes."""
+    found = {}
+    for broker, disks in brokers.items():
+        takers = [Space(d.total, d.used) for d in disks if d.total > 0 and not d.cordoned]
+        if len(takers) > 1:
+            found[broker] = max(takers, key=lambda each: each.total - each.used)
+    return found
+
+
+def overflow_of(disks: Sequence[Disk], fixed: Container[TopicPartition]) -> list[TopicPartition]:
+    """Replicas on one broker's disks above the high mark, those nearest to the excess first."""
+    disks = [each for each in disks if each.total > 0]
+    high = _marks_of(disks).high
+    ranked = sorted(
+        (max(size / excess, excess / size), key)
+        for disk in disks
+        if (excess := disk.used - high * disk.total) > 0
+        for key, size in disk.sizes.items()
+        if size and key not in fixed
+    )
+    return [key for _, key in ranked[:OFFERED]]
+
+
+def _marks_of(disks: Iterable[Disk]) -> Marks:
+    return marks((each.used - sum(each.sizes.values())) / each.total for each in disks)
+
+
 def largest_sizes(disks: Iterable[Disk]) -> dict[TopicPartition, int]:
     """The size of each partition's largest replica."""
     sizes: dict[TopicPartition, int] = {}
@@ -76,7 +106,7 @@ def plan_disks(
     is above the high mark. Replicas in `fixed` stay.
     """
     disks = [each for each in disks if each.total > 0]
-    limits = marks((each.used - sum(each.sizes.values())) / each.total for each in disks)
+    limits = _marks_of(disks)
     limit = limits.high if drain is None else limits.repair
     used = {each.path: each.used for each in disks}
     takers = [each for each in disks if not each.cordoned and each.path != drain]

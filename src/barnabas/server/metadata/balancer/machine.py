@@ -121,7 +121,7 @@ class Machine:
         self._settings, self._policy, self._down_since = settings, policy, down_since
         self._began_ms = self._now_ms = self._disturbed_ms = now_ms
         self._reports: dict[int, Report] = {}
-        self._census, self._census_offset = Census(set(), 0, 0), -1
+        self._census, self._census_offset = Census(set(), {}, 0), -1
         self._lost: set[int] = set()
         self._waits_for = "the cluster to settle"
         #: What the plan depends on, apart from the partitions and their sizes.
@@ -226,9 +226,11 @@ class Machine:
             if (left_ms := policy.lost_ms - self._down_ms(broker)) > 0:
                 return f"broker {broker} to return, or to count as lost in {left_ms // 1000} s"
             self._lost.add(broker)
-        if self._census.users_moves:
-            self._disturbed_ms = self._now_ms
-            return "a user's reassignment to end"
+        for (topic, index), awaited in self._census.users_moves.items():
+            # One that needs a lost broker never ends, and must not hold up the repairs.
+            if self._lost.isdisjoint(awaited):
+                self._disturbed_ms = self._now_ms
+                return f"a user's reassignment of {topic}-{index} to end"
         if (left_ms := self._disturbed_ms + policy.delay_ms - self._now_ms) > 0:
             return f"the cluster to settle, {left_ms // 1000} s more"
         return ""

@@ -57,6 +57,10 @@ class Layout(NamedTuple):
     """Partitions that count towards the totals, but are not changed."""
     evicted: Mapping[TopicPartition, Collection[int]] = MappingProxyType({})
     """Brokers that a partition must leave, because its disk there is draining."""
+    emptiest: Mapping[int, Space] = MappingProxyType({})
+    """The emptiest disk of each broker that has several. A new replica must fit on one disk."""
+    overflow: Mapping[int, Sequence[TopicPartition]] = MappingProxyType({})
+    """For a broker with one full disk among several, replicas of which one should leave."""
 
 
 class Plan(NamedTuple):
@@ -149,6 +153,10 @@ class _Planner:
         self._space: dict[int, Space] = {}
         #: The brokers on which the largest partition would pass the lowest mark.
         self._tight = 0
+        #: The number of each partition in `Layout.overflow`, or None if it no longer exists.
+        self._offered: dict[TopicPartition, int | None] = {
+            key: None for keys in layout.overflow.values() for key in keys
+        }
         self._marks = marks(())
 
     def load(self) -> Steps[None]:
@@ -168,6 +176,8 @@ class _Planner:
                 barred = self._open
             elif len(replicas) != (wanted := self._factor or len(current)):
                 self._wanted[partition] = wanted
+            if key in self._offered:
+                self._offered[key] = partition
             self._keys.append(key)
             self._topics.append(topics.setdefault(key[0], len(topics)))
             self._sizes.append(size)
@@ -237,7 +247,14 @@ class _Planner:
         if tight := brokers & self._tight:
             size = self._sizes[partition]
             brokers ^= mask_of(b for b in members(tight) if self._fullness(b, size) > mark)
+            if self._layout.emptiest:
+                new = members(tight & ~self._original[partition])
+                brokers &= ~mask_of(b for b in new if self._disk_fullness(b, size) > mark)
         return brokers
+
+    def _disk_fullness(self, broker: int, more: int) -> float:
+        disk = self._layout.emptiest.get(self._ids[broker])
+        return (disk.used + more) / disk.total if disk else 0
 
     def _fullness(self, broker: int, more: int = 0) -> float:
         space = self._space.get(broker)
@@ -245,7 +262,8 @@ class _Planner:
 
     def _note_space(self, *brokers: int) -> None:
         for broker in brokers:
-            tight = self._fullness(broker, self._sizes[-1]) > self._marks.evening
+            size, mark = self._sizes[-1], self._marks.evening
+            tight = self._fullness(broker, size) > mark or self._disk_fullness(broker, size) > mark
             self._tight = self._tight & ~(1 << broker) | tight << broker
 
     def _targets(self, partition: int, source: int) -> int:
@@ -268,6 +286,8 @@ class _Planner:
 
     def place_replicas(self, scope: Scope) -> Steps[None]:
         shares, before = self._shares, -1
+        if scope >= Scope.REPAIR:
+            self._relieve_overflow()
         while shares.changes != before:
             before, resizes = shares.changes, bool(self._wanted)
             for partition in reversed(list(self._wanted)):
@@ -356,6 +376,20 @@ class _Planner:
                         continue
                     if able := self._fitting(partition, self._eligible(partition, source), high):
                         self._shares.move(partition, source, self._by_burden(partition, able)[0])
+
+    def _relieve_overflow(self) -> None:
+        """Move one replica for each broker. Its next report says whether that was enough."""
+        for source, broker in enumerate(self._ids):
+            for key in self._layout.overflow.get(broker, ()):
+                if (partition := self._offered[key]) is None:
+                    continue
+                if source not in self._replicas[partition]:
+                    break
+                eligible = self._eligible(partition, source)
+                if able := self._fitting(partition, eligible, self._marks.high):
+                    self._allowed[partition] &= ~(1 << source)
+                    self._shares.move(partition, source, self._by_burden(partition, able)[0])
+                    break
 
     def _even_out(self, shares: Shares, targets: Targets, takers: int) -> Steps[None]:
         if not takers:

@@ -12,7 +12,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from barnabas.server.metadata.balancer.disks import Disk
-from barnabas.wire.partitions import TopicIdPartition
+from barnabas.wire.partitions import TopicIdPartition, TopicPartition
 
 #: A report lists this many of the largest replicas. They take 84 KB of a tagged field's 128 KiB.
 MAX_SIZES: Final = 3_000
@@ -48,18 +48,21 @@ class Report(NamedTuple):
     """Describes the move between the broker's own disks, if the balancer runs one."""
     usual_size: int = 0
     """The mean size of the replicas that did not fit into the report."""
+    overflow: Sequence[TopicPartition] = ()
+    """Replicas on a full disk that fit on none of the broker's other disks."""
 
     def encode(self) -> bytes:
         listed = nlargest(MAX_SIZES, self.sizes.items(), key=lambda item: item[1])
         rest = sum(self.sizes.values()) - sum(size for _, size in listed)
         usual = rest // max(1, len(self.sizes) - len(listed))
         disks = [each._replace(sizes={}) for each in self.disks]
-        head = json.dumps([self.request, disks, self.local_move, usual]).encode()
+        head = json.dumps([self.request, disks, self.local_move, usual, self.overflow]).encode()
         return head + b"\n" + b"".join(_SIZE.pack(*key, size) for key, size in listed if size)
 
     @classmethod
     def decode(cls, payload: bytes) -> Report:
         head, _, rest = payload.partition(b"\n")
-        request, disks, local_move, usual, *_ = json.loads(head)
+        request, disks, local_move, usual, overflow, *_ = json.loads(head)
         sizes = {(topic, index): size for topic, index, size in _SIZE.iter_unpack(rest)}
-        return cls(ReportRequest(*request), [Disk(*d) for d in disks], sizes, local_move, usual)
+        disks, overflow = [Disk(*each) for each in disks], [tuple(key) for key in overflow]
+        return cls(ReportRequest(*request), disks, sizes, local_move, usual, overflow)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from barnabas.server.config import own
 from barnabas.server.config.broker import BrokerConfig
-from barnabas.server.metadata.balancer.disks import HIGH, Marks, space_of
+from barnabas.server.metadata.balancer.disks import HIGH, Marks, emptiest_disks, space_of
 from barnabas.server.metadata.balancer.ledger import (
     WHOLE_TOPIC,
     ledger_of,
@@ -21,10 +21,15 @@ from barnabas.server.metadata.balancer.planner import Layout, Plan, Scope, crowd
 from barnabas.server.metadata.balancer.reports import Report
 from barnabas.server.metadata.features import REPORTS_LOG_ENDS
 from barnabas.server.metadata.image import MetadataImage
+from barnabas.server.metadata.image.partition import Partition
 from barnabas.server.metadata.steps import Steps
 from barnabas.wire.partitions import TopicPartition
 
 MAX_PROBLEMS: Final = 20
+_STUCK: Final = (
+    "A reassignment of {topic} cannot end without the lost {brokers}. "
+    "Run `barnabas cluster rebalance --cancel --topic {topic}`."
+)
 
 
 class Policy(NamedTuple):
@@ -66,14 +71,15 @@ class Census(NamedTuple):
 
     holders: set[int]
     """The brokers that have replicas, not counting those that the balancer is adding."""
-    users_moves: int
+    users_moves: dict[TopicPartition, Sequence[int]]
+    """Users' reassignments, each with the brokers that must be in sync for it to end."""
     partitions: int
 
 
 def take_census(image: MetadataImage) -> Steps[Census]:
     """Count, in steps."""
     holders: set[int] = set()
-    moving, ours = 0, running_moves(image)
+    moving, ours = {}, running_moves(image)
     for topic in image.topics.by_id.values():
         for index, each in topic.partitions.items():
             moves = bool(each.adding_replicas or each.removing_replicas)
@@ -81,10 +87,18 @@ def take_census(image: MetadataImage) -> Steps[Census]:
                 holders.update(ours[topic.name, index].before)
             else:
                 holders.update(each.replicas)
-                moving += moves
+                if moves:
+                    moving[topic.name, index] = _awaited(each)
             if not index % 64:
                 yield
     return Census(holders, moving, sum(len(t.partitions) for t in image.topics.by_id.values()))
+
+
+def _awaited(partition: Partition) -> Sequence[int]:
+    """The new replicas of a reassignment or, if it lowers their number, all that remain."""
+    if len(partition.adding_replicas) < len(partition.removing_replicas):
+        return [each for each in partition.replicas if each not in partition.removing_replicas]
+    return partition.adding_replicas
 
 
 class Change(NamedTuple):
@@ -146,7 +160,10 @@ def make_agenda(
             replicas[key] = each.replicas
             listed = max((r.sizes.get((topic.id, index), 0) for r in known), default=0)
             sizes[key] = listed or min((r.usual_size for r in known), default=0)
-            if excluded or each.leader < 0 or each.adding_replicas:
+            if gone := [b for b in _awaited(each) if b in lost]:
+                fixed.add(key)
+                problems[_STUCK.format(topic=topic.name, brokers=named(gone))] = None
+            elif excluded or each.leader < 0 or each.adding_replicas:
                 fixed.add(key)
                 if gone := [b for b in each.replicas if b in lost]:
                     why = "it is excluded" if excluded else "there is no leader to copy from"
@@ -165,7 +182,9 @@ def make_agenda(
             None
         )
     space = {broker: space_of(each.disks) for broker, each in reports.items()}
-    layout = Layout(replicas, racks, closed, sizes, space, fixed)
+    emptiest = emptiest_disks({broker: each.disks for broker, each in reports.items()})
+    overflow = {broker: each.overflow for broker, each in reports.items() if each.overflow}
+    layout = Layout(replicas, racks, closed, sizes, space, fixed, {}, emptiest, overflow)
     found, due = (yield from planning(layout, scope)), ""
     if not found.changes:
         problems |= dict.fromkeys(_unmended(found, reports))
