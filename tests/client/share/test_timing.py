@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from barnabas import due
-from barnabas.client.share.timing import DUE, RateLimit, wait_ms
+from barnabas.client.processing.dead_letters import DUE, redriven_headers
+from barnabas.client.share.timing import RateLimit, wait_ms
 from barnabas.sync import Producer
 from barnabas.testing import Broker
 from barnabas.wire.share_tags import MAX_DELAY_MS
@@ -71,3 +72,8 @@ def test_the_virtual_clock_makes_a_job_due():
                     consumer.process(len, until_empty=True, max_per_second=5).accepted == accepted
                 )
             broker.advance(3600)
+
+
+@pytest.mark.parametrize(("header", "wait"), [(b"+5000", 0), (b"tomorrow", 0), (b"9000", 2_000)])
+def test_a_redriven_job_waits_only_for_a_fixed_time(header, wait):
+    assert wait_ms(redriven_headers(((DUE, header),)), 7_000, 7_000) == wait

@@ -17,6 +17,8 @@ from barnabas.records.record import Headers, Record
 PREFIX = "__dlq.errors."
 REDRIVES = "__dlq.redrives"
 """The header that counts how often a record was sent back to its topic."""
+DUE = "barnabas.due"
+"""A job's due time in decimal milliseconds: since the epoch, or after "+" since its timestamp."""
 MAX_MESSAGE_CHARS = 1_024
 MAX_TRACE_CHARS = 4_096
 _FOREIGN = ("__connect.errors.", "__streams.errors.")
@@ -114,11 +116,13 @@ def has_record(letter: Record) -> bool:
 def redriven_headers(headers: Headers) -> Headers:
     """Return the headers for a record that is sent back to its topic.
 
-    The failure reason is removed, and the `REDRIVES` count is incremented.
+    The failure reason is removed, and the `REDRIVES` count is incremented. A job's delay is removed
+    too, because it would start again from the new record's timestamp. A fixed due time stays.
     """
     again = read_reason(headers).redrives + 1
     prefixes = (PREFIX, *_FOREIGN)
     kept = [each for each in headers if not each[0].startswith(prefixes) and each[0] != REDRIVES]
+    kept = [(name, value) for name, value in kept if name != DUE or (value or b"").isdigit()]
     return (*kept, (REDRIVES, str(again).encode()))
 
 

@@ -11,7 +11,7 @@ from barnabas.client.consumer.records import Batch, K, V
 from barnabas.client.consumer.unpacking import decoded
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import FetchedBatch
-from barnabas.client.share.timing import DUE
+from barnabas.client.processing.dead_letters import DUE
 from barnabas.records.batch import BatchHeader, iter_batches
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Headers

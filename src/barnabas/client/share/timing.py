@@ -10,11 +10,10 @@ import math
 from datetime import datetime, timedelta
 from typing import Final
 
+from barnabas.client.processing.dead_letters import DUE
 from barnabas.records.record import Headers
 from barnabas.wire.share_tags import MAX_DELAY_MS
 
-DUE: Final = "barnabas.due"
-"""Its value is decimal milliseconds: since the epoch, or after "+" since the record's timestamp."""
 EXACT_MS: Final = 60_000
 """A longer wait is made in steps, because a broker with many delays rounds them up by up to 8 %."""
 SLACK_MS: Final = 20
