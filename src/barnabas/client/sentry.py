@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import json
 import sys
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from datetime import datetime
+from typing import Any, Final
 
 from barnabas.client.handlers import runs_on_loop
+
+_SCOPE: Final = "_barnabas_sentry_scope"
+"""The attribute of a job's error that has the job's scope. It is JSON, so it always pickles."""
+_SCOPE_FIELDS: Final = ("tags", "user", "extra", "contexts", "breadcrumbs", "fingerprint")
 
 
 def _sdk() -> Any:
@@ -24,17 +31,60 @@ def capture(error: BaseException, **fields: object) -> None:
         sdk.capture_exception(error, extras=fields)
 
 
+def flush_events() -> None:
+    """Send the queued events, in a process that will not run its `atexit` functions."""
+    if sdk := _sdk():
+        sdk.flush()
+
+
+@contextmanager
+def scope_of(error: BaseException) -> Iterator[None]:
+    """Give the block's events the tags, user and breadcrumbs of the job that raised `error`."""
+    if (sdk := _sdk()) is None or _SCOPE not in vars(error):
+        yield
+        return
+
+    def restore(event: dict[str, Any], _hint: object) -> dict[str, Any]:
+        for name, saved in json.loads(vars(error)[_SCOPE]).items():
+            event[name] = (event.get(name) or {}) | saved if isinstance(saved, dict) else saved
+        return event
+
+    with sdk.new_scope() as scope:
+        scope.add_event_processor(restore)
+        yield
+
+
+def _save_scope(scope: Any, error: Exception) -> None:
+    """Keep a job's scope with its error, which is reported later, and maybe by another process."""
+
+    def text(value: object) -> str:
+        return value.isoformat() if isinstance(value, datetime) else repr(value)
+
+    with suppress(Exception):  # a scope may hold anything, and must not replace the job's error
+        event = scope.apply_to_event({}, {})
+        saved = {name: event[name] for name in _SCOPE_FIELDS if event.get(name)}
+        vars(error)[_SCOPE] = json.dumps(saved, default=text, skipkeys=True)
+
+
 def isolated(handler: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Give each call its own Sentry scope, which a copy of the context variables would share."""
     if (sdk := _sdk()) is None:
         return handler
 
     async def later(event: object) -> Any:
-        with sdk.isolation_scope():
-            return await handler(event)
+        with sdk.isolation_scope() as scope:
+            try:
+                return await handler(event)
+            except Exception as error:
+                _save_scope(scope, error)
+                raise
 
     def now(event: object) -> Any:
-        with sdk.isolation_scope():
-            return handler(event)
+        with sdk.isolation_scope() as scope:
+            try:
+                return handler(event)
+            except Exception as error:
+                _save_scope(scope, error)
+                raise
 
     return later if runs_on_loop(handler) else now

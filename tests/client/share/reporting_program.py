@@ -8,6 +8,7 @@ import logging
 import os
 import sys
 import threading
+from contextlib import suppress
 
 import sentry_sdk
 import structlog
@@ -31,6 +32,9 @@ class Printing(sentry_sdk.Transport):
                 (e["type"], e["stacktrace"]["frames"][-1]) for e in event["exception"]["values"]
             ]
             show(sentry=[[kind, at["function"], at["context_line"].strip()] for kind, at in chain])
+            if len(chain) == 2:
+                crumbs = [each["message"] for each in event["breadcrumbs"]["values"]]
+                show(scope=[event.get("tags"), crumbs.count("looking up")])
 
 
 def start_sentry():
@@ -49,6 +53,7 @@ def look_up():
 def work(job):
     show(inherited=structlog.contextvars.get_contextvars() | sentry_sdk.get_isolation_scope()._tags)
     sentry_sdk.set_tag("job", job.offset)
+    sentry_sdk.add_breadcrumb(message="looking up", data={"lock": threading.Lock()})
     show(baggage=baggage.get_baggage("shop"))
     structlog.contextvars.bind_contextvars(job=job.offset)
     try:
@@ -78,9 +83,11 @@ def run(address, topic, kind, place):
     else:
         with Consumer(settings) as consumer:
             consumer.assign({(topic, 0): 0})
-            consumer.process(
-                handler, until_end=True, retry=Retry(2, 1), dead_letter="dead", **options
-            )
+            dead_letter = None if kind == "stopping" else "dead"
+            with suppress(ValueError):
+                consumer.process(
+                    handler, until_end=True, retry=Retry(2, 1), dead_letter=dead_letter, **options
+                )
 
 
 merge = structlog.contextvars.merge_contextvars

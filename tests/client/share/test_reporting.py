@@ -41,7 +41,7 @@ def given_up(caplog):
     [
         *("queue process logs", "group thread"),
         *in_release("queue process", "queue thread logs", "queue loop", "group loop"),
-        *in_release("group process", "group process+sentry logs"),
+        *in_release("group process", "group process+sentry logs", "stopping thread"),
     ],
 )
 def test_sentry_and_structlog_get_the_same_wherever_a_handler_runs(broker, case):
@@ -61,6 +61,10 @@ def test_sentry_and_structlog_get_the_same_wherever_a_handler_runs(broker, case)
     failure = ["ValueError", "work", 'raise ValueError("no customer") from error']
     assert sorted(shown("sentry")) == [[cause]] * ("logs" in case) + [[cause, failure]]
     assert shown("last") == [False, True]
+    if "process" not in case.split():  # such a process has not initialized Sentry
+        assert shown("scope") == [[{"job": 0}, 1]]
+    if "stopping" in case:
+        return
     assert shown("inherited") == [{}] * 3
     assert "process" in case or list(filter(None, shown("baggage"))) == ["north"]
     logged = {line.get("event"): line for line in lines}

@@ -73,6 +73,7 @@ from barnabas.client.processing.reporting import ErrorHook, log_given_up
 from barnabas.client.processing.runners import runner_for
 from barnabas.client.processing.stopping import Stoppable
 from barnabas.client.processing.tracing import traced
+from barnabas.client.sentry import capture, scope_of
 from barnabas.host import open_ports
 from barnabas.host.subprocesses.protocol import NotStarted
 from barnabas.ports import Timer
@@ -384,7 +385,9 @@ class Processor(Stoppable[None]):
             self._scheduler.again(work, 0)
         elif isinstance(verdict, Stop):
             text = "attempt %d at %s failed, and was the last: %r"
-            _log.error(text, work.attempts, where, error, exc_info=error)
+            with scope_of(error):
+                _log.error(text, work.attempts, where, error, exc_info=error)
+                capture(error, group_id=self._engine.config.group_id)
             self._scheduler.again(work, 1 << 62)
             self._fail(error)
         else:

@@ -13,7 +13,7 @@ from contextvars import copy_context
 from typing import Any
 
 from barnabas.client.processing.failures import Reject, check_result
-from barnabas.client.sentry import capture
+from barnabas.client.sentry import capture, scope_of
 from barnabas.host.executor import HostExecutor
 
 
@@ -26,8 +26,9 @@ def log_given_up(
     if error is None:
         error = Reject("the application gave no error")
     info = (type(error), error, error.__traceback__)
-    log.error("gave up %s-%d at offset %d", topic, partition, offset, exc_info=info, extra=fields)
-    capture(error, **fields)
+    with scope_of(error):
+        log.error("gave up %s-%d at offset %d", *event[:3], exc_info=info, extra=fields)
+        capture(error, **fields)
 
 
 class ErrorHook:

@@ -242,7 +242,8 @@ class ShareConsumer(ShareConsumerBase[K, V]):
                 Up to 64 such threads do not count against `concurrency`. A call gets more time if
                 the worker's event loop was blocked when its limit ended.
             initializer: Called without arguments in each new process, before the handler's module
-                is imported. It needs `processes`, and must be picklable.
+                is imported. It needs `processes`, and must be picklable. Initialize Sentry here
+                too, so that a job's report has its tags and breadcrumbs.
             max_jobs_per_process: Replace a process after this many calls. It needs `processes`.
             until_empty: Return when no job is running here and none is due. Jobs that wait for a
                 delay stay in the queue, and so do those that other workers hold.
