@@ -1,10 +1,12 @@
 """Steps may block, keep their context to their record and have spans; failures and health show."""
 
 import asyncio
+import subprocess
 import sys
 import threading
 from dataclasses import fields
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 import sentry_sdk
@@ -211,3 +213,33 @@ def test_every_setting_has_a_type():
     clients = ProducerOptions.__annotations__ | ConsumerOptions.__annotations__
     own = {each.name for kind in (StreamsConfig, TaskConfig) for each in fields(kind)}
     assert StreamsOptions.__annotations__.keys() - clients.keys() == own
+
+
+def test_the_driver_warns_of_an_aggregate_that_outgrows_its_changelog():
+    builder = StreamsBuilder()
+    builder.stream("in", **SERDES).group_by_key().collect(store="all")
+
+    def run(config):
+        with TopologyTestDriver(builder.build(), config) as driver:
+            for _ in range(2):
+                driver.input_topic("in").pipe("k", "x" * 600_000)
+
+    with pytest.warns(UserWarning, match=r"all-changelog.*max\.request\.size"):
+        run({})
+    run({"max.request.size": 2_000_000})
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+@pytest.mark.parametrize(
+    ("fault", "expected"),
+    [("raises", {"KeyError", "span"}), ("freezes", {"unhealthy", "StreamsError"})],
+)
+def test_the_failure_of_a_worker_process_is_seen(tmp_path, fault, expected):
+    program = Path(__file__).with_name("reporting_program.py")
+    with Broker(FAST) as broker:
+        with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+            producer.send("in", b"1", key=b"k")
+        command = [sys.executable, program, broker.bootstrap_servers, tmp_path, fault]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=300)
+    assert set(done.stdout.split()) == expected, done.stderr

@@ -21,6 +21,11 @@ if TYPE_CHECKING:
     from opentelemetry.trace import Span, SpanContext, Tracer
 
 _API: Final = "opentelemetry.trace"
+_PROVIDERS: Final = {
+    _API: "get_tracer_provider",
+    "opentelemetry._logs": "get_logger_provider",
+    "opentelemetry.metrics": "get_meter_provider",
+}
 
 
 def tracer() -> Tracer | None:
@@ -31,6 +36,14 @@ def tracer() -> Tracer | None:
 
     found = trace.get_tracer("barnabas", __version__)
     return None if isinstance(found, trace.ProxyTracer | trace.NoOpTracer) else found
+
+
+def flush_telemetry() -> None:
+    """Export what OpenTelemetry has queued, in a process that will not run its `atexit` functions."""
+    for module, getter in _PROVIDERS.items():
+        provider = getattr(sys.modules[module], getter)() if module in sys.modules else None
+        if flush := getattr(provider, "force_flush", None):
+            flush()
 
 
 def attributes(operation: str, topic: str, more: dict[str, Any]) -> dict[str, Any]:

@@ -148,6 +148,12 @@ def not_running(finished: Future[None] | None) -> Health:
     return Health(False, f"the application {f'has failed: {error}' if error else 'is not running'}")
 
 
+def report_failure(application: Application, error: BaseException) -> None:
+    """Log the error that has stopped a running application, and send it to Sentry."""
+    _log.error("The application has stopped: %s", error, exc_info=error)
+    capture(error, application_id=application.plan.application_id)
+
+
 class Instance:
     """One worker, which starts on `loop` as soon as this object is created.
 
@@ -248,8 +254,7 @@ class Instance:
         if task.cancelled() and self.state is not State.PENDING_SHUTDOWN:
             error = StreamsError("The application was cancelled before it was asked to stop.")
         if error is not None and self.started.done():
-            _log.error("The application has stopped: %s", error, exc_info=error)
-            capture(error, application_id=self._application.plan.application_id)
+            report_failure(self._application, error)
         self._enter(State.NOT_RUNNING if error is None else State.ERROR)
         for future in (self.finished, self.started):
             if future.done():

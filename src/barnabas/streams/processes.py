@@ -21,12 +21,14 @@ from multiprocessing.connection import Connection
 from typing import Any, Final, NamedTuple
 
 from barnabas import Health
+from barnabas.client.sentry import flush_events
+from barnabas.client.tracing import flush_telemetry
 from barnabas.host.background import LoopThread
 from barnabas.host.clock import monotonic_ms
 from barnabas.host.subprocesses.protocol import portable
 from barnabas.host.system.platforms import why_unavailable
 from barnabas.streams.errors import StoreNotAvailable, cause_traceback
-from barnabas.streams.instance import Application, Instance, not_running
+from barnabas.streams.instance import Application, Instance, not_running, report_failure
 from barnabas.streams.queries import Query, QueryResult
 from barnabas.streams.status import ProcessStatus, State
 from barnabas.streams.topology.errors import StreamsError
@@ -43,6 +45,8 @@ class _Report(NamedTuple):
     finished: bool
     error: BaseException | None
     health: Health
+    has_died: bool = False
+    """Whether the child has ended without a chance to log its error."""
 
 
 def _portable(error: BaseException) -> BaseException:
@@ -87,6 +91,9 @@ def _serve(
     instance.stop(STOP_S)
     with suppress(TimeoutError):
         instance.finished.exception(STOP_S + CLOSE_S)
+    # A forked child skips the `atexit` functions that would do this.
+    flush_events()
+    flush_telemetry()
 
 
 class _Child:
@@ -120,7 +127,7 @@ class _Child:
             code = self.process.exitcode or 0
             how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
             error = StreamsError(f"Worker process {self.process.pid} {how}.")
-            return _Report(State.ERROR, True, True, error, Health(False, str(error)))
+            return _Report(State.ERROR, True, True, error, Health(False, str(error)), has_died=True)
         return found
 
     def close(self, *, kill: bool) -> None:
@@ -143,6 +150,7 @@ class ProcessGroup:
     def __init__(self, application: Application) -> None:
         if reason := why_unavailable("forked workers"):
             raise StreamsError(reason)
+        self._application = application
         self._children: list[_Child] = []
         for index in range(application.settings.streams.processes):
             self._children.append(_Child(application, index, self._children))
@@ -151,6 +159,7 @@ class ProcessGroup:
         self.finished: Future[None] = Future()
         self._timeout: float | None = None
         self._health = not_running(None)
+        self._reported_ms = monotonic_ms()
         self._wake = threading.Event()
         threading.Thread(target=self._supervise, name="barnabas-streams", daemon=True).start()
 
@@ -158,6 +167,7 @@ class ProcessGroup:
         while self._timeout is None:
             reports = [child.report() for child in self._children]
             self._health = min(report.health for report in reports)
+            self._reported_ms = monotonic_ms()
             if any(report.finished for report in reports):
                 break
             running = all(report.state is State.RUNNING for report in reports)
@@ -191,6 +201,8 @@ class ProcessGroup:
             threading.Event().wait(POLL_S / 4)
         for child, report in zip(self._children, reports, strict=True):
             child.close(kill=not report.finished)
+            if report.has_died and report.error is not None:
+                report_failure(self._application, report.error)
         return next((report.error for report in reports if report.error is not None), None)
 
     def stop(self, timeout: float) -> None:
@@ -200,7 +212,13 @@ class ProcessGroup:
 
     def health(self) -> Health:
         """Return the worst health that the children have last reported."""
-        return not_running(self.finished) if self.finished.done() else self._health
+        if self.finished.done():
+            return not_running(self.finished)
+        # A step that holds the interpreter's lock also keeps its process from reporting.
+        limit_ms = self._application.settings.main.consumer.max_poll_interval_ms
+        if self._health and monotonic_ms() - self._reported_ms > limit_ms:
+            return Health(False, "a worker process has not responded for max.poll.interval.ms")
+        return self._health
 
     def pause(self, paused: bool) -> None:
         """Pause or resume processing in all children."""

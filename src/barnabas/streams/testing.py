@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import warnings
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +12,7 @@ from dataclasses import asdict, dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import Any, Final, Generic, Self, TypeVar, Unpack, overload
 
+from barnabas.client.config import ProducerConfig
 from barnabas.host.clock import wall_ms
 from barnabas.records.record import Headers
 from barnabas.serialization.base import Context, Part
@@ -55,7 +57,8 @@ class TopologyTestDriver:
 
     Every topic has one partition, and each input record is processed and committed immediately.
     Tests may use any date of the next hundred years. To test how production treats timestamps that
-    are far ahead of the wall clock, give `start_ms` and `timestamp_skew_max_ms`.
+    are far ahead of the wall clock, give `start_ms` and `timestamp_skew_max_ms`. A result or a
+    store's entry that exceeds `max.request.size` gives a `UserWarning`.
 
     Args:
         topology: The result of `StreamsBuilder.build`.
@@ -99,6 +102,8 @@ class TopologyTestDriver:
                 timestamp_skew_max_ms=skew + lead,
                 timestamp_after_max_ms=None if after is None else after + lead,
             )
+        size = given.get("producer_max_request_size", given.get("max_request_size"))
+        self._max_bytes = int(size or ProducerConfig().max_request_size)
         self._topology = topology
         self._plan = topology.plan(application_id or given.get("application_id", "test"))
         Timing(self._plan, sorts=runtime.max_task_idle_ms >= 0).check()
@@ -387,6 +392,14 @@ class TopologyTestDriver:
 
     def _collect(self, output: OutputBatch) -> None:
         records = list(map(Record, output.keys, output.values, output.timestamps, output.headers))
+        if any(len(r.key or b"") + len(r.value or b"") > self._max_bytes for r in records):
+            # This is no error, because the test may lack settings that the application has.
+            warnings.warn(
+                f"An application could not write this record to {output.topic!r}: it exceeds "
+                f"max.request.size ({self._max_bytes}). Make it smaller, or raise that setting, also "
+                "in the driver's config, and the topic's max.message.bytes.",
+                stacklevel=1,
+            )
         self._written.add(output.topic)
         self._unread.setdefault(output.topic, deque()).extend(records)
         if output.store is not None:
