@@ -100,3 +100,19 @@ def test_every_operator_takes_a_time_in_the_wrong_unit(factor):
             driver.restart()
         assert driver.output_topic("out").read_values() == [0, 1, 2, 3]
         assert (driver.metrics["dropped"], driver.metrics["late"]) == (0, 0)
+
+
+def test_a_tuple_is_compared_with_one_that_was_stored():
+    def bid(price):
+        return price, f"bidder {price}"
+
+    builder = StreamsBuilder()
+    bids = builder.stream("in", key=String(), value=Json()).group_by_key()
+    bids.max(bid).to_stream().to("max")
+    bids.summarize({"low": Measure.min(bid)}).to_stream().to("min")
+    bids.rolling(3).max(bid).to("rolling")
+    with TopologyTestDriver(builder.build()) as driver:
+        for price in (2, 3, 1):
+            driver.input_topic("in").pipe("vase", price)
+        last = [driver.output_topic(name).read_values()[-1] for name in ("max", "min", "rolling")]
+    assert last == [[3, "bidder 3"], {"low": [1, "bidder 1"]}, [3, "bidder 3"]]

@@ -20,11 +20,14 @@ COUNT: Final = Aggregation(
 
 
 def _measure(
-    name: str, of: Function | None, single: Callable[[Any], Any], combine: Callable[[Any, Any], Any]
+    name: str,
+    of: Function | None,
+    single: Callable[[Any], Any] | None,
+    combine: Callable[[Any, Any], Any],
 ) -> Aggregation:
     """Build an aggregation from two functions.
 
-    `single` turns one value into an aggregate, and `combine` merges two aggregates.
+    `single` turns one value into an aggregate, unless it is one already. `combine` merges two.
     """
     select = None if of is None else plain("The selector of an aggregation", of, "value")
 
@@ -34,7 +37,7 @@ def _measure(
     def fold(key: Any, value: Any, so_far: Any) -> Any:
         if select is not None and value is not None:
             value = select(value)
-        return so_far if value is None else merge(key, so_far, single(value))
+        return so_far if value is None else merge(key, so_far, single(value) if single else value)
 
     return Aggregation(lambda: None, fold, merge, name=name, select=select)
 
@@ -60,7 +63,18 @@ def total_and_count(of: Function | None) -> Aggregation:
 
 def extreme(choose: Callable[[Any, Any], Any], of: Function | None) -> Aggregation:
     """Return the aggregation that keeps one value. `choose` is `min` or `max`."""
-    return _measure(choose.__name__, of, lambda value: value, choose)
+
+    def combine(one: Any, other: Any) -> Any:
+        try:
+            return choose(one, other)
+        except TypeError:  # JSON returns a stored tuple, such as (price, item), as a list
+            return choose(_with_lists(one), _with_lists(other))
+
+    return _measure(choose.__name__, of, None, combine)
+
+
+def _with_lists(value: Any) -> Any:
+    return list(map(_with_lists, value)) if isinstance(value, list | tuple) else value
 
 
 def collected(of: Function | None) -> Aggregation:
