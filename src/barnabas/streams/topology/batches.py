@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import heapq
 from asyncio import CancelledError, current_task
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
 from contextvars import Context
@@ -13,6 +14,11 @@ from typing import Any, Protocol, TypeAlias
 from barnabas.records.record import Headers
 from barnabas.streams.topology.errors import as_failure
 
+Turn: TypeAlias = tuple[int, ...]
+"""A record's place in the order that it would have if no step deferred records.
+
+Each deferring step adds a number, so the results of one record keep their order among themselves.
+"""
 Route: TypeAlias = bytes | int | Callable[[int], int | Iterable[int] | None]
 """Chooses a record's partition when the hash of its key should not.
 
@@ -70,6 +76,8 @@ class OutputBatch:
     headers: list[Headers] = field(default_factory=list)
     routes: dict[int, Route] = field(default_factory=dict)
     """The route of each record that is not partitioned by its key, by the record's index."""
+    paths: list[list[tuple[Turn, int]]] = field(default_factory=list)
+    """If the topic's sinks can overtake each other: for each sink, its records' turns and indexes."""
 
     def __len__(self) -> int:
         return len(self.keys)
@@ -88,11 +96,25 @@ class OutputBatch:
 
         This batch keeps its list objects, because the sink nodes hold references to those lists.
         """
+        if any(self.paths):
+            self._merge_paths()
         columns = self.keys[:], self.values[:], self.timestamps[:], self.headers[:]
         taken = OutputBatch(self.topic, self.partition, self.store, *columns, dict(self.routes))
         for column in (self.keys, self.values, self.timestamps, self.headers, self.routes):
             column.clear()
         return taken
+
+    def _merge_paths(self) -> None:
+        """Interleave the sinks' records by their turns. Each sink's own order stays."""
+        merged = [index for _, index in heapq.merge(*self.paths)]
+        moved = dict(zip(sorted(merged), merged, strict=True))
+        order = [moved.get(index, index) for index in range(len(self))]
+        columns: list[list[Any]] = [self.keys, self.values, self.timestamps, self.headers]
+        for column in columns:
+            column[:] = [column[index] for index in order]
+        self.routes = {new: self.routes[old] for new, old in enumerate(order) if old in self.routes}
+        for path in self.paths:
+            path.clear()
 
     def split(self, partitions: int, murmur2: Callable[[bytes], int]) -> list[OutputBatch]:
         """Resolve the routes into one batch per partition. `partitions` is the topic's count.

@@ -97,6 +97,11 @@ class ProcessorNode(Node):
     "results" means its final results. "updates" means only the intermediate updates that it emits.
     """
 
+    @property
+    def defers(self) -> bool:
+        """Whether the node forwards its results only at the end of a chunk of records."""
+        return self.maps_batches or getattr(self.operator, "is_async", False)
+
 
 @dataclass(eq=False, kw_only=True)
 class SinkNode(Node):

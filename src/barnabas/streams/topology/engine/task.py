@@ -20,7 +20,7 @@ from typing import Any, Final, Literal, Protocol, TypeAlias
 from barnabas.records.record import Headers
 from barnabas.serialization.base import Part
 from barnabas.serialization.registry.schemas import RegistryUnavailable
-from barnabas.streams.topology.batches import AsyncCalls, OutputBatch
+from barnabas.streams.topology.batches import AsyncCalls, OutputBatch, Turn
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.engine.metadata import EXACT, TaskTimes
 from barnabas.streams.topology.engine.surroundings import Surroundings
@@ -169,8 +169,8 @@ class Task:
         self._last_late: tuple[str | None, int] = (None, -1)
         self.deferred: dict[str, Deferred] = {}
         self.turns = itertools.count(1)
-        self.turn = 0
-        """While a deferred step forwards a result, the number that its record drew from `turns`."""
+        self.turn: Turn = ()
+        """While a deferred step forwards a result, its record's numbers from `turns`."""
         self.stream_schedules: list[Schedule] = []
         self.wall_schedules: list[Schedule] = []
         self.initializers: list[tuple[str, Callable[[], object]]] = []

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import struct
 from asyncio import CancelledError
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from barnabas.serialization.base import Context, Part, SerializationError, frozen
-from barnabas.streams.topology.batches import Route
+from barnabas.streams.topology.batches import Route, Turn
 from barnabas.streams.topology.engine.outlets import Outlet
 from barnabas.streams.topology.engine.task import Task, Wiring
 from barnabas.streams.topology.engine.tickets import numbering, ticket_of
@@ -26,7 +27,7 @@ from barnabas.streams.topology.serdes import WindowedSerde, bind
 
 def wire(nodes: Sequence[Node], task: Task, outlets: Mapping[str, Outlet]) -> dict[str, Step]:
     """Build each node's step, and return them by name. `nodes` has parents before children."""
-    guarded = task.survives_errors
+    guarded, racing = task.survives_errors, _racing_sinks(nodes)
     steps: dict[str, Step] = {}
     for node in reversed(nodes):
         late = [c for c in node.children if isinstance(c, ProcessorNode) and c.late]
@@ -34,6 +35,8 @@ def wire(nodes: Sequence[Node], task: Task, outlets: Mapping[str, Outlet]) -> di
         step = _fan_out([steps[child.name] for child in children])
         if isinstance(node, SinkNode):
             step = _sink(node, task)
+            if node in racing:
+                step = _noting_turns(step, task, str(node.topic))
             if node.tickets == "issues":
                 step = numbering(step, task, task.timing.topic(node))
             if node.internal:
@@ -68,6 +71,30 @@ def _guard(inner: Step, name: str, task: Task) -> Step:
             inner(key, value, timestamp)
         except (Exception, CancelledError) as error:
             task.failed("processing", name, as_failure(error))
+
+    return step
+
+
+def _racing_sinks(nodes: Sequence[Node]) -> set[Node]:
+    """Return the sinks that share a topic, if one's records could overtake another's."""
+    if not any(isinstance(node, ProcessorNode) and node.defers for node in nodes):
+        return set()
+    sinks = (node for node in nodes if isinstance(node, SinkNode) and not node.internal)
+    topics = {sink: sink.topic for sink in sinks if isinstance(sink.topic, str)}
+    counts = Counter(topics.values())
+    return {sink for sink, topic in topics.items() if counts[topic] > 1}
+
+
+def _noting_turns(write: Step, task: Task, topic: str) -> Step:
+    """Wrap a sink's step, so that `OutputBatch.take` can put its records in their places."""
+    output, path = task.output(topic), list[tuple[Turn, int]]()
+    output.paths.append(path)
+
+    def step(key: Any, value: Any, timestamp: int) -> None:
+        index = len(output)
+        write(key, value, timestamp)
+        if len(output) > index:
+            path.append(((*task.turn, next(task.turns)), index))
 
     return step
 

@@ -13,7 +13,7 @@ from functools import partial
 from operator import itemgetter
 from typing import Any, Final, TypeAlias
 
-from barnabas.streams.topology.batches import AsyncCalls, in_context
+from barnabas.streams.topology.batches import AsyncCalls, Turn, in_context
 from barnabas.streams.topology.engine.task import Wiring
 from barnabas.streams.topology.engine.watermark import Hold, Watermark
 from barnabas.streams.topology.errors import StreamsError
@@ -30,11 +30,11 @@ That is enough to even out slow calls, and few enough that a commit never waits 
 
 _RESERVED: Final = ("_key", "_timestamp", "_row")
 
-_Pending: TypeAlias = tuple[Any, Any, int, Origin, int, int, Context]
+_Pending: TypeAlias = tuple[Any, Any, int, Origin, int, Turn, Context]
 """A collected record: its key, value and timestamp, and four more fields.
 
 These are the input record that it came from (`Origin`), the step's watermark when it arrived, its
-place in the order in which the task first deferred records, and its context variables.
+`Turn`, and its context variables.
 """
 
 
@@ -60,7 +60,7 @@ class _Collector:
         if not self.pending:
             self._passed = self._watermark.time
         task, watermark = self._task, self._watermark.time
-        turn = task.turn or next(task.turns)
+        turn = (*task.turn, next(task.turns))
         self.pending.append((key, value, time, task.origin(), watermark, turn, copy_context()))
 
     def finish(self, calls: AsyncCalls) -> None:
@@ -74,7 +74,7 @@ class _Collector:
         self._task.record_done()
 
     def _end(self) -> None:
-        self._task.turn = 0
+        self._task.turn = ()
         self._pass(FOREVER)
 
     def _pass(self, watermark: int) -> None:
@@ -139,6 +139,7 @@ class AsyncOperator:
     """The operator that builds an `AsyncStep`."""
 
     build: Callable[[Wiring], AsyncStep]
+    is_async = True
 
     def __call__(self, wiring: Wiring) -> Step:
         """Build the step for one task."""
@@ -165,7 +166,7 @@ def merging(wiring: Wiring) -> Step:
     parents, task = wiring.node.parents, wiring.task
     one, two = ({node} | ancestors([node], lambda n: isinstance(n, SinkNode)) for node in parents)
     apart = processors(one ^ two) if one & two else []
-    if not any(node.maps_batches or isinstance(node.operator, AsyncOperator) for node in apart):
+    if not any(node.defers for node in apart):
         return wiring.forward
     task.deferred[wiring.name] = rejoin = _Rejoin(
         wiring, 1 << 30, task.watermarks.at([wiring.node])
