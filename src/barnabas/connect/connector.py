@@ -221,6 +221,11 @@ class SinkContext(Context):
         default=lambda _: None, kw_only=True
     )
     """Returns how far a partition has been read, including transaction markers. Call it in `tick`."""
+    check_assignment: Callable[[], None] = field(default=lambda: None, kw_only=True)
+    """Raises `Unavailable` if the task is known to have lost its partitions during this call.
+
+    Another task may have written newer records since, so call it before a write that was delayed.
+    """
     renamed: Callable[[Record], str] = field(default=lambda r: r.topic, kw_only=True)
     """Returns the topic to which the transforms would route a record.
 

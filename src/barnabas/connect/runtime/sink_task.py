@@ -32,6 +32,7 @@ from typing import Final
 from barnabas import Batch as Fetched
 from barnabas import OffsetAndMetadata, RebalanceListener
 from barnabas.client.admin.settings import connection_settings
+from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.errors import CommitRefused, NotAssigned, is_denial
 from barnabas.client.lineage import locate_blocking
 from barnabas.connect import microseconds
@@ -117,6 +118,7 @@ class SinkTask:
         self._bad = BadRecords(spec, self._context, runner.counters, self._others_pass)
         self._context.end_offset = self._end_offset
         self._context.next_offset = self._next_offset
+        self._context.check_assignment = self._check_assignment
         self._context.locate = self._locate
         self._context.timestamp_before = self._timestamp_before
         self._context.last_commit = self._last_commit
@@ -146,7 +148,7 @@ class SinkTask:
         self._committed: dict[TopicPartition, int] = {}
         self._first: dict[TopicPartition, int] = {}
         """The first offset that this run fetched from each partition."""
-        self._committed_ms = self._ticked_ms = monotonic_ms()
+        self._committed_ms = self._ticked_ms = self._held_ms = monotonic_ms()
         self._joined = self._abandoned = False
         self._missing: frozenset[str] = frozenset()
         """The topics that are listed in `topics` but do not exist."""
@@ -181,6 +183,7 @@ class SinkTask:
             "enable.auto.commit": "false",
         }
         self._limit = int(settings["max.poll.records"]) if "max.poll.records" in settings else None
+        self._revoke_ms = int(settings.get("revoke.timeout.ms", ConsumerConfig().revoke_timeout_ms))
         self._consumer = Consumer(settings, listener=self._rebalances)
         self._connected = True
         self._runner.counters.client = self._consumer
@@ -263,6 +266,7 @@ class SinkTask:
             now = monotonic_ms()
             if now - self._ticked_ms >= TICK_MS and not paused:
                 self._ticked_ms = now
+                self._holds_all()
                 self._call(self._sink.tick)
                 self._bad.check()
                 self._show_progress()
@@ -338,6 +342,23 @@ class SinkTask:
         known, today = self._context.topic_id(topic), self._consumer.topic_id(topic)
         if None not in (known, today) and known != today:
             raise Unavailable(f"the topic {topic} was deleted and created again")
+
+    def _holds_all(self) -> bool:
+        """Whether no partition is being taken away. If so, `_held_ms` becomes the current time."""
+        now = monotonic_ms()
+        if holds := self._context.assignment.issubset(self._consumer.assignment()):
+            self._held_ms = now
+        return holds
+
+    def _check_assignment(self) -> None:
+        # A revocation waits for the task's last writes, but only for `revoke.timeout.ms`. After
+        # that, the partition may even have gone to another task and come back.
+        is_late = not self._holds_all() and monotonic_ms() - self._held_ms >= self._revoke_ms
+        if is_late or any(
+            what != "revoked" and self._context.assignment.intersection(partitions)
+            for what, partitions, _ in self._rebalances.events.copy()
+        ):
+            raise Unavailable("the task has lost its partitions while it waited to write")
 
     def _subscribed(self) -> list[str]:
         pattern, existing = self._spec.config["topics.regex"], self._runner.services.list_topics

@@ -7,6 +7,7 @@ import json
 import random
 import subprocess
 import sys
+import threading
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
@@ -446,6 +447,72 @@ def test_two_connectors_that_route_to_one_name_stop_and_the_advice_works(server,
     assert list(server.documents(topic).values()) == [{"n": 2}, {"n": 3}]
 
 
+@pytest.mark.parametrize("way", ["upsert", "stream", "rolled over"])
+def test_routed_ids_collide_loudly_in_every_mode(server, topic, way):
+    config = (UPSERT if way == "upsert" else AS_STREAM)[CONFLUENT]
+    name = topic if way == "upsert" else f"logs-app-{topic}"
+    web, api = (keyed(each, ("k", {"from": each})) for each in ("web", "api"))
+    for _ in range(2):
+        write(server.url, "web", web, config | routed(topic))
+    if way == "rolled over":
+        server.ask("POST", f"/{name}/_rollover")
+    with pytest.raises(ConnectError, match=r"topic\.index\.map"):
+        write(server.url, "api", api, config | routed(topic))
+    write(server.url, "api", api, config | NO_KEY | {"topic.index.map": f"api:{name}"})
+    assert len(server.hits(name)) == 2
+
+
+def test_routed_ids_that_cannot_be_checked_get_a_warning(server, topic, caplog):
+    with front(lambda *r: (403, b"") if r[1] == "/_mget" else forward(server, *r)) as url:
+        write(url, "web", [{"n": 1}], routed(topic))
+    assert "can't be detected" in caplog.text
+
+
+@pytest.mark.release
+def test_a_task_that_lost_its_partitions_in_an_outage_applies_no_old_upsert(
+    server, topic, address, standalone
+):
+    is_stuck, is_back = threading.Event(), threading.Event()
+
+    def respond(*request):
+        if request[1] == "/_mget" and not is_back.is_set():
+            is_stuck.set()
+            return 503, b""
+        return forward(server, *request)
+
+    config = PLAIN_JSON | UPSERT[AIVEN] | {"connector.class": AIVEN, "topics": topic}
+    config |= {"batch.size": "1", "consumer.override.group.id": topic}
+    server.ask("PUT", f"/{topic}", {"mappings": {"properties": {"n": {"type": "long"}}}})
+    produce(address, topic, [("k", {"n": 1})])
+    with front(respond) as url, standalone() as worker:
+        impatient = {"connection.url": url, "consumer.override.revoke.timeout.ms": "100"}
+        worker.create("old", config | impatient)
+        eventually(is_stuck.is_set)
+        produce(address, topic, [("k", {"n": 2})])
+        worker.create("new", config | {"connection.url": server.url})
+        eventually(lambda: server.documents(topic) == {"k": {"n": 2}})
+        assert worker.ask("DELETE", "/connectors/new")[0] == 204
+        is_back.set()
+        produce(address, topic, [("last", {"n": 3})])
+        eventually(lambda: "last" in server.documents(topic))
+    assert server.documents(topic)["k"] == {"n": 2}
+
+
+@pytest.mark.release
+def test_an_ordinary_rebalance_writes_the_buffer_without_a_restart(
+    server, topic, address, standalone, caplog
+):
+    config = PLAIN_JSON | {"connector.class": AIVEN, "topics": topic, "connection.url": server.url}
+    config |= {"batch.size": "2", "linger.ms": "600000", "consumer.override.group.id": topic}
+    config["consumer.override.partition.assignment.strategy"] = "range"
+    produce(address, topic, [(key, {"n": 1}) for key in "abc"])
+    with standalone({"offset.flush.interval.ms": "600000"}) as worker:
+        for name, key in (("first", "b"), ("second", "c")):
+            worker.create(name, config)
+            eventually(lambda key=key: server.send("GET", f"/{topic}/_doc/{key}").status == 200)
+    assert "lost its partitions" not in caplog.text
+
+
 def test_topics_that_differ_in_case_share_an_index_only_on_request(server, topic):
     both, records = f"{topic},{topic.upper()}", keyed(topic.upper(), ("k", {}))
     with pytest.raises(ConnectError, match=r"each other.*topic\.index\.map"):
@@ -481,6 +548,8 @@ def test_a_document_that_a_pipeline_refuses_is_one_bad_record(caplog):
         {"dissect": {"field": "n", "pattern": "%{a}2%{b}"}},
         {"sort": {"field": "list"}},
         {"join": {"field": "list", "separator": ","}},
+        {"pipeline": {"if": "ctx.text == null", "name": "{{size}}"}},
+        {"set": {"if": "ctx.text == null", "field": "_index", "value": "a b"}},
         {"bytes": {"field": "size"}},
     ]
     good = {"text": "a b", "n": "123", "list": [1], "size": "1kb"}

@@ -22,6 +22,7 @@ _DOCUMENT_ERROR_TYPES: Final = (
     "illegal_argument",
     "action_request_valid",
     "script",
+    "invalid_index_name",
 )
 """Substrings of the error types that a single bad document can cause."""
 _PIPELINE_ERROR: Final = re.compile(
@@ -57,6 +58,8 @@ class Refused:
 def is_malformed(refusal: Refusal) -> bool:
     """Return whether an error is the document's fault, so that other documents can be written."""
     if refusal.status in (400, 500) and _PIPELINE_ERROR.search(refusal.type):
+        return True
+    if refusal.type == "illegal_state_exception" and "Pipeline processor" in refusal.reason:
         return True
     if refusal.status != 400 or any(text in refusal.reason for text in _INDEX_ERROR_PHRASES):
         return refusal.status == _TOO_LARGE

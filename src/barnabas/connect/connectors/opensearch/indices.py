@@ -8,7 +8,6 @@ afterwards, and the task fails if the server has created one wrongly in between.
 
 from __future__ import annotations
 
-import logging
 import re
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
@@ -16,6 +15,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from barnabas.connect.connector import SinkContext
 from barnabas.connect.connectors.opensearch import bulk
 from barnabas.connect.connectors.opensearch.client import Client, Refusal, Response
 from barnabas.connect.connectors.opensearch.documents import Write, is_index_name, mapping_of
@@ -73,8 +73,9 @@ class Indices:
     Every method may raise `RetriableError`, and is then safe to call again.
     """
 
-    def __init__(self, client: Client, options: Options, log: logging.Logger) -> None:
-        self._client, self._options, self._log = client, options, log
+    def __init__(self, client: Client, options: Options, context: SinkContext) -> None:
+        self._client, self._options, self._log = client, options, context.log
+        self._context = context
         self._can_require_alias = False
         self._seen: dict[str, _Target] = {}
         """The last look-up of each name, to notice that its index has been deleted."""
@@ -142,6 +143,8 @@ class Indices:
 
     def send(self, writes: Sequence[Write]) -> list[bulk.Refused] | None:
         """Send prepared writes. Returns as `bulk.send` does."""
+        # This follows an upsert's read. If a new owner writes later, the upsert's condition fails.
+        self._context.check_assignment()
         self._unconfirmed = {
             name
             for name, target in self._targets.items()
@@ -217,27 +220,32 @@ class Indices:
         wanted = {field: kind for field, kind in properties.items() if field not in built_in}
         self._mappings(name, {"properties": wanted})
 
-    def existing(self, name: str, ids: Sequence[str]) -> set[str]:
-        """Return those of `ids` that a search finds in any index behind `name`.
+    def existing(self, name: str, ids: Sequence[str]) -> dict[str, str]:
+        """Return those of `ids` that a search finds behind `name`, each with its index.
 
         The result is empty if the user has no permission to search.
         """
-        found: set[str] = set()
+        found: dict[str, str] = {}
         # Without a refresh, the search would miss the newest documents.
         self._client.request("POST", f"/{quote(name)}/_refresh")
         path = (
-            f"/{quote(name)}/_search?filter_path=hits.hits._id&allow_partial_search_results=false"
+            f"/{quote(name)}/_search?filter_path=hits.hits._id,hits.hits._index"
+            "&allow_partial_search_results=false"
         )
         for at in range(0, len(ids), _MAX_HITS):
             query = {"ids": {"values": ids[at : at + _MAX_HITS]}}
             body = {"query": query, "_source": False, "size": _MAX_HITS}
             hits = (self._client.request("POST", path, body).body or {}).get("hits", {})
-            found.update(hit["_id"] for hit in hits.get("hits", ()))
+            found.update((hit["_id"], hit["_index"]) for hit in hits.get("hits", ()))
         return found
+
+    def has_pipeline(self, name: str) -> bool:
+        """Whether an ingest pipeline rewrites the documents of a prepared target."""
+        return self._targets.get(name, _Target()).has_pipeline
 
     def read(self, places: Sequence[tuple[str, str]]) -> list[Stored]:
         """Fetch the document for each pair of index and id. Raises `Unreadable`."""
-        if any(self._targets.get(index, _Target()).has_pipeline for index in dict(places)):
+        if any(map(self.has_pipeline, dict(places))):
             raise Unreadable("it has an ingest pipeline")
         docs = [{"_index": index, "_id": name} for index, name in places]
         response = self._client.request("POST", "/_mget", {"docs": docs})

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cache
 from typing import Final
@@ -95,7 +95,7 @@ class _SearchSink(Sink):
             config, self.context, self._documents.names, "index", "topic.index.map"
         )
         self._warn_once = cache(self.context.log.warning)
-        self._indices = Indices(self._client, options, self.context.log)
+        self._indices = Indices(self._client, options, self.context)
         self._versions = Versions()
         self._buffer: list[Write] = []
         self._bytes = self._oldest_ms = self._skipped = 0
@@ -277,7 +277,8 @@ class _SearchSink(Sink):
         """
         self._indices.prepare(self._buffer[:count])
         writes = self._not_in_streams(self._buffer[:count])
-        self._check_routed_ids(writes)
+        if not self._options.stream:
+            self._check_routed_ids((write, write.index) for write in writes)
         send = self._upsert if self._options.upsert else self._indices.send
         failed = send(writes) if writes else []
         if failed is None:
@@ -313,38 +314,42 @@ class _SearchSink(Sink):
         self._client.wait_longest()
         return self._indices.send(writes)
 
-    def _check_routed_ids(self, writes: list[Write]) -> None:
+    def _check_routed_ids(self, writes: Iterable[tuple[Write, str]]) -> None:
         """Fail if an id that is named after a routed topic belongs to a different document.
 
         Another connector may route its topic to the same name. Offsets overlap in long runs, so
-        only the first write of each partition is compared.
+        only the first write of each partition is compared. Each comes with the index to look in.
         """
         if not self._documents.topics or self.config[ON_RESTORE.name] == "resume":
             return
-        firsts = {(write.index, write.record.origin): write for write in reversed(writes)}
-        routed = [
-            write
-            for (_, origin), write in firsts.items()
-            if (write.ids, write.action) == (BY_OFFSET, "index")
-            and origin
-            and not write.place[1].startswith(f"{origin[0]}+")
-        ]
-        for write, equal in zip(
-            routed, self._equal(routed, [w.place for w in routed]), strict=True
-        ):
-            if equal is False:
+        firsts: dict[object, tuple[Write, str]] = {}
+        for write, index in writes:
+            origin = write.record.origin
+            if write.ids == BY_OFFSET and origin and not write.place[1].startswith(f"{origin[0]}+"):
+                firsts.setdefault((index, origin), (write, index))
+        routed = [write for write, _ in firsts.values()]
+        places = [(index, write.place[1]) for write, index in firsts.values()]
+        advice = "If another topic is routed there, use topic.index.map instead of the router."
+        for write, equal in zip(routed, self._equal(routed, places, if_missing=True), strict=True):
+            if equal is None or self._indices.has_pipeline(write.index):
+                self._warn_once("Colliding ids can't be detected in %s. %s", write.index, advice)
+            elif not equal:
+                effect = "skip such records" if self._options.stream else "replace such documents"
                 raise ConnectError(
-                    f"{write.index} has another document with the id {write.id}. If another topic "
-                    "is routed there, use topic.index.map instead of the router. To replace such "
-                    f"documents, set {ON_RESTORE.name}=resume."
+                    f"{write.index} has another document with the id {write.id}. {advice} To "
+                    f"{effect}, set {ON_RESTORE.name}=resume."
                 )
 
-    def _equal(self, writes: list[Write], places: list[tuple[str, str]]) -> list[bool | None]:
+    def _equal(
+        self, writes: list[Write], places: list[tuple[str, str]], *, if_missing: bool = False
+    ) -> list[bool | None]:
         """Compare each write with the document in its place. None means that none can be read."""
         decode = msgspec.json.decode
         with suppress(Unreadable):
             pairs = zip(writes, self._indices.read(places) if places else (), strict=True)
-            return [decode(s.source) == decode(w.source) if s.found else None for w, s in pairs]
+            return [
+                decode(s.source) == decode(w.source) if s.found else if_missing for w, s in pairs
+            ]
         return [None] * len(writes)
 
     def _not_in_streams(self, writes: list[Write]) -> list[Write]:
@@ -364,6 +369,9 @@ class _SearchSink(Sink):
         if not doubtful:
             return writes
         found = {index: self._indices.existing(index, ids) for index, ids in doubtful.items()}
+        self._check_routed_ids(
+            (w, found[w.index][w.place[1]]) for w in writes if w.id in found.get(w.index, ())
+        )
         rest = []
         for write in writes:
             if write.id in found.get(write.index, ()):
@@ -381,6 +389,7 @@ class _SearchSink(Sink):
         """
         taken = [f for f in failed if (f.write.action, f.refusal.status) == ("create", 409)]
         repeated = {each.at for each in taken if each.write.ids == BY_OFFSET}
+        self._check_routed_ids((each.write, each.index) for each in taken)
         keyed = [each for each in taken if each.at not in repeated]
         equal = self._equal([f.write for f in keyed], [(f.index, f.write.id or "") for f in keyed])
         repeated |= {each.at for each, same in zip(keyed, equal, strict=True) if same}
