@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import logging
 import random
 
 import pytest
@@ -13,6 +14,7 @@ from barnabas.connect.connector import SourceContext, position_key
 from barnabas.connect.connectors.capture.jobs import Jobs, SnapshotJob
 from barnabas.connect.connectors.capture.kinds import UNCHANGED
 from barnabas.connect.connectors.capture.large_offsets import LargeField
+from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.capture.selection import Selection, patterns
 from barnabas.connect.connectors.postgres.events import RelationTable
 from barnabas.connect.connectors.postgres.incremental import Streamed, Visibility
@@ -156,7 +158,8 @@ def table(settings, info=INFO):
     config = parsed(SETTINGS, BASE | settings)
     types = Types(lambda oid: Described(0, -1, oid - 10_000, None), config)
     relation = info.relation()
-    return RelationTable(relation, key_of(relation, info, None), config, Selection(config), types)
+    protection = Protection(config, logging.getLogger(), None)
+    return RelationTable(relation, key_of(relation, info, None), config, protection, types)
 
 
 @pytest.mark.parametrize(

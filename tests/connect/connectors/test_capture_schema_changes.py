@@ -225,6 +225,9 @@ EXPOSING = {
     "like": ["CREATE TABLE users2 LIKE users", "INSERT INTO users2 SELECT * FROM users"],
     "backup": ["CREATE TABLE users_bak AS SELECT id, pin FROM users"],
     "replacement": ["ALTER TABLE users ADD pin_new text", "UPDATE users SET pin_new = pin"],
+    "numbered": ["ALTER TABLE users ADD pin2 text", "UPDATE users SET pin2 = pin"],
+    "archive": ["CREATE TABLE archive AS SELECT * FROM users"],
+    "redesign": ["CREATE TABLE users_v2 AS SELECT id, pin, 1 AS a, 2 AS b FROM users"],
     "away and back": [
         "ALTER TABLE users RENAME TO x",
         f"INSERT INTO x {ROW}",
@@ -286,7 +289,10 @@ def test_a_wrong_suspicion_names_the_setting_that_ends_it(users, caplog):
 def test_a_drop_and_an_add_are_no_rename(users, clause):
     users.add(MASK, "users.ssn")
     users.run(f"INSERT INTO users {ROW}", f"ALTER TABLE users {clause} varchar(20)")
-    users.run("INSERT INTO users (id) VALUES (3)", USERS.replace("users", "_doors_new"))
+    users.run(
+        "INSERT INTO users (id) VALUES (3)",
+        USERS.replace("users", "_doors_new").replace("fax", "floor"),
+    )
     users.run("INSERT INTO _doors_new VALUES (1, '', 'open')")
     users.restart()
     assert users.copy("users", "id") == [(1,), (2,), (3,)]
@@ -387,3 +393,97 @@ def test_a_swap_in_a_snapshot_loses_no_row_and_a_later_one_is_quiet(site, caplog
     site.run("DROP TABLE _users_old", f"INSERT INTO users {ROW}")
     site.catch_up()
     assert [each for each in caplog.records if each.levelname != "INFO"] == []
+
+
+@pytest.mark.parametrize("setting", [EXCLUDE, MASK])
+def test_a_hidden_column_that_joins_the_key_stops_the_task(site, setting):
+    site.run(USERS, f"INSERT INTO users {ROW}")
+    site.add(setting, "users.pin")
+    site.catch_up()
+    key = "CONSTRAINT users_pkey" if site.is_postgres else "PRIMARY KEY"
+    site.run(
+        f"ALTER TABLE users DROP {key}, ADD PRIMARY KEY (id, pin)", "UPDATE users SET fax = 'g'"
+    )
+    for action in (site.catch_up, site.restart):
+        with pytest.raises(ConnectError, match=r"joined the key.*message\.key\.columns"):
+            action()
+    site.add("message.key.columns", "users:id")
+    site.restart()
+    assert site.copy("users", "fax") == [("g",)]
+    site.run("DELETE FROM users")
+    site.catch_up()
+    del site.config["message.key.columns"]
+    site.add("column.clear.list", "users.pin")
+    site.run("INSERT INTO users VALUES (3, '', 'open')")
+    site.restart()
+    assert site.records[-1].key == {"id": 3, "pin": "open"}
+
+
+@pytest.mark.parametrize(
+    "clause", ["CHANGE users.pin users.x text, ADD pin text", "ADD x text AS (lower(`Pin`)) STORED"]
+)
+def test_hidden_data_is_followed_through_mysqls_own_syntax(users, clause):
+    if users.is_postgres or ("." in clause and not users.db.is_mariadb):
+        pytest.skip("not this server's syntax")
+    users.run(f"ALTER TABLE users {clause}", "UPDATE users SET fax = 'g'")
+    with pytest.raises(ConnectError, match=r"sent as \w+\.users\.x"):
+        users.restart()
+    users.add(EXCLUDE, "users.x")
+    users.restart()
+
+
+def test_rows_are_sent_again_exactly_if_ddl_has_changed_them(site):
+    site.run("CREATE TABLE t (id int PRIMARY KEY, n int, s varchar(9), p numeric(9, 2))")
+    site.run("INSERT INTO t VALUES (1, 1, 's', 1.26)")
+    site.add("table.include.list", "t")
+    site.config["snapshot.on.schema.change"] = "true"
+    site.catch_up()
+    changes = {"t ADD a int, ALTER n SET DEFAULT 3": False}
+    if site.is_postgres:
+        changes |= {"t ALTER p TYPE numeric(12, 2)": False, "t ALTER p TYPE numeric(12, 1)": True}
+    else:
+        changes |= {
+            "t MODIFY s varchar(20) NOT NULL": False,
+            "t MODIFY n varchar(9)": True,
+            "_t_gho MODIFY n varchar(20)": False,
+            "_t_gho MODIFY p text": True,
+            "t MODIFY p longtext, DROP s": False,
+            "t ADD (b decimal(3, 1), s text)": True,
+            "t ADD modify int, ADD INDEX (modify DESC)": False,
+            "t CONVERT TO CHARACTER SET binary": True,
+        }
+        if site.db.is_mariadb:
+            changes[".t WAIT 9 ADD c int DEFAULT 1"] = True
+    for change, is_sent in changes.items():
+        site.records.clear()
+        is_online = change.startswith("_")
+        site.run(*["CREATE TABLE _t_gho LIKE t"] * is_online, f"ALTER TABLE {change}")
+        if is_online:
+            site.run("INSERT INTO _t_gho SELECT * FROM t", "DROP TABLE IF EXISTS _t_del")
+            site.swap("t", "_t_gho", "_t_del")
+        site.restart()
+        assert len(site.records) == is_sent, change
+
+
+def test_a_listed_table_that_ddl_leaves_uncaptured_gets_a_warning(site, caplog):
+    if not site.is_postgres:
+        pytest.skip("it has no publications")
+    site.add("table.include.list", "t")
+    site.catch_up()
+    site.run("CREATE UNLOGGED TABLE t (id int PRIMARY KEY)")
+    eventually(lambda: site.catch_up() or "t can't be captured: it is unlogged" in caplog.text)
+
+
+def test_an_offset_that_names_no_tables_gets_a_warning(site, caplog):
+    if site.is_postgres:
+        pytest.skip("MySQL's offsets")
+    site.run(USERS, "INSERT INTO users (id) VALUES (1)")
+    site.add("table.include.list", "t")
+    site.catch_up()
+    site.kill()
+    site.offsets = [(key, offset | {"followed": None}) for key, offset in site.offsets]
+    site.add("table.include.list", "users")
+    site.restart()
+    site.config |= dict(re.findall(r"just listed.* (\S+)=(\w+)", caplog.text))
+    site.restart()
+    assert site.copy("users", "id") == [(1,)]

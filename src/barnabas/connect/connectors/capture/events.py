@@ -16,7 +16,8 @@ from barnabas.connect.change_events import avro_name, placeholder
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.capture.kinds import UNCHANGED, Cells, Kind
 from barnabas.connect.connectors.capture.masks import Mask
-from barnabas.connect.connectors.capture.selection import Selection, table_topic
+from barnabas.connect.connectors.capture.protection import Protection
+from barnabas.connect.connectors.capture.selection import table_topic
 from barnabas.connect.converters.json_data import dumps
 from barnabas.connect.errors import ConnectError, DataError
 from barnabas.connect.patterns import topic_name
@@ -143,7 +144,7 @@ class Table:
         shape: Shape,
         source: Schema,
         config: Config,
-        selection: Selection,
+        selection: Protection,
         warn: Callable[[str], object],
     ) -> None:
         """`source` is the schema of the envelope's `source` field.
@@ -169,6 +170,10 @@ class Table:
         self._key_fields = {field: field for field in map(self._field_name, self.key)}
         """Maps each key field to the name under which `row` returns its value."""
         self._hidden: list[str] = []
+        masked = {
+            n for n in self.key if self._form.masks_keys and selection.mask(self.full_name, n)
+        }
+        selection.check_key(self.full_name, [n for n in self.key if n not in masked])
         schemas = self._add_columns()
         kept = [name for name in schemas if name not in self._hidden]
         self.needed = {shape.columns[at].name for at, *_ in self._columns}

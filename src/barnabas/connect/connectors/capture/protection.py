@@ -4,10 +4,11 @@ The settings protect names, but DDL moves data to other names. So every table is
 the columns that were seen before, and only then are its rows sent. The task stops if a column would
 be sent in clear, and
 
-- DDL has renamed or copied it from a protected column;
+- DDL has renamed, copied or generated it from a protected column;
 - it has appeared while a protected column has vanished, and no DDL explains that;
 - it is new, and is named like a protected column's replacement, such as `password_new`;
-- it has a protected column's name, in a new table that looks like a copy (`_is_copy`).
+- it has a protected column's name, in a new table that looks like a copy (`_is_copy`);
+- it is protected, and has joined the table's key, which masks and lists may not cover.
 
 Tools for online schema changes fill a *work table*, which then takes the original's name. If
 anything in the original is hidden, the work table is not captured, and the task goes on. No row is
@@ -36,8 +37,9 @@ That pair is empty for a column that is not hidden.
 """
 _WORK_TABLE: Final = re.compile(r"(.*\.)(_+)(.+?)_(?:gh[ock]|new|old|(?:\d{14}_)?del)", re.DOTALL)
 _REPACK: Final = re.compile(r"repack\.(table|log)_\d+")
-_REPLACEMENT: Final = re.compile(r"^_*(pgroll_)?(new|old|tmp)_|_(new|old|tmp)$")
-_DISTINCTIVE: Final = 4
+_AFFIX: Final = r"(?:(?:pgroll_)?new|old|te?mp|copy|bak|backup|for_type_change|v?\d+)"
+"""What a migration adds to the name of a column that it replaces."""
+_DISTINCTIVE: Final = 3
 """Tables with fewer columns than this often have the same ones by chance."""
 _MAX_GONE: Final = 1000
 """How many dropped tables are remembered. The stream may not have reached their last rows yet."""
@@ -59,6 +61,11 @@ def _extends(table: str, other: str) -> bool:
     return _mentions(table.partition(".")[2], other)
 
 
+def _replaces(column: str, other: str) -> bool:
+    name = re.escape(other)
+    return re.fullmatch(f"_*{_AFFIX}_?{name}|{name}_?{_AFFIX}", column) is not None
+
+
 class Protection(Selection):
     """A `Selection` that remembers where hidden data is. It stores nothing unless `is_needed`."""
 
@@ -70,7 +77,10 @@ class Protection(Selection):
         self._clear = patterns(config["column.clear.list"])
         self._warn = cache(partial(log.warning, "%s"))
         self._is_first, self._text = stored is None, ""
-        self._seen: dict[str, _Columns] = json.loads(stored or "{}")
+        state = json.loads(stored or "{}")
+        self._seen: dict[str, _Columns] = state.get("columns", {})
+        self._keys: dict[str, list[str]] = state.get("keys", {})
+        """By table, the columns that its records' keys have had in clear."""
         self._today: dict[str, _Columns] = {}
         self._surveyed: dict[str, Sequence[str]] = {}
         self.released: dict[str, set[str]] = {}
@@ -84,7 +94,8 @@ class Protection(Selection):
     def dump(self) -> str | None:
         """Serialise what was seen, for the offset."""
         if self.is_needed and not self._text:
-            self._text = json.dumps(self._seen, separators=(",", ":"))
+            state = {"columns": self._seen, "keys": self._keys}
+            self._text = json.dumps(state, separators=(",", ":"))
         return self._text or None
 
     def copy(self) -> Protection:
@@ -133,6 +144,7 @@ class Protection(Selection):
                 self._record(name, columns)
         for name in [each for each in self._seen if each not in tables][:-_MAX_GONE]:
             self.forget(name)
+            self._keys.pop(name, None)
         self._is_first = False
 
     def _has_hidden(self, table: str) -> bool:
@@ -175,6 +187,38 @@ class Protection(Selection):
             kept = {name: origin for name, origin in known.items() if name not in gone}
             self._record(table, kept | {new: known[old] for old, new in moves.items()})
 
+    def derive(self, table: str, column: str, sources: Iterable[str]) -> None:
+        """Follow DDL that computes a column from others. Column names are in lower case."""
+        known = self._seen.get(table, {})
+        for origin in filter(None, map(known.get, sources)):
+            if self.protects(*origin):
+                self._record(table, known | {column: origin})
+
+    def check_key(self, table: str, columns: Collection[str]) -> None:
+        """Raise `ConnectError` if a protected column is new among those that keys have in clear.
+
+        A table's first key passes, as in Debezium, and so does one that the config names.
+        """
+        if not self.is_needed:
+            return
+        known = self._keys.get(table, columns)
+        for name in columns if self.key_columns(table) is None else ():
+            if not self.protects(table, name) or self._is_cleared(table, name):
+                continue
+            if name not in known:
+                raise ConnectError(
+                    f"{table}.{name} is masked or excluded, but has joined the key, which is sent in "
+                    "clear; choose another key in message.key.columns. Or send it in keys: "
+                    f"add {table}.{name} to column.clear.list"
+                )
+            if not self.mask(table, name):
+                self._warn(
+                    f"As with Debezium, the records' keys have the excluded {table}.{name}. Choose "
+                    "another key in message.key.columns."
+                )
+        if (names := sorted({*known, *columns})) != self._keys.get(table):
+            self._keys[table], self._text = names, ""
+
     def inherit(self, table: str, source: str, *, renamed: bool) -> None:
         """Follow DDL that renames `source` to `table`, or creates `table` with its columns."""
         unseen = (
@@ -216,7 +260,10 @@ class Protection(Selection):
                 continue
             if self._is_copy(table, set(names), other, set(known)):
                 self._compare(known, table, names, unrelated)
-            for name in (n for n in names if n in known and self.protects(other, n)):
+            namesakes = {n: known[n] for n in names if n in known and self.protects(other, n)}
+            if _extends(table, other) or (len(names) >= _DISTINCTIVE and known.keys() >= {*names}):
+                self._compare(namesakes, table, namesakes, tuple)
+            for name in namesakes:
                 if self.exposes(table, name) and not self._is_cleared(table, name):
                     self._warn(f"{table}.{name} is sent in clear, unlike {other}.{name}.")
 
@@ -250,7 +297,8 @@ class Protection(Selection):
         for name in names:
             if not self.exposes(table, name) or self._is_cleared(table, name):
                 continue
-            origin = guarded.get(_REPLACEMENT.sub("", name) if name in new else name)
+            replaced = (at for other, at in guarded.items() if _replaces(name, other))
+            origin = next(replaced, None) if name in new else guarded.get(name)
             if not origin and lost and name in new and name not in unrelated():
                 successors = sum(not self.exposes(table, each) for each in new)
                 origin = guarded[lost[0]] if len(lost) > successors else None

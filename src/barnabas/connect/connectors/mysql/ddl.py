@@ -18,7 +18,7 @@ from barnabas.connect.connectors.capture.protection import Protection, originals
 from barnabas.connect.connectors.mysql.binlog import BinlogPosition
 from barnabas.connect.connectors.mysql.columns import Name
 from barnabas.connect.connectors.mysql.server import Server
-from barnabas.connect.connectors.mysql.statements import Statement
+from barnabas.connect.connectors.mysql.statements import TEXT_TYPES, Statement
 
 
 def trace(protection: Protection, statement: Statement) -> None:
@@ -26,6 +26,8 @@ def trace(protection: Protection, statement: Statement) -> None:
     for at, name in enumerate(each.full_name for each in statement.tables):
         source = statement.former[at].full_name if statement.former else name
         protection.alter(source, statement.renamed_columns, statement.dropped_columns)
+        for column in statement.definitions:
+            protection.derive(source, column.name, column.sources)
         for partner in (each.full_name for each in statement.partners):
             protection.inherit(partner, name, renamed=False)
             protection.inherit(name, partner, renamed=False)
@@ -53,12 +55,18 @@ class Followed:
         """For each altered work table, why its rows differ from the original's, if they do."""
         self._dropped: dict[str, list[str]] = state.get("dropped", {})
         """The columns that each table has lost. Copies still have them, with their old values."""
+        texts = server.columns(types=TEXT_TYPES)
+        self._texts: dict[str, list[str]] = {
+            name.oid: [each.lower() for each in texts.get(name.full_name, ())]
+            for name in sorted(self._unchecked)
+        } | state.get("texts", {})
+        """Each table's text columns. An ALTER does not say which type a column had before."""
         coverage.resume(sorted(self._names))
 
     def dump(self) -> str:
         """Serialise the state for the offset."""
         if not self._text:
-            changes = {"altered": self._altered, "dropped": self._dropped}
+            changes = {"altered": self._altered, "dropped": self._dropped, "texts": self._texts}
             self._text = json.dumps({"tables": sorted(self._names), **changes})
         return self._text
 
@@ -81,6 +89,11 @@ class Followed:
         for name in () if kind == "rename" else (*statement.tables, *statement.partners):
             if kind == "drop" or (kind == "create" and statement.moves_rows):
                 removed += self._drop(name)
+            if kind == "create" and (self._server.captures(name) or self._original(name)):
+                model = self._texts.get(statement.like.oid, []) if statement.like else []
+                own = [each.name for each in statement.definitions if each.type in TEXT_TYPES]
+                if not statement.is_conditional or name.oid not in self._texts:
+                    self._texts[name.oid] = model + own
             if kind == "create" and self._server.captures(name):
                 # MySQL logs CREATE TABLE IF NOT EXISTS even if the table exists.
                 if not statement.is_conditional or name not in self._unchecked:
@@ -111,13 +124,23 @@ class Followed:
         }:
             self._dropped[table.oid] = sorted(dropped)
         changes = statement.changes_values or dropped.intersection(statement.added_columns)
-        why = "DDL has changed its values" if changes else ""
+        why = "DDL has changed its values" if self._retype(name, statement) or changes else ""
         if table != name:
             if statement.adds_unique_key or statement.moves_rows:
                 why = "its online schema change may have dropped rows, which get no delete events"
             self._altered[name.oid] = why or self._altered.get(name.oid, "")
         elif why or statement.partners:
             self._coverage.lacks(name, why or "DDL has moved rows", repeats=bool(why))
+
+    def _retype(self, name: Name, statement: Statement) -> bool:
+        """Follow an ALTER in `_texts`. Return whether it redefines a column that was not text."""
+        moves = {old.lower(): new.lower() for old, new in statement.renamed_columns}
+        kept = set(self._texts.get(name.oid, ())).difference(statement.dropped_columns)
+        before = {moves.get(each, each) for each in kept}
+        defined = {each.name for each in statement.definitions}
+        texts = {each.name for each in statement.definitions if each.type in TEXT_TYPES}
+        self._texts[name.oid] = sorted(before - defined | texts)
+        return bool(defined.difference(before, statement.added_columns))
 
     def _drop(self, *names: Name) -> list[Name]:
         """Forget tables, and return those whose rows stay behind in copies."""
@@ -126,12 +149,15 @@ class Followed:
             self._names.discard(name)
             self._altered.pop(name.oid, None)
             self._dropped.pop(name.oid, None)
+            self._texts.pop(name.oid, None)
             self._coverage.forget(name.oid)
         return missed
 
     def _rename(self, former: Name, name: Name, *, is_replaced: bool) -> list[Name]:
         why, is_swap = self._altered.get(former.oid), name.full_name in originals(former.full_name)
         is_retired = former.full_name in originals(name.full_name)
+        if self._server.captures(name):
+            self._texts[name.oid] = self._texts.get(former.oid, [])
         if is_swap and name in self._names:
             self._log.info("An online schema change has replaced %s.", name.full_name)
             if why != "":

@@ -262,14 +262,21 @@ class Server(Connection):
         query = f"SELECT 1 FROM information_schema.TABLES WHERE {_only(name)} AND {_IS_DERIVED}"
         return bool(self.rows(query))
 
-    def columns(self, name: Name | None = None) -> dict[str, list[str]]:
-        """The column names of one table, or of all in the selected databases, captured or not."""
+    def columns(
+        self, name: Name | None = None, types: tuple[str, ...] = ()
+    ) -> dict[str, list[str]]:
+        """The column names of one table, or of all in the selected databases, captured or not.
+
+        With `types`, which are in upper case, only columns of those types are returned.
+        """
         found = defaultdict(list)
-        for database, table, column in self.rows(
-            "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMNS WHERE "
+        for database, table, column, kind in self.rows(
+            "SELECT TABLE_SCHEMA, TABLE_NAME, COLUMN_NAME, DATA_TYPE "
+            "FROM information_schema.COLUMNS WHERE "
             + (_only(name) if name else "TABLE_SCHEMA NOT IN ('information_schema', 'sys')")
         ):
-            if self.is_users(database) and self._selection.captures_schema(database):
+            fits = not types or kind.upper() in types
+            if fits and self.is_users(database) and self._selection.captures_schema(database):
                 found[f"{database}.{table}"].append(column)
         return dict(found)
 

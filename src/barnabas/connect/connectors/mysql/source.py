@@ -191,6 +191,11 @@ class MySqlSource(CaptureSource):
         lacking, names = (
             None if snapshot else self._large[n].load() for n in ("lacking", "followed")
         )
+        if stored and not snapshot and not names and mode not in NO_ROWS:
+            self._warn(
+                "The stored offset does not say which tables were copied, so all listed ones count "
+                "as copied. If you have just listed one, start once with snapshot.mode=always."
+            )
         log, has_key = self.context.log, self._changes.incremental.has_key
         self._coverage = Coverage(self.config, log, self._selection, self._jobs, lacking, has_key)
         self._changes.followed = Followed(server, log, self._coverage, names)

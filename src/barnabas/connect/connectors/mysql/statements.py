@@ -7,7 +7,8 @@ change rows. An unknown kind of statement therefore stops the task instead of be
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from barnabas.connect.connectors.mysql.columns import Name
@@ -41,7 +42,21 @@ _NO_COLUMN: Final = (
     *("INDEX", "KEY", "PRIMARY", "UNIQUE", "FOREIGN", "CONSTRAINT", "CHECK", "FULLTEXT", "SPATIAL"),
     *("PARTITION", "DEFAULT"),
 )
-_KEEPS_TEXT: Final = ("VARCHAR", "TEXT", "MEDIUMTEXT", "LONGTEXT")
+_KEEPS_TEXT: Final = ("VARCHAR", "TINYTEXT", "TEXT", "MEDIUMTEXT", "LONGTEXT")
+TEXT_TYPES: Final = (*_KEEPS_TEXT, "CHAR", "ENUM", "SET")
+"""The types whose values stay the same when their column becomes VARCHAR or TEXT."""
+_TO_BYTES: Final = {("SET", "BINARY"), ("CHARSET", "BINARY")}
+
+
+class Definition(NamedTuple):
+    """A column as CREATE or ALTER defines it. Names are in lower case."""
+
+    name: str
+    type: str
+    is_filled: bool
+    """Whether adding it gives the existing rows a value."""
+    sources: tuple[str, ...]
+    """The words of the expression that generates its values or its default."""
 
 
 class Statement(NamedTuple):
@@ -73,6 +88,7 @@ class Statement(NamedTuple):
     like: Name | None = None
     is_conditional: bool = False
     """Whether a CREATE has IF NOT EXISTS."""
+    definitions: tuple[Definition, ...] = ()
 
 
 class _Words:
@@ -81,8 +97,8 @@ class _Words:
     `word` is the next token in upper case, or empty at the end.
     """
 
-    def __init__(self, text: str, database: str, *, fold: bool) -> None:
-        self._tokens = (each[0] for each in _TOKEN.finditer(text) if each.lastgroup)
+    def __init__(self, tokens: Iterable[str], database: str, *, fold: bool) -> None:
+        self._tokens = iter(tokens)
         self._database, self._fold, self._token = database, fold, ""
         self.take()
 
@@ -97,9 +113,47 @@ class _Words:
             found = bool(self.take())
         return found
 
+    def ahead(self) -> list[str]:
+        """Return the remaining words without taking them."""
+        later = list(self._tokens)
+        self._tokens = iter(later)
+        return [self.word, *map(str.upper, later)]
+
     def rest(self) -> Iterator[str]:
         while self.word:
             yield self.take().upper()
+
+    def clauses(self) -> Iterator[_Words]:
+        """Split a list at its own commas. It ends with the text, or at an unmatched parenthesis."""
+        tokens, depth = list[str](), 0
+        while self.word and (depth := depth + (self.word == "(") - (self.word == ")")) >= 0:
+            tokens.append(self.take())
+            if tokens[-1] == "," and not depth:
+                yield _Words(tokens[:-1], self._database, fold=self._fold)
+                tokens = []
+        yield _Words(tokens, self._database, fold=self._fold)
+
+    def column(self) -> str:
+        """Take a column's name. MariaDB allows its database and table before it."""
+        self.skip("COLUMN", "IF", "NOT", "EXISTS", ".")
+        name = self.identifier()
+        while self.skip("."):
+            name = self.identifier()
+        return name
+
+    def definition(self, name: str) -> Definition:
+        """Take the rest of a clause, from the column's type on."""
+        kind, words, sources = self.word, list[str](), list[str]()
+        while self.word:
+            words.append(self.take().upper())
+            if words[-1] in ("AS", "DEFAULT") and self.word == "(":
+                words.append(self.take())
+                sources += (w.strip('`"').lower() for c in self.clauses() for w in c.rest())
+        pairs = set(pairwise(words))
+        is_filled = not {"NOT", "AS", "SERIAL", "AUTO_INCREMENT"}.isdisjoint(words) or (
+            "DEFAULT" in words and ("DEFAULT", "NULL") not in pairs
+        )
+        return Definition(name.lower(), kind, is_filled, tuple(sources))
 
     def identifier(self) -> str:
         token = self.take()
@@ -108,7 +162,7 @@ class _Words:
         return token.lower() if self._fold else token
 
     def name(self) -> Name:
-        self.skip("IF", "NOT", "EXISTS")
+        self.skip("IF", "NOT", "EXISTS", ".")
         first = self.identifier()
         return Name(first, self.identifier()) if self.skip(".") else Name(self._database, first)
 
@@ -118,7 +172,8 @@ def statement_of(text: str, database: str, *, fold: bool = False) -> Statement:
 
     Pass `fold` if the server stores names in lower case.
     """
-    words = _Words(text, database, fold=fold)
+    tokens = (each[0] for each in _TOKEN.finditer(text) if each.lastgroup)
+    words = _Words(tokens, database, fold=fold)
     verb = words.take().upper()
     if verb == "SET" and words.word == "STATEMENT":
         any(word == "FOR" for word in words.rest())
@@ -170,11 +225,15 @@ def _definition(verb: str, words: _Words) -> Statement:
         words.skip("(")
         like = words.name() if words.skip("LIKE") else None
         has_query = any(
-            word in ("SELECT", "TABLE") or (word == "VALUES" and words.word in ("ROW", "("))
-            for word in words.rest()
+            word in ("SELECT", "TABLE") or (word == "VALUES" and after in ("ROW", "("))
+            for word, after in pairwise(words.ahead())
         )
         return Statement(
-            "rows" if has_query else "create", (names[0],), like=like, is_conditional=is_conditional
+            "rows" if has_query else "create",
+            (names[0],),
+            like=like,
+            is_conditional=is_conditional,
+            definitions=tuple(_columns(words)),
         )
     if verb == "ALTER":
         return _alteration(names[0], words)
@@ -186,44 +245,51 @@ def _definition(verb: str, words: _Words) -> Statement:
     return Statement("rename", tuple(names[1::2]), tuple(names[::2]), moves_rows=True)
 
 
-def _alteration(name: Name, words: _Words) -> Statement:
-    moves_rows = changes = unique = adding = False
-    renamed, added, dropped, partners, new = [], list[str](), list[str](), [], None
-    for word in words.rest():
-        moves_rows |= (word, words.word) in _MOVES_ROWS
-        unique |= word in ("UNIQUE", "PRIMARY")
-        fills = word in ("NOT", "AS", "SERIAL", "AUTO_INCREMENT") or (
-            word == "DEFAULT" and words.word != "NULL"
-        )
-        changes |= word == "PRIMARY" or (adding and fills)
-        # MODIFY is not reserved, so it may also be a column's name.
-        modifies = word == "MODIFY" and words.word not in (",", ")")
-        if modifies or word == "CHANGE" or (word, words.word) == ("RENAME", "COLUMN"):
-            words.skip("COLUMN", "IF", "EXISTS")
-            former = words.identifier()
+def _columns(words: _Words) -> list[Definition]:
+    """Parse a list of columns, and skip the keys and constraints among them."""
+    return [c.definition(c.column()) for c in words.clauses() if c.word not in ("", *_NO_COLUMN)]
+
+
+def _alteration(name: Name, statement: _Words) -> Statement:
+    every = statement.ahead()
+    moves_rows = not _MOVES_ROWS.isdisjoint(pairwise(every))
+    changes = "PRIMARY" in every or not _TO_BYTES.isdisjoint(pairwise(every))
+    renamed, dropped, partners, new = [], [], list[Name](), None
+    added, modified = list[Definition](), list[Definition]()
+    if statement.skip("WAIT") or statement.word == "NOWAIT":
+        statement.take()
+    for words in statement.clauses():
+        verb = words.take().upper()
+        if verb in ("MODIFY", "CHANGE") or (verb, words.word) == ("RENAME", "COLUMN"):
+            later = former = words.column()
             words.skip("TO")
-            if word != "MODIFY" and (later := words.identifier()) != former:
+            if verb != "MODIFY" and (later := words.column()) != former:
                 renamed.append((former, later))
-            changes |= words.word not in _KEEPS_TEXT
-        elif word in ("ADD", "DROP") and words.word not in _NO_COLUMN:
+            if verb != "RENAME":
+                modified.append(words.definition(later))
+        elif verb == "ADD" and words.word not in _NO_COLUMN:
             words.skip("COLUMN", "IF", "NOT", "EXISTS", "(")
-            adding = word == "ADD"
-            (added if adding else dropped).append(words.identifier().lower())
-        elif word == "RENAME" and words.word not in ("INDEX", "KEY"):
+            added += _columns(words)
+        elif verb == "DROP" and words.word not in _NO_COLUMN:
+            dropped.append(words.column().lower())
+        elif verb == "RENAME" and words.word not in ("INDEX", "KEY"):
             words.skip("TO", "AS", "=")
             new = words.name()
-        elif word == "TABLE" and moves_rows:
-            partners.append(words.name())
+        elif moves_rows:
+            partners += (words.name() for word in words.rest() if word == "TABLE")
+    changes |= any(each.is_filled for each in added)
+    changes |= any(each.type not in _KEEPS_TEXT or each.sources for each in modified)
     found = Statement(
         "alter",
         (name,),
         moves_rows=moves_rows,
         renamed_columns=tuple(renamed),
         partners=tuple(partners),
-        added_columns=tuple(added),
+        added_columns=tuple(each.name for each in added),
         dropped_columns=tuple(dropped),
         changes_values=changes or bool(renamed),
-        adds_unique_key=unique,
+        adds_unique_key="UNIQUE" in every or "PRIMARY" in every,
+        definitions=(*added, *modified),
     )
     return (
         found._replace(kind="rename", tables=(new,), former=(name,), moves_rows=True)

@@ -20,7 +20,8 @@ from barnabas.connect.connectors.capture.events import (
     Table,
 )
 from barnabas.connect.connectors.capture.kinds import GEOMETRY, POINT, Kind, named
-from barnabas.connect.connectors.capture.selection import Selection, chosen_key
+from barnabas.connect.connectors.capture.protection import Protection
+from barnabas.connect.connectors.capture.selection import chosen_key
 from barnabas.connect.connectors.mysql.cells import text_reader
 from barnabas.connect.connectors.mysql.columns import INTEGERS, NOW, Column, TableInfo
 from barnabas.connect.connectors.mysql.settings import boolean_rules
@@ -138,7 +139,7 @@ class Types:
     """Chooses each column's schema and parser, according to the config."""
 
     def __init__(
-        self, config: Config, selection: Selection, source: Schema, warn: Callable[[str], object]
+        self, config: Config, selection: Protection, source: Schema, warn: Callable[[str], object]
     ) -> None:
         self._config, self._selection, self._source, self._warn = config, selection, source, warn
         self._booleans = boolean_rules(config)

@@ -14,7 +14,7 @@ from barnabas.connect import forms
 from barnabas.connect.config import Config
 from barnabas.connect.connector import Context
 from barnabas.connect.connectors.capture.kinds import Cells
-from barnabas.connect.connectors.capture.selection import Selection
+from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.postgres.connection import connect, local_settings, psycopg2
 from barnabas.connect.connectors.postgres.events import RelationTable
 from barnabas.connect.connectors.postgres.java_types import JavaTypes
@@ -74,7 +74,7 @@ class Catalog:
     session to another client between transactions.
     """
 
-    def __init__(self, config: Config, context: Context, selection: Selection) -> None:
+    def __init__(self, config: Config, context: Context, selection: Protection) -> None:
         self._config, self._selection = config, selection
         self._form = forms.Capture(config)
         self._connection = connect(config, context)

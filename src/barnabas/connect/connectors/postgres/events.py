@@ -16,7 +16,7 @@ from barnabas.connect.connectors.capture.events import (
     Table,
 )
 from barnabas.connect.connectors.capture.notices import struct_named
-from barnabas.connect.connectors.capture.selection import Selection
+from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.postgres.java_types import source_type
 from barnabas.connect.connectors.postgres.pgoutput import Column, Logical, Relation
 from barnabas.connect.connectors.postgres.tables import Attribute
@@ -61,7 +61,7 @@ class RelationTable(Table):
         relation: Relation,
         key: Key,
         config: Config,
-        selection: Selection,
+        selection: Protection,
         types: Types,
         attributes: Sequence[Attribute] = (),
         warn: Callable[[str], object] = lambda _text: None,

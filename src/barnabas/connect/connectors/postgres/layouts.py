@@ -21,10 +21,16 @@ from barnabas.connect.connectors.postgres.tables import Attribute, TableInfo
 from barnabas.connect.errors import ConnectError
 
 _WIDTH: Final = 4
+_SCALED: Final = (1083, 1114, 1184, 1186, 1266, 1700)
+"""The oids of times, intervals and `numeric`. The low half of their modifier sets their scale."""
 
 
 def _mark(*parts: object) -> str:
     return base64.b64encode(zlib.crc32(repr(parts).encode()).to_bytes(4)[1:]).decode()
+
+
+def _scale_mark(column: Attribute) -> str:
+    return _mark(column.number, "scale", column.modifier & 0xFFFF)
 
 
 class Layout(NamedTuple):
@@ -93,6 +99,8 @@ def layouts_of(
         for each in (each for each in info.attributes if each.published):
             if selection.keeps(info.full_name, each.name):
                 marks.add(_mark(each.number, each.name, each.oid))
+                if each.oid in _SCALED:
+                    marks |= {_mark(each.number, "scale"), _scale_mark(each)}
                 if each.labels:
                     marks |= {_mark(each.number, "enum"), _mark(each.number, "enum", *each.labels)}
             if not selection.exposes(info.full_name, each.name):
@@ -134,6 +142,9 @@ def silent_change(
                 reason = f"its new column {each.name} has a default"
             elif _mark(each.name) in before.names:
                 reason = f"its new column {each.name} has the name of a former one"
+        had_scale = _mark(each.number, "scale") in before.marks
+        if reason is None and had_scale and _scale_mark(each) not in before.marks:
+            reason = f"its column {each.name} has another scale"
         if reason is None and _has_renamed_label(each, before):
             reason = f"an enum value of its column {each.name} was renamed"
     return reason

@@ -9,7 +9,8 @@ a transaction, which is rolled back if the change would block another table.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from functools import cache, partial
 from typing import Final, NamedTuple
 
 from barnabas.connect.config import Config
@@ -78,6 +79,8 @@ class Publication:
         self._mode = self._chosen_mode(
             is_own_list=bool(found) and _is_created_with_table_list(*found[0][::2])
         )
+        self._warn_once = cache(partial(context.log.warning, "%s"))
+        self._checked: object = None
         self._warned: set[Blocked] = set()
         self._waiting: list[TableInfo] = []
         """The tables that can't be added yet, because publishing them would block their writes.
@@ -297,11 +300,23 @@ class Publication:
                         )
 
     def check_lists(self, captured: Sequence[TableInfo], published: Sequence[Published]) -> None:
-        """Fail if a listed table can't be captured, and warn of patterns that match nothing."""
+        """Fail if a listed table can't be captured, and warn of patterns that match nothing.
+
+        Later calls only warn, because a migration may be half done.
+        """
+        before, self._checked = self._checked, (self._existing(), published)
+        for error in self._list_errors(captured, published) if before != self._checked else ():
+            if before is None:
+                raise ConnectError(error)
+            self._warn_once(error)
+
+    def _list_errors(
+        self, captured: Sequence[TableInfo], published: Sequence[Published]
+    ) -> Iterator[str]:
         selection, names = self._selection, [each.full_name for each in captured]
         signals = self._config["signal.data.collection"]
         if signals and signals not in (f"{each.schema}.{each.name}" for each in published):
-            raise ConnectError(
+            yield (
                 f"signal.data.collection: {signals} is not a table of the publication {self.name}; "
                 "create it with the columns id, type and data, and publish it"
             )
@@ -309,15 +324,15 @@ class Publication:
             if not any(map(pattern.matches, names)):
                 for each in self._existing():
                     if pattern.matches(".".join(each[1:3])) and selection.captures(*each[1:3]):
-                        self._uncaptured(each, captured)
-                self._log.warning("table.include.list: no captured table matches %s", pattern.text)
+                        yield from self._uncaptured(each, captured)
+                self._warn_once(f"table.include.list: no captured table matches {pattern.text}")
         if not captured and self._mode == "filtered":
-            raise ConnectError("no table matches the include and exclude lists")
-        if not captured:
-            self._log.warning("No table of the publication matches the include lists.")
+            yield "no table matches the include and exclude lists"
+        elif not captured:
+            self._warn_once("No table of the publication matches the include lists.")
         for pattern in selection.lists["schema", "include"]:
             if not any(pattern.matches(each.schema) for each in captured):
-                self._log.warning("schema.include.list: nothing captured matches %s", pattern.text)
+                self._warn_once(f"schema.include.list: nothing captured matches {pattern.text}")
 
     def check_partitions(self, captured: Sequence[TableInfo]) -> None:
         """Fail if a mask or an exclusion misses a column because of partitioning.
@@ -342,10 +357,10 @@ class Publication:
                         f"as {table}; make that setting match {table}.{name} too"
                     )
 
-    def _uncaptured(self, table: _Existing, captured: Sequence[TableInfo]) -> None:
-        """Raise `ConnectError` with the reason why a listed table is not captured.
+    def _uncaptured(self, table: _Existing, captured: Sequence[TableInfo]) -> Iterator[str]:
+        """Yield the reason why a listed table is not captured.
 
-        Returns normally if the table's rows are captured under the names of its partitions or its
+        Yields nothing if the table's rows are captured under the names of its partitions or its
         root.
         """
         parts = {each.oid for each in self._existing() if table.oid in each.ancestors}
@@ -357,6 +372,8 @@ class Publication:
             why = "it is partitioned; set publish.via.partition.root=true, or list its partitions"
         elif table.ancestors and self._via_root:
             why = "it is published under the name of its partitioned table; list that one"
+        elif self._mode == "filtered":
+            return  # `add_new_tables` adds it, or says why it can't
         else:
             why = f"it is not in the publication; run ALTER PUBLICATION {self.name} ADD TABLE"
-        raise ConnectError(f"the listed table {table.schema}.{table.name} can't be captured: {why}")
+        yield f"the listed table {table.schema}.{table.name} can't be captured: {why}"

@@ -398,6 +398,8 @@ class PostgresSource(CaptureSource):
         captured = {info.oid: info for info in self._describe(published)}
         before = load_layouts(self._layouts or "")
         text = dump_layouts(layouts_of(captured.values(), self._published, self._selection, before))
+        if self._streaming:
+            self._publication.check_lists(list(captured.values()), published)
         if self._streaming and (captured != self._captured or text != self._layouts):
             self._check_definitions(list(captured.values()))
         if self._layouts not in (None, text):
