@@ -432,6 +432,22 @@ def test_hidden_data_is_followed_through_mysqls_own_syntax(users, clause):
     users.restart()
 
 
+@pytest.mark.parametrize("advice", [EXCLUDE, "column.clear.list"])
+def test_a_column_that_is_generated_from_a_hidden_one_stops_the_task(users, advice):
+    add = "ALTER TABLE users ADD {} text GENERATED ALWAYS AS (lower({})) STORED"
+    users.run(add.format("harmless", "fax"), "UPDATE users SET fax = 'g'")
+    users.restart()
+    if advice != EXCLUDE:
+        users.run("UPDATE users SET pin = 'open'")
+    users.run(add.format("x", "pin"), "UPDATE users SET fax = 'h'")
+    for action in (users.catch_up, users.restart):
+        with pytest.raises(ConnectError, match=r"sent as \w+\.users\.x"):
+            action()
+    users.add(advice, "users.x")
+    users.restart()
+    assert users.copy("users", "fax") == [("h",)]
+
+
 def test_rows_are_sent_again_exactly_if_ddl_has_changed_them(site):
     site.run("CREATE TABLE t (id int PRIMARY KEY, n int, s varchar(9), p numeric(9, 2))")
     site.run("INSERT INTO t VALUES (1, 1, 's', 1.26)")

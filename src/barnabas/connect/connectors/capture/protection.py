@@ -194,6 +194,13 @@ class Protection(Selection):
             if self.protects(*origin):
                 self._record(table, known | {column: origin})
 
+    def check_generated(self, table: str, sources: Mapping[str, Iterable[str]]) -> None:
+        """Raise `ConnectError` if the catalog has a new column computed from a protected one."""
+        for column, used in sources.items():
+            hidden = next((each for each in used if self.protects(table, each)), None)
+            if hidden and (name := column.lower()) not in self._seen.get(table, {}):
+                self._compare({name: (table, hidden)}, table, [name], tuple)
+
     def check_key(self, table: str, columns: Collection[str]) -> None:
         """Raise `ConnectError` if a protected column is new among those that keys have in clear.
 

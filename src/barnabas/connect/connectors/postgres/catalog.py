@@ -37,6 +37,9 @@ _TABLES: Final = """
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY(%s::oid[])"""
 _ATTRIBUTES: Final = """
     SELECT attrelid, attgenerated <> '',
+        ARRAY(SELECT used.attname::text FROM pg_attrdef JOIN pg_attribute used
+            ON used.attrelid = adrelid AND strpos(adbin::text, ':varattno ' || used.attnum || ' ') > 0
+            WHERE adrelid = a.attrelid AND adnum = a.attnum AND a.attgenerated <> '' ORDER BY 1),
         (SELECT pg_get_expr(adbin, 0) FROM pg_attrdef  -- naming the table would wait for its lock
             WHERE adrelid = attrelid AND adnum = attnum AND attgenerated = ''),
         attnum, attname, atttypid, atttypmod,
@@ -194,9 +197,11 @@ class Catalog:
         """Return the full description of each table, in order. Dropped tables are left out."""
         wanted = {each.oid: each for each in tables}
         columns: dict[int, list[Attribute]] = {oid: [] for oid in wanted}
-        for oid, generated, default, *rest in self.rows(_ATTRIBUTES, list(wanted)):
+        for oid, generated, sources, default, *rest in self.rows(_ATTRIBUTES, list(wanted)):
             attribute, listed = (
-                Attribute(*rest)._replace(default=default, generated=generated),
+                Attribute(*rest)._replace(
+                    default=default, generated=generated, sources=(*sources,)
+                ),
                 wanted[oid].columns,
             )
             published = listed is None or attribute.name in listed

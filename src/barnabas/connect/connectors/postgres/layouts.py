@@ -75,6 +75,7 @@ def check_protected(info: TableInfo, before: Layout, protection: Protection) -> 
     Within one table the column numbers show what was renamed, and `silent_change` checks them.
     """
     name, columns = info.full_name, info.column_names
+    protection.check_generated(name, info.sources)
     protection.check(name, columns, lambda: [each.lower() for each in columns if before.marks])
     # If a protected column had another name, the former names are no longer known to be harmless.
     older = (each.name for each in info.attributes if each.number <= before.highest)

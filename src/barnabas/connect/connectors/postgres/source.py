@@ -523,6 +523,7 @@ class PostgresSource(CaptureSource):
             tables.sort(key=lambda info: self._selection.rank(info.full_name))
         for info in tables:
             self._selection.check(info.full_name, info.column_names)
+            self._selection.check_generated(info.full_name, info.sources)
         catalog = self._open_catalog()
         yield from read_snapshot(catalog, self.context, tables, exported, self.config, self._facts)
         catalog.close()
@@ -670,6 +671,8 @@ class PostgresSource(CaptureSource):
                     info = found[0] if found else info
                 today = info.full_name if info and info.full_name != name else ""
                 self._selection.check(name, (each.name for each in relation.columns), today=today)
+                if info is not None:
+                    self._selection.check_generated(info.full_name, info.sources)
                 if info is not None and not_null is not None:
                     info = info.nullable_except(not_null)
                 table = self._catalog.table(info, relation)

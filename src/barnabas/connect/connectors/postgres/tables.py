@@ -44,6 +44,8 @@ class Attribute(NamedTuple):
     default: str | None = None
     """The SQL expression of the column's default."""
     generated: bool = False
+    sources: tuple[str, ...] = ()
+    """The columns from which a generated column is computed."""
 
 
 class TableInfo(NamedTuple):
@@ -77,6 +79,11 @@ class TableInfo(NamedTuple):
     def column_names(self) -> list[str]:
         """The names of the columns that a snapshot or the stream may have."""
         return [each.name for each in self.attributes if each.published or each.generated]
+
+    @property
+    def sources(self) -> dict[str, tuple[str, ...]]:
+        """The columns from which each generated column is computed."""
+        return {each.name: each.sources for each in self.attributes if each.sources}
 
     @property
     def target(self) -> str:
