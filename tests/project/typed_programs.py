@@ -38,7 +38,9 @@ def everything() -> list[Path]:
     """All pages and files, but for the generated reference, whose blocks are no programs."""
     patterns = ("README.md", "docs/**/*.md", "examples/**/*.md", "examples/**/*.py")
     found = [path for each in (*patterns, "tests/**/typed_*.py") for path in REPOSITORY.glob(each)]
-    return sorted(path for path in found if "api" not in path.parent.name and path != Path(__file__))
+    return sorted(
+        path for path in found if "api" not in path.parent.name and path != Path(__file__)
+    )
 
 
 def blocks(page: Path, folder: Path) -> list[Path]:
