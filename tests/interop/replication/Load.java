@@ -5,7 +5,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** An idempotent producer: {@code ADDRESS NAME TOPIC PARTITIONS}, until standard input ends. See load.py. */
+/** An idempotent producer: {@code ADDRESS NAME TOPIC PARTITIONS [with-kafka]}, until standard input ends. See load.py. */
 public final class Load {
     private static volatile boolean leaving;
 
@@ -24,7 +24,8 @@ public final class Load {
         reader.setDaemon(true);
         reader.start();
         Map<String, Object> settings = Map.of("bootstrap.servers", arguments[0], "enable.idempotence", true,
-            "request.timeout.ms", 5_000, "delivery.timeout.ms", 600_000, "max.block.ms", 600_000);
+            "request.timeout.ms", 5_000, "delivery.timeout.ms", 600_000, "max.block.ms", 600_000,
+            "max.in.flight.requests.per.connection", arguments.length > 4 ? 1 : 5);
         try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
             for (int number = 0; !leaving; number++) {
                 String value = name + "-" + number % partitions + ":" + number;

@@ -6,7 +6,8 @@ lasts as long as its delivery time-out.
 
 With a last argument `with-kafka`, our producer continues after any send whose outcome is unknown.
 Such failures are expected there, because a Kafka broker that was killed recognises only a
-producer's last batch as a repeat.
+producer's last batch as a repeat. librdkafka's producer would end there, and Java's would retry
+until its time-out, so those two then have only one request in flight.
 """
 
 from __future__ import annotations
@@ -74,6 +75,7 @@ class Load:
             self.delivered(message.value().decode(), error, message.partition(), message.offset())
 
         more = {"socket.timeout.ms": 5_000, "reconnect.backoff.max.ms": 1_000, "log_level": 2}
+        more["max.in.flight.requests.per.connection"] = 1 if self.with_kafka else 5
         producer = Producer({**self.settings, **more, "topic.metadata.refresh.interval.ms": 3_000})
         for partition, value in self.values():
             producer.produce(self.topic, value, partition=partition, on_delivery=done)

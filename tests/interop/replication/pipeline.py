@@ -90,8 +90,8 @@ class Pipeline:
 
     def _load(self, client):
         arguments = [self.node.address, f"load-{client}", SOURCE, str(PARTITIONS)]
+        arguments += [WITH_KAFKA] * any(node.name == "kafka" for node in self.node.nodes)
         if client != "java":
-            arguments += [WITH_KAFKA] * any(node.name == "kafka" for node in self.node.nodes)
             return [sys.executable, "-m", "tests.interop.replication.load", client, *arguments]
         command = java_command("Load", *arguments, options=SMALL_HEAP)
         command[command.index("-cp") + 1] += f":{REPOSITORY / '.cache' / 'replication'}"
