@@ -92,7 +92,7 @@ def write_pages() -> None:
         if result.timelines:
             drawn = plot.timeline_plot(result.timelines)
             (REPOSITORY / "benchmarks" / f"{name}.svg").write_text(drawn, "utf-8")
-    table = pages.headline_table(HEADLINES, stored)
+    table = pages.headline_table(HEADLINES, PARTS, stored)
     readme.write_text(pages.with_table(readme.read_text("utf-8"), table), "utf-8")
 
 

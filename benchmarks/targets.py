@@ -19,8 +19,6 @@ PAGE_CACHE = "page-cache"
 SYNCED = "synced"
 SETTINGS = {"log.segment.delete.delay.ms": "0", "group.initial.rebalance.delay.ms": "0"}
 """For both kinds. A deleted topic frees its page cache at once, and groups do not wait for members."""
-OWN_SETTINGS = {"barnabas": {"barnabas.validation": "full"}, "kafka": {}}
-"""The default, `auto`, does the same for these batches, but only with compiled kernels."""
 WAIT_SECONDS = 120
 
 
@@ -100,7 +98,7 @@ def kafka_version() -> str:
 def make_node(kind: str, folder: Path, settings: Mapping[str, str] | None = None) -> Node:
     """A node of "barnabas" or "kafka" with a folder of its own below `folder`, not started yet."""
     node_class = {"kafka": ShippedKafka, "barnabas": BarnabasProcess}[kind]
-    return node_class(folder / kind, {**SETTINGS, **OWN_SETTINGS[kind], **(settings or {})})
+    return node_class(folder / kind, {**SETTINGS, **(settings or {})})
 
 
 def open_node(kind: str, folder: Path, settings: Mapping[str, str] | None = None) -> Target:
@@ -124,7 +122,7 @@ def make_cluster(
     kind: str, folder: Path, settings: Mapping[str, str] | None = None
 ) -> ProcessCluster:
     """Three nodes, each broker and controller, which run inside a `with` block."""
-    settings = {**SETTINGS, **OWN_SETTINGS[kind], **(settings or {})}
+    settings = {**SETTINGS, **(settings or {})}
     return ProcessCluster(folder / kind, [kind] * 3, settings, jvm=KAFKAS_JVM)
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import itertools
 import math
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from benchmarks.harness import summary
-from benchmarks.harness.results import Column, Result, Row
+from benchmarks.harness.results import Column, Conditions, Result, Row
 
 BEGIN, END = "<!-- figures: written by `make bench` -->", "<!-- end of figures -->"
 NOT_STEADY = (
@@ -18,8 +19,9 @@ NOT_STEADY = (
 INTRODUCTION = """# Results
 
 `make bench` writes this page from the files in `results/`. A cell has the median of the rounds, and their range in
-brackets. A ratio is ours ÷ the peer's. It is *inconclusive* unless one side is ahead in every round, and by more than 5 % in
-the median. [README.md](README.md) describes the method.
+brackets. A ratio compares a side with the last one in its table. "2× better" is twice the rate, or half the time, CPU or memory.
+It is *inconclusive* unless one side is ahead in every round, and by more than 5 % in the median.
+[README.md](README.md) describes the method.
 """
 
 
@@ -33,6 +35,8 @@ class Part(NamedTuple):
     limit_minutes: float
     terms: str
     """What is done, and what differs between the sides."""
+    caveat: str = ""
+    """A few words for the README's table, if a side is not at its defaults or does other work."""
 
 
 class Headline(NamedTuple):
@@ -62,25 +66,21 @@ def _cell(column: Column) -> str:
     return f"{_median(column)} ({number(low)}{' to ' if low < 0 else '–'}{number(high)})"
 
 
+def _advantage(row: Row, column: Column) -> summary.Ratio | None:
+    """How many times better than the peer a side is. Below 1 it is worse."""
+    sides = [column.rounds, row.columns[-1].rounds]
+    if not row.figure.has_ratio or min(summary.spread(each).median for each in sides) <= 0:
+        return None
+    return summary.ratio(*(reversed(sides) if row.figure.lower_is_better else sides))
+
+
 def _ratio(row: Row, column: Column) -> str:
-    found = summary.ratio(column.rounds, row.columns[-1].rounds)
-    if min(summary.spread(each.rounds).median for each in (column, row.columns[-1])) <= 0:
+    if not (found := _advantage(row, column)):
         return "–"
-    if len(column.rounds) == 1:
-        return f"{number(found.value)}, one run"
-    if found.inconclusive:
-        return f"{number(found.value)}, inconclusive"
-    better = (found.value < 1) == row.figure.lower_is_better
-    return f"{number(found.value)}, {'better' if better else 'worse'}"
-
-
-def _factor(row: Row) -> str:
-    """The first column against the peer, as a factor of at least 1."""
-    found = summary.ratio(row.columns[0].rounds, row.columns[-1].rounds)
-    if found.inconclusive:
-        return "about level"
-    better = (found.value < 1) == row.figure.lower_is_better
-    return f"{number(max(found.value, 1 / found.value))}× {'better' if better else 'worse'}"
+    if (factor := number(max(found.value, 1 / found.value))) == number(1):
+        return "level"
+    doubt = ", one run" if len(column.rounds) == 1 else ", inconclusive" * found.inconclusive
+    return f"{factor}× {'better' if found.value > 1 else 'worse'}{doubt}"
 
 
 def _table(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
@@ -92,13 +92,16 @@ def _table(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
 def _tables(rows: Sequence[Row]) -> list[str]:
     """One table for each run of rows with the same sides."""
     tables = []
-    for names, group in itertools.groupby(rows, lambda row: [each.name for each in row.columns]):
+    for (names, has_ratio), group in itertools.groupby(
+        rows, lambda row: ([each.name for each in row.columns], row.figure.has_ratio)
+    ):
         ratios = ["ratio"] if len(names) == 2 else [f"ratio: {name}" for name in names[:-1]]
+        ratios *= has_ratio
         lines = [
             [
                 f"{row.figure.title}, {row.figure.unit}",
                 *map(_cell, row.columns),
-                *(_ratio(row, column) for column in row.columns[:-1]),
+                *(_ratio(row, column) for column in row.columns[: len(ratios)]),
             ]
             for row in group
         ]
@@ -106,58 +109,97 @@ def _tables(rows: Sequence[Row]) -> list[str]:
     return tables
 
 
-def _section(part: Part, result: Result) -> list[str]:
+def _setting(at: Conditions) -> str:
+    return f"Barnabas {at.version.partition(' ')[0]} with {at.kernels} kernels, on {at.machine}"
+
+
+def _section(part: Part, result: Result, usual_setting: str) -> list[str]:
     at = result.conditions
     rounds = len(result.rows[0].columns[0].rounds)
     blocks = [f"## {part.title}", " ".join([part.terms, *result.notes]), *_tables(result.rows)]
     if result.timelines:
         blocks.append(f"![Throughput, p99 and memory over time]({part.name}.svg)")
         blocks += (line.evidence for line in result.timelines)
-    if not all(column.steady for row in result.rows for column in row.columns):
-        blocks.append(NOT_STEADY)
     if result.failed:
         blocks.append(f"These failed: {'; '.join(result.failed)}.")
     if not result.finished:
         blocks.append("The run ended early, so rows are missing.")
-    blocks.append(
-        f"`make bench ARGS={part.name}`, {at.date}, {f'{rounds} rounds' if rounds > 1 else 'one run'}: "
-        f"Barnabas {at.version} with {at.kernels} kernels{f'; {at.peer}' if at.peer else ''}. "
-        f"{at.machine}. Before the run the cores were {at.busy_percent} % busy, "
-        f"and the load average was {at.load_average}."
-    )
-    return blocks
+    footer = f"`make bench ARGS={part.name}`: {f'{rounds} rounds' if rounds > 1 else 'one run'}"
+    footer += f" beside {at.peer}." if at.peer else "."
+    if _setting(at) != usual_setting:
+        footer += f" This part measured {_setting(at)}."
+    return [*blocks, footer]
+
+
+def _anchor(part: Part) -> str:
+    return "#" + re.sub(r"[^\w -]", "", part.title.lower()).replace(" ", "-")
 
 
 def results_page(parts: Sequence[Part], results: Mapping[str, Result]) -> str:
     """RESULTS.md. A part without results is only named."""
-    blocks, missing = [INTRODUCTION.rstrip()], []
-    for part in parts:
-        if part.name in results and results[part.name].rows:
-            blocks += _section(part, results[part.name])
-        else:
-            missing.append(f"- {part.title}: `make bench ARGS={part.name}`")
-    if missing:
-        blocks += ["## Not measured", "\n".join(missing)]
+    blocks = [INTRODUCTION.rstrip()]
+    measured = [part for part in parts if part.name in results and results[part.name].rows]
+    if runs := [results[part.name].conditions for part in measured]:
+        [(usual_setting, _)] = Counter(map(_setting, runs)).most_common(1)
+        blocks.append(
+            f"The figures are of {usual_setting}. Before each part the cores were at most "
+            f"{max(at.busy_percent for at in runs)} % busy. Its file has the date and the commit."
+        )
+        blocks.append(NOT_STEADY)
+        for part in measured:
+            blocks += _section(part, results[part.name], usual_setting)
+    if missing := [part for part in parts if part not in measured]:
+        lines = (f"- {part.title}: `make bench ARGS={part.name}`" for part in missing)
+        blocks += ["## Not measured", "\n".join(lines)]
     return "\n\n".join(blocks) + "\n"
 
 
-def headline_table(headlines: Sequence[Headline], results: Mapping[str, Result]) -> str:
-    """The README's table: default settings on both sides, which are the first and last columns."""
-    lines, peers, machines = [], {}, {}
-    for label, part, title in headlines:
-        rows = results[part].rows if part in results else []
-        if row := next((each for each in rows if each.figure.title == title), None):
-            ours, peer = row.columns[0], row.columns[-1]
-            cells = [_median(ours), f"{peer.name}: {_median(peer)}", _factor(row)]
-            lines.append([f"{label}, {row.figure.unit}", *cells])
-            at = results[part].conditions
-            peers[at.peer] = machines[f"{at.machine}, {at.kernels} kernels"] = None
-    if not lines:
+def _worst(rows: Sequence[tuple[Part, Row]]) -> tuple[Part, Row] | None:
+    """The largest loss that is not inconclusive."""
+    losses = [
+        (found.value, at)
+        for at, (_, row) in enumerate(rows)
+        if (found := _advantage(row, row.columns[0])) and found.value < 1 and not found.inconclusive
+    ]
+    return rows[min(losses)[1]] if losses else None
+
+
+def _headline(label: str, part: Part, row: Row) -> list[str]:
+    ours, peer = row.columns[0], row.columns[-1]
+    measure = f"[{label}](benchmarks/RESULTS.md{_anchor(part)}), {row.figure.unit}"
+    return [measure, _median(ours), f"{peer.name}: {_median(peer)}", _ratio(row, ours), part.caveat]
+
+
+def headline_table(
+    headlines: Sequence[Headline], parts: Sequence[Part], results: Mapping[str, Result]
+) -> str:
+    """The README's table. Its worst rows are found here, so that new results cannot hide a loss."""
+    rows = [
+        (part, row)
+        for part in parts
+        if part.name in results and results[part.name].conditions.peer
+        for row in results[part.name].rows
+    ]
+    shown = {
+        label: (part, row)
+        for label, name, title in headlines
+        for part, row in rows
+        if (part.name, row.figure.title) == (name, title)
+    }
+    beside_kafka = [(part, row) for part, row in rows if row.columns[-1].name == "Kafka"]
+    for label, among in {"our worst row beside Kafka": beside_kafka, "our worst row": rows}.items():
+        if worst := _worst(among):
+            shown = {other: each for other, each in shown.items() if each != worst}
+            shown[f"**{label}.** {worst[0].title}: {worst[1].figure.title}"] = worst
+    if not shown:
         return "No figures are stored. `make bench` measures them."
-    blocks = [_table(["measure", "Barnabas", "peer", "Barnabas is"], lines)]
+    lines = [_headline(label, part, row) for label, (part, row) in shown.items()]
+    blocks = [_table(["measure", "Barnabas", "peer", "Barnabas is", "note"], lines)]
     if "†" in blocks[0]:
         blocks.append(NOT_STEADY)
-    blocks.append(f"Medians on {'; '.join(machines)}. Peers: {'; '.join(peers)}.")
+    runs = [results[part.name].conditions for part, _ in shown.values()]
+    settings, peers = dict.fromkeys(map(_setting, runs)), dict.fromkeys(at.peer for at in runs)
+    blocks.append(f"{'; '.join(settings)}. Peers: {'; '.join(peers)}.")
     return "\n\n".join(blocks)
 
 

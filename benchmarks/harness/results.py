@@ -28,6 +28,8 @@ class Figure(msgspec.Struct, frozen=True, omit_defaults=True):
     key: str = "rate"
     """Which value of a round it is."""
     lower_is_better: bool = False
+    has_ratio: bool = True
+    """False for a figure that only explains another, and in which no side is better."""
 
 
 class Column(msgspec.Struct):

@@ -131,6 +131,7 @@ PARTS = (
         "Kafka's restarted JVMs are cold, and it waits 9 s for a killed broker's session to end. Each "
         "side runs once, so a range is over the outages or the nodes. "
         "[The method](README.md#sustained-load) has the details.",
+        "larger batches, quicker retention",
     ),
     Part(
         "clients",
@@ -138,11 +139,12 @@ PARTS = (
         "clients:measure",
         4,
         "Records of 50 to 150 bytes with random keys, one in ten with a header, on 100 partitions of "
-        "a Barnabas node in page-cache mode. CPU time is that of all the client's threads. Settings "
+        "a Barnabas node. CPU time is that of all the client's threads. Settings "
         "are the defaults, except that confluent-kafka is idempotent, as Barnabas is, and its "
         "consumer does not pause for a second when its queue is full. confluent-kafka has no call "
         "for many records, so `produce` is the peer of all three ways to send. It reads with "
         "`consume(1000)`.",
+        "the peer is idempotent too, and fetches without pauses",
     ),
     Part(
         "failover",
@@ -153,6 +155,7 @@ PARTS = (
         "taken a write, with three replicas and default timeouts. There is no warm-up. Kafka waits "
         "9 s for the broker's session to end, while Barnabas acts on the refused connection. If a "
         "whole machine fails, Barnabas also waits for its [session](../docs/quorum.md) of 2 s.",
+        "no warm-up; the producer retries sooner",
     ),
     Part(
         "recovery",
@@ -162,10 +165,18 @@ PARTS = (
         "One node takes 48,000 batches of 1 KB in four seconds, which is more than Barnabas's journal "
         "holds, and is killed. The time runs from its new start until each of the 100 partitions has "
         "taken a write. Kafka's includes the wait for its old session to end.",
+        "no warm-up",
     ),
     Part("streams", "Streams", "streams:measure", 8, _STREAMS),
-    Part("sql", "SQL", "sql:measure", 5, _SQL),
-    Part("sql-large", "SQL on ten million records", "sql:large", 12, _SQL),
+    Part("sql", "SQL", "sql:measure", 5, _SQL, "DuckDB reads a local file"),
+    Part(
+        "sql-large",
+        "SQL on ten million records",
+        "sql:large",
+        12,
+        "The same, with five times the records.",
+        "DuckDB reads a local file",
+    ),
     Part(
         "connect",
         "Connect",
@@ -207,6 +218,7 @@ PARTS = (
         8,
         "One node with 10,000 ACLs and one partition. Both sides check every record and acknowledge "
         "from the page cache. librdkafka logs in with PLAIN over TLS; single records come without TLS.",
+        "neither side syncs",
     ),
     Part(
         "start",
@@ -214,6 +226,7 @@ PARTS = (
         "node:start",
         1.5,
         "One node starts on a formatted, empty directory. Kafka's heap may grow to 1 GB.",
+        "no warm-up",
     ),
     Part(
         "share-groups",
@@ -278,7 +291,13 @@ HEADLINES = (
         "long-rounds",
         "Java's producers, 1 KB records",
     ),
+    Headline(
+        "three replicas, 90 s flat out after four outages", "sustained", "flat out: throughput"
+    ),
+    Headline("p99 at a fixed rate, through those outages", "sustained", "paced: p99"),
     Headline("failover of three nodes after `kill -9`", "failover", "failover"),
     Headline("memory of an idle node", "start", "memory after the start"),
-    Headline("Python's `for record in consumer`", "clients", "`for record in consumer`, CPU"),
+    Headline("Python's blocking `send`", "clients", "blocking `send`"),
+    Headline("Python's asyncio `send`", "clients", "asyncio `send`"),
+    Headline("Python's `for record in consumer`", "clients", "`for record in consumer`"),
 )

@@ -16,7 +16,7 @@ from benchmarks.frames import Topic
 from benchmarks.harness.results import Figure
 from benchmarks.harness.rounds import Run, Side, Values, Work
 from benchmarks.programs.client import PARTITIONS
-from benchmarks.targets import PAGE_CACHE, Target, make_node, running
+from benchmarks.targets import Target, make_node, running
 from tests.interop.kafka import ToolError
 
 Client = Callable[[Topic, int], Values]
@@ -51,7 +51,7 @@ def _client(target: Target, function: str) -> Iterator[Client]:
 
 
 def _send(target: Target, client: Client, count: int) -> Values:
-    topic = target.topic(PARTITIONS, PAGE_CACHE)
+    topic = target.topic(PARTITIONS)
     values = client(topic, count)
     with target.admin() as admin:
         ends = admin.list_offsets({(topic.name, n): OffsetSpec.LATEST for n in range(PARTITIONS)})
@@ -85,7 +85,7 @@ def measure(run: Run) -> None:
         )
         sides = {name: Side(partial(_send, target, each)) for name, each in senders.items()}
         _compare(run, SENDING, sides, Work(200_000, 2_000_000))
-        topic = target.topic(PARTITIONS, PAGE_CACHE, empty=True)
+        topic = target.topic(PARTITIONS, empty=True)
         senders["confluent_produce"](topic, run.size(READ_RECORDS))
         sides = {name: Side(partial(each, topic)) for name, each in readers.items()}
         _compare(run, READING, sides, Work(READ_RECORDS))

@@ -95,7 +95,9 @@ def measure(run: Run) -> None:
             if disk:
                 for name, file_bytes in DISKS.items():
                     sides[name] = Side(partial(_disk_round, run.folder, file_bytes))
-                written = Figure(f"{figure.title}: written to the disk", "MB/s", "disk")
+                written = Figure(
+                    f"{figure.title}: written to the disk", "MB/s", "disk", has_ratio=False
+                )
                 columns[written] = {name: name for name in sides}
             run.compare(list(columns), sides, Work(ROUND_MS, None, warm, WARM_UP_MS), columns)
 

@@ -19,7 +19,7 @@ from confluent_kafka import Producer
 from benchmarks.harness import processes
 from benchmarks.harness.results import Figure
 from benchmarks.harness.rounds import Run, Side, Values, Work
-from benchmarks.targets import PAGE_CACHE, make_node, running
+from benchmarks.targets import make_node, running
 
 Row = dict[str, Any]
 QUERY = "select country, sum(amount) as total from {} group by 1"
@@ -89,7 +89,7 @@ def measure(run: Run, records: int = 2_000_000) -> None:
     run.result.conditions.peer = f"DuckDB {version('duckdb')}"
     records, path = run.size(records), run.folder / "orders.ndjson"
     with running(make_node("barnabas", run.folder)) as target:
-        topic = target.topic(4, PAGE_CACHE, empty=True).name
+        topic = target.topic(4, empty=True).name
         check = partial(_check_totals, _fill(target.address, topic, path, records))
         ours = [QUERY.format(f'"{topic}"'), "-o", "json", "-b", target.address]
         commands = {

@@ -132,14 +132,58 @@ def test_pages_show_only_the_stored_results(tmp_path: Path) -> None:
     page = pages.results_page([PART, PART._replace(name="sql", title="SQL")], stored)
     assert (
         "| produce, records/s | 500 (400–612) | 2,000 (900–2,100) | 1,000 † (1,000–1,000) "
-        "| 0.500, worse | 2.00, inconclusive |"
+        "| 2.00× worse | 2.00× better, inconclusive |"
     ) in page
-    assert "2030-01-02, 3 rounds: Barnabas 1.0 with compiled kernels; Kafka 9. 2 cores." in page
+    assert "3 rounds beside Kafka 9." in page
     assert page.endswith("## Not measured\n\n- SQL: `make bench ARGS=sql`\n")
-    headlines = [pages.Headline("writes", "node", "produce"), pages.Headline("query", "sql", "x")]
-    table = pages.headline_table(headlines, stored)
-    assert "| writes, records/s | 500 | Kafka: 1,000 † | 2.00× worse |" in table
-    assert "query" not in table
+
+
+def row(title, ours, theirs, peer="Kafka", **figure):
+    columns = [Column("Barnabas", ours, [], True), Column(peer, theirs, [], True)]
+    return Row(Figure(title, "x", **figure), columns)
+
+
+@pytest.mark.parametrize(
+    ("ours", "lower_is_better", "ratio"),
+    [
+        (8, False, "2.00× better"),
+        (2, True, "2.00× better"),
+        (2, False, "2.00× worse"),
+        (8, True, "2.00× worse"),
+        (4, True, "level"),
+        (0, True, "–"),
+    ],
+)
+def test_a_ratio_reads_the_same_for_rates_and_costs(ours, lower_is_better, ratio) -> None:
+    result = new_result(row("a", [ours] * 2, [4] * 2, lower_is_better=lower_is_better))
+    assert f"| {ratio} |\n" in pages.results_page([PART], {"node": result})
+
+
+def test_the_machine_is_named_once_and_another_in_its_part() -> None:
+    stored = {name: new_result(row("a", [1], [1])) for name in "abc"}
+    stored["a"].conditions.machine = "8 cores"
+    page = pages.results_page([PART._replace(name=name) for name in stored], stored)
+    named = [(each.count("2 cores"), each.count("8 cores")) for each in page.split("\n## ")]
+    assert named == [(1, 0), (0, 1), (0, 0), (0, 0)]
+
+
+def test_the_headlines_end_with_the_worst_rows() -> None:
+    result = new_result(
+        row("win", [3, 3], [1, 1]),
+        row("small loss", [2, 2], [3, 3]),
+        row("latency", [3, 3], [1, 1], lower_is_better=True),
+        row("noise", [1, 1, 99], [9, 9, 9]),
+        row("no contest", [1, 1], [9, 9], has_ratio=False),
+        row("query", [1, 1], [5, 5], "DuckDB"),
+    )
+    headlines = [pages.Headline("writes", "node", "win"), pages.Headline("absent", "sql", "x")]
+    table = pages.headline_table(headlines, [PART._replace(caveat="cold")], {"node": result})
+    lines = table.replace("(benchmarks/RESULTS.md#one-node), x", "").split("\n\n")[0].splitlines()
+    assert lines[2:] == [
+        "| [writes] | 3.00 | Kafka: 1.00 | 3.00× better | cold |",
+        "| [**our worst row beside Kafka.** One node: latency] | 3.00 | Kafka: 1.00 | 3.00× worse | cold |",
+        "| [**our worst row.** One node: query] | 1.00 | DuckDB: 5.00 | 5.00× worse | cold |",
+    ]
 
 
 def test_the_committed_pages_are_those_of_the_committed_results() -> None:
@@ -153,7 +197,7 @@ def test_the_committed_pages_are_those_of_the_committed_results() -> None:
         if result.timelines:
             drawn = (REPOSITORY / "benchmarks" / f"{name}.svg").read_text("utf-8")
             assert drawn == plot.timeline_plot(result.timelines)
-    assert readme == pages.with_table(readme, pages.headline_table(HEADLINES, stored))
+    assert readme == pages.with_table(readme, pages.headline_table(HEADLINES, PARTS, stored))
 
 
 def test_no_broken_run_is_published() -> None:

@@ -173,7 +173,7 @@ def test_the_page_and_the_plot_come_from_the_stored_result(tmp_path: Path) -> No
     results.save(tmp_path, "long", evaluated(Barnabas=recording(), Kafka=recording()))
     stored = results.load(tmp_path)
     page = pages.results_page([pages.Part("long", "Long", "", 1, "")], stored)
-    assert "| flat out: throughput, records/s | 500 | 500 | 1.00, one run |" in page
+    assert "| flat out: throughput, records/s | 500 | 500 | level |" in page
     assert "| failed writes, records | 0 | 0 | – |" in page
     assert "(long.svg)" in page
     assert "moved the start offsets by 3,000, and compaction left 1 of 3 MB" in page
