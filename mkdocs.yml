@@ -114,6 +114,9 @@ nav:
       - The console: reference/console.md
       - Connector settings: reference/connectors.md
       - Streams' cases: reference/streams.md
+      - Database connectors' cases: reference/databases.md
+      - Metrics: reference/metrics.md
+      - The protocol's APIs: reference/protocol.md
       - The image's variables: reference/containers.md
       - Kafka's scripts: kafka-scripts.md
       - Commands for Kafka's tools: reference/kafka-tools.md

@@ -211,9 +211,7 @@ def test_the_programs_in_the_docs_run(broker, topic, number, monkeypatch):
 
 
 def test_the_docs_list_every_metric():
-    listed, prefix = {}, ""
-    for given, name, text in re.findall(r"(?m)^\| (?:`(\w+)` )?\| `(\w+)` \| (.*) \|$", PAGE):
-        prefix = given or prefix
-        listed[prefix + name] = text.replace("`", "")
+    page = (REPOSITORY / "docs" / "reference" / "metrics.md").read_text("utf-8")
+    listed = dict(re.findall(r"(?m)^\| `(\w+)` \| (.*) \|$", page))
     assert listed == DESCRIPTIONS
     assert len(PROGRAMS) == 2

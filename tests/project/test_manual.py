@@ -83,6 +83,20 @@ def test_the_reference_has_every_setting_of_a_plugin() -> None:
         assert [s.name for s in plugin.load().settings if f"| `{s.name}` |" not in section] == []
 
 
+def test_only_the_table_of_releases_names_their_commits() -> None:
+    guide = repository.ROOT / "docs" / "guides" / "upgrading.md"
+    commits = re.findall(rb"(?m)^\| [\w .]+ \| ([0-9a-f]{7})[0-9a-f]* \|", guide.read_bytes())
+    assert len(commits) >= 5
+    patterns = ("*.md", "docs/**/*.md", "examples/**/*.md", "examples/**/*.py", "packaging/**/*")
+    named = [
+        (file, commit)
+        for pattern in (*patterns, "src/**/*.py")
+        for file in filter(Path.is_file, repository.ROOT.glob(pattern))
+        for commit in re.findall(b"|".join(commits), file.read_bytes())
+    ]
+    assert named == [(guide, commit) for commit in commits]
+
+
 def test_links_that_leave_docs_lead_to_copies() -> None:
     text = "[a](../../LICENSE) [`b`](../../README.md#speed) [c](../sql.md) [d](../../nothing.md)"
     code = " `[e](../../LICENSE)`\n```\n[f](../../LICENSE)\n```\n"

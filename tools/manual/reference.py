@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tools.manual import api, commands, connectors
+from tools.manual import api, commands, connectors, tables
 from tools.manual.repository import ROOT
 
 FOLDER = ROOT / "docs" / "reference"
@@ -21,6 +21,8 @@ def pages() -> dict[str, str]:
         "api.md": api.overview(),
         "commands.md": commands.page(),
         "connectors.md": connectors.page(),
+        "metrics.md": tables.metrics_page(),
+        "protocol.md": tables.protocol_page(),
         **{f"api/{module}.md": api.page(module) for module in api.MODULES},
     }
     return {name: NOTICE + text for name, text in texts.items()}

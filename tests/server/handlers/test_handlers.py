@@ -34,7 +34,7 @@ def test_a_handlers_docstring_matches_the_api_table(key: int, name: str) -> None
 def test_the_documentation_lists_the_served_apis() -> None:
     rows = re.findall(
         r"^\| (\d+) \| (\w+) \| (\d+)(?:–(\d+))?\b.*\| (both|broker|controller).*\|$",
-        DOCS.read_text(),
+        (DOCS.parent / "reference" / "protocol.md").read_text("utf-8"),
         re.MULTILINE,
     )
     told = [(int(k), name, int(low), int(high or low), where) for k, name, low, high, where in rows]

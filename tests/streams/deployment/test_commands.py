@@ -11,8 +11,10 @@ from barnabas.admin import ConfigResource, ResourceType
 from barnabas.cli.streams.program import load
 from barnabas.streams import StreamsError
 from barnabas.sync import Admin, Producer
+from barnabas.testing import Broker
 from tests.streams.running import read
 from tests.support.node import Shell
+from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
@@ -82,6 +84,32 @@ def test_a_program_is_checked_changed_grown_and_reset(node, tmp_path):
         assert code == 1
         follow(text)
         run(version(pinned, size=2), 4)
+
+
+def test_the_manuals_refusal_and_its_remedy_print_what_the_page_shows(tmp_path, monkeypatch):
+    page, running = (
+        (REPOSITORY / "docs" / name).read_text("utf-8")
+        for name in ("streams-deployments.md", "streams.md")
+    )
+    (check, refusal), (reset, _), (again, passed) = re.findall(
+        r"(?ms)^\$ barnabas (.*?)\n(.*?)(?=^\$|^```)", page
+    )
+    monkeypatch.chdir(tmp_path)
+    with Broker() as broker:
+        sh = Shell(broker.bootstrap_servers)
+        program = re.search(r"(?s)```python\n(.*?)```", running)[1]
+        program = program.replace("localhost:9092", broker.bootstrap_servers)
+        (tmp_path / "shop.py").write_text(program)
+        broker.create_topic("orders")
+        sh("produce", "orders", stdin=b'{"status": "paid", "amount": 10, "country": "DE"}')
+        sh("streams", "run", "shop.py", "-X", "stop.when.drained=true")
+
+        change = re.search(r"its windows from `(.*?)` to `(.*?)`", page).groups()
+        (tmp_path / "shop.py").write_text(program.replace(*change))
+        code, text = sh.fail(*check.split())
+        assert (code, text.split()) == (1, refusal.split())
+        sh(*reset.split())
+        assert sh(*again.split()).decode().split() == passed.split()
 
 
 @pytest.mark.parametrize("suffix", ["", ":builder"])
