@@ -74,6 +74,17 @@ def test_a_leader_is_replaced_within_the_expected_time(end, within_ms) -> None:
             await s.healthy()
 
 
+def test_a_leader_whose_disk_hangs_is_replaced_within_four_seconds() -> None:
+    @Story(THREE)
+    async def _(s: Story) -> None:
+        await s.up()
+        old, began = s.active, s.now_ms
+        old.host.disk.faults.stall_us = 40_000_000
+        await s.put("k")  # the two followers commit it
+        await s.other_leader(old)
+        assert 3_000 <= s.now_ms - began < 4_000
+
+
 def test_a_follower_that_was_cut_off_does_not_disturb_the_leader() -> None:
     @Story(THREE)
     async def _(s: Story) -> None:
