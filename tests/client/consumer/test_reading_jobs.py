@@ -131,6 +131,23 @@ def test_latest_is_the_end_at_the_subscription(topic):
         assert numbers(consumer.events(until_end=True)) == [2, 3]
 
 
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize("automatic", [True, False])
+def test_auto_commit_stores_a_start_at_latest_before_the_first_record(topic, protocol, automatic):
+    """After a crash without a commit, the group would start at the new end."""
+    topic.send(0, 1, 2)
+    options = {"enable_auto_commit": automatic, "auto_commit_interval_ms": 3_600_000}
+    with (
+        topic.consumer(auto_offset_reset="latest", group_protocol=protocol, **options) as consumer,
+        Admin(bootstrap_servers=topic.address) as admin,
+    ):
+        topic.send(4)
+        assert numbers(consumer.get_many(**PATIENT)) == [4]
+        stored = admin.list_consumer_group_offsets([topic.name])[topic.name]
+    offsets = {index: at.offset for (_, index), at in stored.items()}
+    assert offsets == ({0: 2, 1: 1} if automatic else {})
+
+
 def by_events(topic, options, got):
     with topic.consumer(**options) as consumer:
         for event in consumer.events(until_end=True):

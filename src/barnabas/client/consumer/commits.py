@@ -8,6 +8,7 @@ Each partition has a `position`, which follows the last record returned to the a
 |-----------------------------------------------|------------------------------------------------|
 | `commit()`                                    | `position`                                     |
 | `commit(offsets)`                             | the given offsets, even lower ones             |
+| auto-commit when a member starts at `latest`  | the start offset, before any record is fetched |
 | auto-commit, every `auto.commit.interval.ms`  | `processed`                                    |
 | auto-commit at a revocation                   | `processed`, after waiting for the application |
 | auto-commit at `unsubscribe` or on close      | `processed`                                    |
@@ -32,11 +33,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.member import Member
 from barnabas.client.consumer.subscription_state import (
+    UNKNOWN,
     AssignedPartition,
     CommitRefused,
     OffsetAndMetadata,
@@ -102,6 +105,27 @@ class OffsetCommitter:
             if only is not None:
                 wanted = {name: wanted[name] for name in only if name in wanted}
             await self._commit_with_retries(wanted, wait_for_topics=False)
+
+    async def commit_starts(
+        self, assignment: Iterable[AssignedPartition], starts: Mapping[TopicPartition, int]
+    ) -> None:
+        """Commit the offsets at which partitions without a committed offset are about to start.
+
+        Otherwise `latest` would apply again after a crash, and skip the records in between.
+
+        There is one attempt, because a rebalance waits for this call. The result is not recorded,
+        so the next auto-commit covers these partitions anyway, even after a seek backwards.
+        """
+        async with self._lock:
+            member = _NO_MEMBER if self.member is None else self.member.core.commits_as
+            wanted = {
+                each.name: OffsetAndMetadata(starts[each.name])
+                for each in assignment
+                if each.token is not None and each.position == UNKNOWN
+            }
+            if wanted and member != _NO_MEMBER:
+                with suppress(ClientError, KafkaError):
+                    await self._coordinator.commit(wanted, member, self._instance_id)
 
     async def _commit_with_retries(
         self, wanted: dict[TopicPartition, OffsetAndMetadata], *, wait_for_topics: bool = True

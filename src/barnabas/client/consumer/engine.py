@@ -515,6 +515,9 @@ class Engine:
         found = self._latest.take(each.name for each in rest) if assignment and self._member else {}
         if names := [assigned.name for assigned in rest if assigned.name not in found]:
             found |= await starts(self.cluster, self.config, names)
+        auto_commits = self._group_managed and self.config.enable_auto_commit
+        if rest and auto_commits and self.config.auto_offset_reset == "latest":
+            await self.commits.commit_starts(rest, found)
         for assigned in assignment:
             if assigned.token is None:
                 continue
@@ -648,7 +651,7 @@ class Engine:
         """
         names = list(self.subscriptions.held) if self._member is None else []
         if self._matcher is not None and not self.topics:
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "no topic matches the pattern")
+            _log.warning("until_end has nothing to read: no topic matches the pattern")
         ends = await find_ends(self.cluster, self.config, self.topics, names, self._created)
         self.read_on(self._ends_of)
         self._ends, self._ends_of, group = ends, reader, self.config.group_id
