@@ -23,9 +23,10 @@ class Api:
             not listed (KAFKA-18659).
         flexible: The first flexible version.
         forwarded: A broker forwards the request to the active controller.
-        internal: Nodes send it to each other. It needs the permission ClusterAction, and is exempt
-            from request quotas.
-        read_only: Its handler changes nothing, so it may be aborted and run again.
+        internal: Kafka marks it as a request between nodes. That implies no permission: most such
+            handlers check ClusterAction, but admin clients send DescribeQuorum and UpdateFeatures.
+        read_only: Its handler may be aborted, run again, or skipped if the client has left. Any
+            side effect is safe to repeat, as when FindCoordinator creates an internal topic.
     """
 
     def __init__(

@@ -9,7 +9,7 @@ import pytest
 
 from barnabas.server.handlers import DECODED
 from barnabas.wire import codec
-from barnabas.wire.apis import API
+from barnabas.wire.apis import API, keys
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.create_partitions_request import (
     CreatePartitionsRequest,
@@ -28,10 +28,11 @@ from barnabas.wire.messages.produce_response import ProduceResponse
 from tests.server.calm import BIG, Session, calm
 from tests.server.quotas.altering import alter
 from tests.server.quotas.clients import Client
+from tests.server.raw_requests import Wire, request
 
 pytestmark = pytest.mark.simulated
 
-#: WriteTxnMarkers and DescribeQuorum are not throttled.
+#: The APIs whose responses have no field for the throttle time.
 WITHOUT_THROTTLE_TIME = (17, 27, 36, 52, 53, 54, 55, 58, 83, 84, 85, 86, 87)
 SLACK_MS = 100
 """What a few requests take in a calm world."""
@@ -306,6 +307,38 @@ def test_auto_created_topics_count_against_the_clients_mutation_quota() -> None:
             await s.sleep(100)
             answer = await other.ask(MetadataRequest(None), MetadataResponse)
             assert [t.name for t in answer.topics].count("auto") == there
+
+    calm(scenario)
+
+
+@pytest.mark.parametrize(
+    ("name", "from_node", "throttled"),
+    [
+        ("DescribeQuorum", False, True),
+        ("DescribeQuorum", True, False),
+        ("UpdateFeatures", False, True),
+        ("WriteTxnMarkers", False, False),
+        ("SaslHandshake", False, True),
+        ("SaslAuthenticate", False, True),
+    ],
+)
+def test_the_request_quota_covers_the_apis_of_clients(
+    name: str, from_node: bool, throttled: bool
+) -> None:
+    async def scenario(s: Session) -> None:
+        assert await alter(s, {"user": None}, {"request_percentage": 0.01}) == 0
+        [api], wire = [API[key] for key in keys(name)], Wire(s.node.node)
+        if from_node:
+            wire.connection.promote()
+        meter = wire.connection.responses.meter
+        meter.begin()
+        await s.sleep(100)
+        meter.end()
+        wire.feed(request(api.request(), api.max_version))
+        await s.sleep(SLACK_MS)
+        assert wire.transport.sent
+        assert (wire.connection.throttle is not None) == throttled
+        wire.connection.connection_lost(None)
 
     calm(scenario)
 

@@ -12,8 +12,9 @@ from typing import Any, Final
 from barnabas.ports import Buffer, Span
 from barnabas.server.datapath.network.request import API_VERSIONS, Request
 from barnabas.server.requests.response_limiter import ResponseLimiter
+from barnabas.server.scheduling.scheduler import CLIENT
 from barnabas.wire import codec
-from barnabas.wire.apis import API
+from barnabas.wire.apis import API, keys
 from barnabas.wire.message import Message
 
 _CORRELATION: Final = Struct(">i")
@@ -22,6 +23,8 @@ _CORRELATION: Final = Struct(">i")
 SLICES_AT_ONCE: Final = 4
 #: A response above this size is sent as several buffers.
 PIECE_BYTES: Final = 64 * 1024
+#: The internal APIs that need no ClusterAction. A client's quota applies to them.
+_ALSO_FROM_CLIENTS: Final = keys("DescribeQuorum", "UpdateFeatures")
 
 
 def response_header(request: Request, flexible: bool) -> bytearray:
@@ -48,9 +51,11 @@ def charge(request: Request, response: Any) -> None:
     if not quotas.active:
         return
     own_ms = getattr(response, "throttle_time_ms", 0)  # a few responses have no such field
-    exempt = API[request.api_key].internal
+    exempt = API[request.api_key].internal and (
+        request.api_key not in _ALSO_FROM_CLIENTS or request.connection.traffic_class != CLIENT
+    )
     throttle_ms = quotas.answered(request, own_ms, exempt=exempt)
-    if throttle_ms > own_ms:
+    if throttle_ms > own_ms and hasattr(response, "throttle_time_ms"):
         response.throttle_time_ms = throttle_ms
 
 
