@@ -1,9 +1,11 @@
 """Parses a database URL as the Java driver for its scheme does.
 
 The three drivers differ. pgjdbc and Connector/J decode `%40` and `+`, while MariaDB's driver leaves
-them as they are. A login in the URL overrides `connection.user`, unless it is in the parameters of
-a Connector/J URL. Some URLs that Java refuses are accepted too, such as SQLAlchemy's
+them as they are. Some URLs that Java refuses are accepted too, such as SQLAlchemy's
 `postgresql://user:password@host/db`.
+
+`connection.user` and `connection.password` override a login in the URL, with two exceptions. After
+`jdbc:mysql:`, a login that is written with the host wins. In other `jdbc:` URLs the parameters win.
 
 An error never quotes the URL, because in a malformed URL any part may belong to a password.
 """
