@@ -9,7 +9,7 @@
 
 # The full image has the C compiler for the kernels. The build tools stay in this stage.
 FROM python:3.13 AS build
-# `plain` builds a minute sooner, and gives a slower node.
+# `plain` builds a few minutes sooner, and gives a slower node.
 ARG KERNELS=compiled
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1
 WORKDIR /src

@@ -109,7 +109,7 @@ def release(dist: Path) -> None:
         check_metadata(archive)
         if (REPOSITORY / ".git").exists():
             check_tracked(archive, REPOSITORY)
-        print("Building the wheels", flush=True)
+        print("Building the wheels, which takes a few minutes", flush=True)
         portable = build_wheel(archive, Path(scratch, "portable"), BARNABAS_KERNELS="plain")
         native = build_wheel(archive, Path(scratch, "native"), BARNABAS_KERNELS="compiled")
         artifacts = {archive: "compiled", portable: "plain", native: "compiled"}

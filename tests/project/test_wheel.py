@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import os
+import re
+import subprocess
+import sys
 import tarfile
 import tomllib
+from contextlib import suppress
 from pathlib import Path
 from zipfile import ZipFile
 
@@ -39,6 +44,44 @@ def test_without_a_compiler_the_wheel_is_portable(archive: Path, tmp_path: Path)
 def test_without_a_compiler_a_release_fails(archive: Path, tmp_path: Path) -> None:
     with pytest.raises(DistError, match=r"must be compiled .* no C compiler"):
         dist.build_wheel(archive, tmp_path / "out", CC="/nonexistent", BARNABAS_KERNELS="compiled")
+
+
+SMALL_BUILD = """
+import fcntl, pathlib, sys, termios, hatch_build
+fcntl.ioctl(0, termios.TIOCSCTTY, 0)
+class Unit:
+    package, also_read = "small", ()
+    def modules(self): return ["small.one", "small.two"]
+hatch_build.SOURCE = pathlib.Path(sys.argv[1])
+assert hatch_build.compile_all({Unit(): hatch_build.SOURCE / "built"})
+"""
+
+
+@pytest.mark.parametrize("under_pip", [True, pytest.param(False, marks=pytest.mark.release)])
+def test_a_build_shows_its_progress_also_where_pip_hides_its_output(tmp_path, under_pip) -> None:
+    (tmp_path / "small").mkdir()
+    for name in ("one", "two"):
+        (tmp_path / "small" / f"{name}.py").write_text("NUMBER = 1\n")
+    variables = {"PIP_BUILD_TRACKER": str(tmp_path)} if under_pip else {}
+    screen, terminal = os.openpty()
+    with subprocess.Popen(
+        [sys.executable, "-c", SMALL_BUILD, tmp_path],
+        cwd=REPOSITORY,
+        env=os.environ | variables,
+        stdin=terminal,
+        stderr=subprocess.PIPE,
+        start_new_session=True,
+    ) as build:
+        os.close(terminal)
+        shown = b""
+        with suppress(OSError):  # That is how Linux reports the end of a terminal.
+            while more := os.read(screen, 1000):
+                shown += more
+        os.close(screen)
+        logged = build.stderr.read()
+    assert build.returncode == 0, logged
+    assert re.search(rb"\d s  \[#+\] 100 %\s+$", shown if under_pip else logged)
+    assert not (logged if under_pip else shown)
 
 
 def test_an_archive_with_an_untracked_file_is_refused(tmp_path: Path) -> None:
