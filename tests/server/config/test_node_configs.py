@@ -240,3 +240,19 @@ def test_the_ack_mode_decides_whether_an_acknowledged_record_is_synced(
         assert s.hosted("t").log.durable_offset == durable
 
     calm(scenario, node)
+
+
+@pytest.mark.parametrize("change", [{"barnabas.ack.mode": "synced"}, {"flush.messages": "1"}])
+def test_a_change_to_synced_mode_syncs_what_an_only_replica_has_committed(
+    change: dict[str, str],
+) -> None:
+    async def scenario(s: Session) -> None:
+        await s.create("t")
+        assert (await s.produce("t", s.batch(b"a"))).error_code == ErrorCode.NONE
+        log = s.hosted("t").log
+        assert (log.high_watermark, log.durable_offset) == (1, 0)
+        await alter_topic(s, "t", change)
+        await s.sleep(1000)
+        assert log.durable_offset == 1
+
+    calm(scenario, {"barnabas.ack.mode": "page-cache"})

@@ -432,7 +432,9 @@ class ReplicaManager:
             if topic in names:
                 hosted = self.partitions.opened(topic, index)
                 (hosted or opened).update_config(self.log_config(topic))
-                if hosted is not None and len(hosted.replica.replicas) > 1:
+                if hosted is not None and (
+                    len(hosted.replica.replicas) > 1 or hosted.safe_offset < opened.high_watermark
+                ):
                     self._reconfigured(hosted)
 
     def _reconfigured(self, hosted: HostedPartition) -> None:
