@@ -1,8 +1,9 @@
 """Finds and loads the compiled form of the two packages that mypyc compiles.
 
 They are the *kernels* (`barnabas.records.kernels`) and the *data path*
-(`barnabas.server.datapath`). Both are ordinary Python. The compiled form gives the same results,
-only faster, so the sources can always run in its place. See "Compiled code" in docs/internals.md.
+(`barnabas.server.datapath`). Both are ordinary Python. A compiled function gives the same results,
+only faster, so the sources can always run in its place. Only the meaning of
+`barnabas.validation=auto` depends on the form. See "Compiled code" in docs/internals.md.
 
 A build is stored in the package's folder, as `_native/<digest>/`. The digest covers the package's
 sources, the modules in `Unit.also_read`, and the interpreter's suffix for extension modules. Any

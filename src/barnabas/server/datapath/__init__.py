@@ -9,9 +9,9 @@ top. To follow a batch, begin with `handlers/delayed_produce.py`.
 * `log/` tracks a log's end offsets, writes new batches, and keeps the newest ones in memory.
 * `state/` (pure) holds producers' sequences, leader epochs, the in-sync replicas and the lease.
 
-Each of the first four is the compiled half of the package with the same name in `server/`. All
-state is kept here. The uncompiled ("plain") half in `server/` handles the rare events, such as a
-duplicate batch or a read that has to wait for the disk, and works on the same objects.
+Each of the first four is the compiled half of the package with the same name in `server/`. Most of
+the state is kept here. The uncompiled ("plain") half in `server/` handles the rare events, such as
+a duplicate batch or a read that has to wait for the disk, and works on the same objects.
 
 The package is compiled because a request usually has a small batch for each of many partitions, so
 the cost of each batch counts. Every module is compiled except the `__init__.py` files.
@@ -29,10 +29,12 @@ Compiled code must keep these rules (docs/internals.md, "Compiled code", lists t
 * Tests cannot patch functions or methods here, because compiled code calls them directly. Change an
   attribute of the object instead.
 
-The same sources also run uncompiled, with the same results. This plain form is used if no build
-matches the sources (as after any edit, until `make kernels`), if `records/kernels/` runs
-uncompiled, or if BARNABAS_KERNELS=plain is set. `native.py` makes the choice when this package is
-imported.
+The same sources also run uncompiled. This plain form is used if no build matches the sources (as
+after any edit, until `make kernels`), if `records/kernels/` runs uncompiled, or if
+BARNABAS_KERNELS=plain is set. `native.py` makes the choice when this package is imported.
+
+One default depends on the form. With uncompiled kernels, `barnabas.validation=auto` means `header`,
+so a node accepts some batches with malformed records that it would otherwise refuse.
 """
 
 from __future__ import annotations

@@ -22,8 +22,9 @@ survives a power cut.
 | all  | every in-sync replica has synced it    | every in-sync replica has written it    |
 
 With acks=all the request simply waits for the high watermark. The mode decides what the high
-watermark counts (`datapath/replicas/partition.py`). If the ISR is smaller than
-`min.insync.replicas`, the batch is refused with NOT_ENOUGH_REPLICAS.
+watermark counts (`datapath/replicas/partition.py`). A follower that runs Apache Kafka counts when
+it has written the batch, in either mode. If the ISR is smaller than both `min.insync.replicas` and
+the number of replicas, the batch is refused with NOT_ENOUGH_REPLICAS.
 
 With acks=1 there are two exceptions. With `flush.messages=1` the leader must also have synced the
 batch, as in Kafka. And a leader that may have been replaced (`datapath/state/lease.py`) also waits

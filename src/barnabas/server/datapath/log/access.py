@@ -3,8 +3,9 @@
 A long operation registers itself with `begin` and `end`. Every operation calls `allows` before each
 of its steps. If the step is barred, the operation waits, skips the log or gives up.
 
-A step that is already running on the executor is never interrupted. It holds the log's files
-(`LogWriter.hold`), and a conflicting operation waits until they are released.
+A step that is already running on the executor is never interrupted. If it changes the log's files,
+it holds them (`LogWriter.hold`, or `sync.busy` in a move), and a conflicting operation waits until
+they are released.
 """
 
 from __future__ import annotations

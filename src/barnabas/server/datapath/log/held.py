@@ -1,10 +1,11 @@
 """How batches are held in memory, between their request and the disk or a reader.
 
-A received byte is copied once, into the `bytes` of its request. A `HeldBatch` only says where a batch
-is in that request. Whenever the batch is written or sent, it becomes two buffers, which the kernel
-gathers. Its *front* is encoded anew, and has the offset, length, leader epoch, magic and CRC. Its *rest*
-is the part that the CRC covers, as a view of the request. The buffers are not kept, because for a small
-batch they take more memory than its records, and the garbage collector would scan them.
+A received byte is usually copied once, into the `bytes` of its request. A `HeldBatch` only says
+where a batch is in that request, unless it had to be changed, as for LogAppendTime. Whenever the
+batch is written or sent, it becomes two buffers, which the kernel gathers. Its *front* is encoded
+anew, and has the offset, length, leader epoch, magic and CRC. Its *rest* is the part that the CRC
+covers, as a view of the request. The buffers are not kept, because for a small batch they take more
+memory than its records, and the garbage collector would scan them.
 
 A batch keeps its whole request alive. So a limit on the memory of batches must count the requests
 behind them (`held_bytes`), and not their own sizes.

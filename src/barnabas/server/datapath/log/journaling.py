@@ -30,8 +30,9 @@ Invariants:
 * At most one job runs on the executor (`_busy`). A sync covers all frames written before it, so a
   slower disk gets more frames for each sync.
 
-Kafka and older releases of Barnabas would not restore the journal. So an empty directory next to
-the files, the *guard* (`names.JOURNAL_GUARD`), makes them refuse the log directory.
+Kafka and the releases of Barnabas that have no journal would not restore it. So an empty directory
+next to the files, the *guard* (`names.JOURNAL_GUARD`), makes them refuse the log directory.
+`names.LARGE_JOURNAL_GUARD` does that for 0.3, once a file is larger than that release reads.
 
 All methods run on the event loop.
 """

@@ -4,6 +4,9 @@ Each batch must end before the next one begins. No checksum covers a base offset
 not detect that one is damaged. An offset that is too low overlaps the batch before it. An offset
 that is too high overlaps the batch after it, or the end of the segment. A gap alone proves nothing,
 because compaction leaves gaps.
+
+Recently written batches are not checked if they are sent from memory or with `sendfile` (`FRESH_MS`
+in `server/log/read.py`).
 """
 
 from __future__ import annotations

@@ -22,9 +22,11 @@ Invariants:
 * `durable_offset` never passes an unsynced batch that bypassed the journal, even if later batches
   are synced in the journal.
 * `recovery_point <= durable_offset`, because recovery does not check what is below it.
-* The high watermark never passes what this replica holds safely.
+* A partition's high watermark never rises beyond what this replica holds safely. The metadata log's
+  may reach `end_offset`, because a majority of other voters can commit a record.
 * `tiered_start <= log_start_offset <= end_offset`.
-* Only a truncation moves an offset back (`prepare_truncation`, `truncated` and `restarted`).
+* Only a truncation moves an offset back (`prepare_truncation`, `truncated` and `restarted`), apart
+  from the offsets that `begin_tiering`, `end_tiering` and `allow_removal` set.
 
 A method that moves an offset forward first checks the invariants that the move could break. These
 are ordinary `if` statements, so they also run in the compiled form and under `python -O`. A move
@@ -43,7 +45,8 @@ class LogOffsets:
 
     The methods run on the event loop. The exceptions are `opened`, `truncated`, `restarted` and
     `begin_tiering`. They may run on the executor while nothing else uses the log, and they establish
-    the invariants instead of checking them.
+    the invariants instead of checking them. Loading the metadata log also calls
+    `raise_high_watermark` there.
     """
 
     __slots__ = (

@@ -10,9 +10,9 @@ A sync covers whatever arrived during the one before. So the rule follows the ra
 active logs and the speed of the disk, and not the size of the batches. If the journal can't keep up,
 its syncs grow until the segments are cheaper. In page-cache mode a write takes the place of a sync.
 
-All logs of a directory take the same route, because a mixture would pay for both. A change of route
-costs one sync of every log. So a route keeps what it has saved as a *lead*, of up to `SWITCH_BYTES`,
-and is left only when that is used up.
+The route is chosen for all logs of a directory, because a mixture would pay for both. Some writes
+bypass the journal even so (`writer.py`). A change of route costs one sync of every log. So a route
+keeps what it has saved as a *lead*, of up to `SWITCH_BYTES`, and is left only when that is used up.
 """
 
 from __future__ import annotations

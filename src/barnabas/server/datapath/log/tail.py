@@ -5,9 +5,9 @@ written to the log directory's journal first (`journaling.py`), and can be read 
 until they are in their segment. So `TailCache` has the writer store such batches in their segments
 before it evicts them.
 
-Only writes fill a tail, so a reader that is far behind evicts nothing. A tail lies within the
-active segment and after the last abort marker. Its readers therefore need no index, and have no
-aborted transactions to filter out.
+Only writes fill a tail, so a reader that is far behind evicts nothing. A tail lies within the last
+written segment and after the last written abort marker. Its readers therefore need no index, and
+have no aborted transactions to filter out.
 """
 
 from __future__ import annotations

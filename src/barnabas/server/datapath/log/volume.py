@@ -41,7 +41,11 @@ def _nothing() -> None:
 class Volume:
     """The free space of a log directory: the last measurement, minus what was appended since.
 
-    Invariant: `usable` never overestimates, unless another process writes to the volume.
+    Invariant: every append to a partition, on a leader or a follower, is charged. `usable` can
+    still be too high. A measurement misses earlier appends that are not in their segments yet, and
+    indexes, compaction, metadata and other processes are not charged. The reserve is the margin for
+    these, and a write that finds no space waits (`server/log/shortage.py`). With a reserve of 0,
+    `usable` is `UNLIMITED`.
 
     A measurement is a blocking call, so `server/storage/disk_space.py` makes it. `on_stale`
     requests a new one when a quarter of the free space above the reserve has been charged.

@@ -12,21 +12,22 @@ A round writes each log in one of three ways:
 | segment, on the executor   | the round is large, files must be created, or the disk is slow |
 
 The journal (`journaling.py`) takes the batches of all logs in a directory in one write and one
-sync. Rolls and abort markers bypass it. Small writes are made on the event loop,
-because that costs less than the switch to another thread.
+sync. Rolls and abort markers bypass it, as do topics with `flush.*` configs in page-cache mode.
+Small writes are made on the event loop, because that costs less than the switch to another thread.
 
 Journaled batches stay in memory, in their log's tail (`tail.py`). The log becomes due (`_due`) for
 a write to its segment when enough bytes have accumulated, when its tail is to be evicted, when a
-journal file is to be reused, or on `flush`. No producer waits for these writes, so they run on the
-executor, one job at a time for each directory.
+journal file is to be reused, or on `flush`. These writes run on the executor, one job at a time for
+each directory. A producer waits for them only if the tails or the journal are full, or if its batch
+goes straight to the same log's segment.
 
 Invariants:
 
 * At most one job writes a log's segments (`sync.busy` or `sync.storing`), so its bytes reach the
   files in order. New batches that can't be written meanwhile wait in memory. `admits` tells
   producers to wait when too many do.
-* A log's `on_progress` is called after each write and each sync. That call completes
-  acknowledgements and wakes readers.
+* A log's `on_progress` is called after each write, and each sync that makes more of it durable.
+  That call completes acknowledgements and wakes readers.
 * A failed write or sync takes the log directory offline. Nothing is retried or rolled back, because
   the content of the page cache is unknown after a failed sync.
 * A log that goes offline alone, for a broken invariant, loses nothing that was written (`salvage`).

@@ -36,7 +36,8 @@ The end. Three flags describe how far a connection has ended:
 
 `_left` exists because a producer with acks=0 may send its records and disconnect immediately.
 Requests that matter only to their sender (`DROPPED_ON_CLOSE`) are skipped, and a protocol error
-clears the flag. The properties `ended` and `closed` return `_ended` and `_closed`.
+clears the flag. After an EOF, a JoinGroup or SyncGroup waits at most `MEMBER_GONE_MS`, and the
+connection is then aborted. The properties `ended` and `closed` return `_ended` and `_closed`.
 
 Invariant: every byte in `frame`, `_uncut` and `backlog`, and the frame of every pending Produce,
 is counted in `memory`, or in its budget for long transfers. Each traffic class (client, replica or

@@ -11,7 +11,8 @@ for acks=all could keep a follower's Fetch from being read. A budget counts thre
 
 A frame is a request's bytes. Its buffer grows as the bytes arrive
 (`server/network/partial_frame.py`), and its connection is paused while it waits for memory. While
-`crowded` is set, no further frame is granted memory, whatever `used` is.
+`crowded` is set, no further frame is granted memory from this budget, whatever `used` is. A frame's
+first `FRAME_FIRST_BYTES`, and the bytes that have already arrived, never need a grant.
 
 Large and slow transfers count in a second budget of the same kind, `long`, so that nothing else
 waits for them. `server/network/transfers.py` has the rule.

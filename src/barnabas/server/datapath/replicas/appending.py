@@ -1,8 +1,9 @@
 """Appends a produced batch on the leader: checks it, assigns its offset, and adds it to the log.
 
 Nothing here does I/O or waits. A batch that passes its check and continues its producer's sequence
-is appended without a call to plain Python. `server/replicas/batch_checks.py` handles batches that
-do not simply pass, and `server/replicas/append.py` handles all other sequence numbers.
+is appended without a call to plain Python, unless it needs LogAppendTime or a new segment.
+`server/replicas/batch_checks.py` handles batches that do not simply pass, and
+`server/replicas/append.py` handles all other sequence numbers.
 """
 
 from __future__ import annotations

@@ -4,8 +4,9 @@ A session keeps its partitions in the order in which they are served, and the se
 have changed (`dirty`). Partitions notify the session when they change. So an empty poll costs the
 same whether the session has one partition or a thousand.
 
-Some clients use no sessions, and list all their partitions in each request. The last such list of
-each connection is kept as a session without an id, so that only changed partitions are read again.
+Some clients use no sessions, and list all their partitions in each request. The last such list of a
+consumer's connection is kept as a session without an id, so that only changed partitions are read
+again. That is not done above a memory limit, or if the closest replica has to be chosen.
 """
 
 from __future__ import annotations

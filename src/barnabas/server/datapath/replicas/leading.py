@@ -6,8 +6,8 @@ brings the batches of clients, and `server/replicas/append.py` those of the node
 | source          | too few in sync        | `max.message.bytes` | refused on a full disk        |
 |-----------------|------------------------|---------------------|-------------------------------|
 | `CLIENT`        | refused at acks=all    | checked before      | when the reserve is reached   |
-| `OWN`           | refused                | checked             | when the reserve is used up   |
-| `OWN_UNLIMITED` | refused                | not checked         | when the reserve is used up   |
+| `OWN`           | refused                | checked             | when an eighth of it is left  |
+| `OWN_UNLIMITED` | refused                | not checked         | when an eighth of it is left  |
 
 `Replica.below_min_isr` decides whether too few replicas are in sync. For a client's batch the caller
 asks it first, because as in Kafka that error comes before those of the batch's records and sequence.

@@ -14,10 +14,11 @@ leader reports its high watermark. It releases whatever was waiting:
 | acks=all                         | `_acks`                  | the high watermark |
 | consumers, readers in the node   | `_readers`, `_watchers`  | the high watermark |
 
-The high watermark never passes this replica's `safe_offset`. In synced mode (the default of
+The high watermark never rises beyond this replica's `safe_offset`. In synced mode (the default of
 `barnabas.ack.mode`) that is what the replica has synced, so acks=all survives a power cut of all
 nodes. In page-cache mode it is what the replica has written, as in Kafka. Followers get records as
-soon as they are written, so their syncs overlap the leader's.
+soon as they are written, so their syncs overlap the leader's. A change to synced mode starts a sync
+of the records that were committed without one.
 
 A leader that may have been replaced (`datapath/state/lease.py`) acknowledges even acks=1 only up to
 the high watermark. A cleanly elected successor has the records below the high watermark, but may
@@ -27,8 +28,9 @@ The log owns the high watermark (`LogOffsets`). `Replica.high_watermark` is the 
 rules work on, and only this class keeps the two equal. `Replica.advance` proposes a higher value,
 which stands only if the log accepts it. Otherwise the copy follows the log (`adopt_high_watermark`).
 
-Invariant: every waiter is called exactly once. It gets no error when its offset is reached. It gets
-an error when its deadline passes (`expire`), when this node stops leading, or on `stop`.
+Invariant: every waiter is called exactly once. It gets no error when its offset and those of the
+earlier waiters are reached. It gets an error when its deadline passes (`expire`), when this node
+stops leading, or on `stop`.
 """
 
 from __future__ import annotations

@@ -14,7 +14,8 @@ CHECKPOINT_VERSION: Final = 0
 class LeaderEpochs:
     """Epochs and their start offsets, both strictly rising.
 
-    The caller writes `encode()` to `leader-epoch-checkpoint` whenever a method returns True.
+    `encode()` is written to `leader-epoch-checkpoint` at a checkpoint, a truncation or a recovery,
+    and not at each change.
     """
 
     __slots__ = ("_epochs", "_starts")

@@ -4,7 +4,8 @@ Without a lease, a leader may have been replaced without knowing it, and its suc
 truncate the records that only the old leader has. Such a leader therefore acknowledges only
 committed records, even with acks=1, because a cleanly elected successor has those. After an unclean
 election even committed records can be lost. So if the topic allows one and a replica is outside the
-ISR, a leader without a lease refuses produced batches (`datapath/replicas/appending.py`).
+ISR, a leader without a lease refuses produced batches (`datapath/replicas/appending.py`). An only
+replica has no successor, and needs no lease.
 
 Each heartbeat response carries a *grant*: a duration (the *term*) and a metadata offset. The lease
 is in one of these states:
@@ -26,10 +27,13 @@ is in one of these states:
 * `end` gives the lease up.
 
 Invariant: a term is counted from when the heartbeat was sent, never from when its response arrived.
-So the lease ends before the controller's session for this broker does.
+So the lease ends before the controller's session for this broker does. Kafka's controller sends no
+grants. The broker then takes its own session timeout as the term, so the controller's must not be
+shorter.
 
-A lease that ends too early costs some latency but no availability, so any doubt ends it. Failover
-never waits for a lease.
+A lease that ends too early usually costs only latency, so any doubt ends it. It fails writes in two
+cases: the refusal above, and acks=1 while the high watermark cannot move. Failover never waits for
+a lease.
 
 In particular, the controller fences a broker whose port refuses connections without regard to a
 running lease (`server/controller/fast_fencing.py`). That is safe because a refusal, at an address
@@ -39,7 +43,8 @@ nothing, and its lease ends with it.
 The refusal can mislead, as when a firewall begins to reject connections to a live broker. Until
 that broker learns that it is fenced, or its lease lapses, it may acknowledge acks=1 writes that are
 then lost. Writes with acks=all stay safe. They wait for the whole ISR, and such a fencing defers
-its unclean elections for a session timeout, which outlasts the lease.
+its unclean elections for a session timeout, which outlasts the lease. An unclean election by an
+operator, or by a newly active controller, is not deferred.
 """
 
 from __future__ import annotations

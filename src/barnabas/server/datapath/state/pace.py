@@ -3,17 +3,17 @@
 A leader takes records much faster than a link or a disk can copy them. Left alone, producers would
 build a queue that takes longer than `replica.lag.time.max.ms` to copy, and healthy replicas would
 leave the ISR. So the leader keeps the queue short: its `backlog` may be what was copied in the last
-`QUEUE_MS`, plus `LEAST_BYTES`. Further Produce requests wait before they are appended
-(`server/replicas/pacing.py`).
+`QUEUE_MS` (for its own syncs, `SYNC_QUEUE_MS`), plus `LEAST_BYTES`. Further Produce requests wait
+before they are appended (`server/replicas/pacing.py`).
 
 There is one `Pace` for each connection on which a follower fetches, and one for the node's own
 syncs. Both copy in *rounds*: a fetch response until the next fetch, or one sync. Only the time in
-rounds is counted, so an idle link keeps its speed. The limit never exceeds what was really copied,
-so it grows step by step, as in TCP's slow start, and a buffer that swallows one response can't
-inflate it.
+rounds is counted, so an idle link keeps its speed. The limit is based on what was really copied, so
+it grows step by step, as in TCP's slow start, and a buffer that swallows one response can't inflate
+it. It is higher for a while after producers have run ahead (`overtaken`).
 
-The backlog is counted anew after every round, and only appends add to it in between. So no
-deletion, truncation or change of leader has to correct it.
+The backlog is counted anew after every round, and only appends and admitted requests add to it in
+between. So no deletion, truncation or change of leader has to correct it.
 """
 
 from __future__ import annotations

@@ -59,8 +59,8 @@ class CompletedTransaction(NamedTuple):
 class ProducerStates:
     """All producers that wrote to one partition, and its transactions.
 
-    `end_offset` is the log offset up to which this state is current. The caller sets it when it
-    appends batches without a producer id.
+    The state is current at least up to the log offset `end_offset`. Appends of batches without a
+    producer id do not move that offset.
 
     `admit(producer id, sequence)` says whether a new producer fits the memory limit. If it does
     not, `check` and `start_verification` return NOT_ENOUGH_REPLICAS (19), which all clients retry.

@@ -12,8 +12,9 @@ follower reached its previous goal. A follower that does not reach its goal with
 goal at every fetch, so there a follower leaves if more than one fetch's worth is waiting for it,
 however fast it copies. docs/replication.md compares the two rules.
 
-A healthy follower always meets its goals, because producers wait while it has more than a moment's
-worth left to copy (`brake`, and `pace.py`).
+Producers do not make a healthy follower miss its goals, because they wait while it has more than a
+moment's worth left to copy (`pace.py`). `brake` says which followers count as healthy. The node's
+own appends, such as a coordinator's, do not wait.
 
 For the leader, each follower is in one of these states:
 
@@ -27,7 +28,8 @@ For the leader, each follower is in one of these states:
 
 A lagging or joining follower is proposed as soon as it reaches the high watermark (`expand`). Under
 steady load it could chase the watermark for ever, so the watermark waits for a joining one. Only one
-follower joins at a time. A write therefore waits at most `JOIN_MS` for replicas outside the ISR.
+follower joins at a time. A write therefore waits at most `JOIN_MS` for replicas that are neither in
+the ISR nor proposed for it.
 
 Only the controller changes the ISR. The leader sets `proposed_isr`, and `server/replicas/isr.py`
 sends it. The proposal ends with `isr_accepted`, with `isr_refused`, or when newer metadata arrives
