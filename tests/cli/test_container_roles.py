@@ -16,6 +16,7 @@ from barnabas.cli.node.images.companions import read_companion
 from barnabas.cli.node.images.roles import role_of
 from barnabas.cli.node.images.variables import settings_in
 from barnabas.server.config import support
+from barnabas.server.config.listener_security import STANDARD_AUTHORIZER
 from tests.cli.fake_container import Fake
 from tests.interop.containers.posted import POSTED, REGISTRY, WORKER, environments
 
@@ -49,7 +50,8 @@ NOISE = {
 
 def role(variables, **container):
     fake = Fake(**container)
-    return role_of(settings_in(variables), fake, has_node_files=has_node_files(fake, "/data")).name
+    has_files = has_node_files(variables, fake, "/data")
+    return role_of(settings_in(variables), fake, has_node_files=has_files).name
 
 
 @pytest.mark.parametrize("noise", [{}, NOISE])
@@ -182,7 +184,9 @@ def test_a_node_keeps_what_the_former_image_kept(base, plain, cfg):
 )
 def test_a_leftover_is_applied_only_if_it_is_harmless_or_confirmed(name, risky, harmless):
     def read(**more):
-        return read_service(CONFLUENT | more, Fake(), "/data").properties.values()
+        return read_service(
+            CONFLUENT | more, Fake({"/data/meta.properties": ""}), "/data"
+        ).properties.values()
 
     leftover, advice = {f"KAFKA_CFG_{name}": risky}, f"set KAFKA_{name} to the same value"
     if "RETENTION" in name:
@@ -203,6 +207,44 @@ def test_a_service_that_shares_the_variables_of_its_neighbour_is_no_second_broke
     assert role(shared | {"BARNABAS_ROLE": "registry"}, **beside) == "registry"
     assert role(shared, files={"/data/meta.properties": ""}, **beside) == "node"
     assert role(broker, **beside) == "node"  # behind a proxy
+    moved = shared | {"KAFKA_LOG_DIRS": "/logs"}
+    assert role(moved, files={"/logs/meta.properties": ""}, **beside) == "node"
+
+
+def test_a_node_without_settings_may_share_the_variables_of_programs_on_the_host():
+    shared = {"KAFKA_BROKERS": "localhost:9092", "SCHEMAREGISTRY_URL": "http://127.0.0.1:8081"}
+    assert role(shared) == "node"
+    assert role(shared | REGISTRY) == "registry"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "starts_on"),
+    [
+        ("LOG_CLEANUP_POLICY", "compact", {"ours"}),
+        ("UNCLEAN_LEADER_ELECTION_ENABLE", "true", {"ours"}),
+        ("AUTHORIZER_CLASS_NAME", STANDARD_AUTHORIZER, {"ours", "none", "empty"}),
+        ("SUPER_USERS", "User:ada", {"ours", "none", "empty"}),
+        ("LOG_DIRS", "/elsewhere", {"none"}),
+    ],
+)
+def test_the_volume_decides_whether_a_risky_leftover_stops_the_start(name, value, starts_on):
+    volumes = {
+        "none": Fake(),
+        "empty": Fake(mounts=("/var/lib/kafka/data",)),
+        "kafka's": Fake({"/data/meta.properties": ""}),
+        "ours": Fake({"/data/meta.properties": "", "/data/barnabas.place": ""}),
+    }
+    variables = CONFLUENT | {f"KAFKA_CFG_{name}": value}
+    for volume, container in volumes.items():
+        if volume in starts_on:
+            found = read_service(variables, container, "/data")
+            assert value in found.properties.values()
+            assert f"set KAFKA_{name} to the same value" in found.warnings[-1]
+        else:
+            with pytest.raises(Failure, match="former image may have ignored"):
+                read_service(variables, container, "/data")
+        confirmed = read_service(variables | {f"KAFKA_{name}": value}, container, "/data")
+        assert "former image" not in str(confirmed.warnings)
 
 
 def test_a_service_that_suits_two_images_must_confirm_a_shorter_retention():

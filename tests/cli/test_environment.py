@@ -87,7 +87,8 @@ def test_a_posted_service_is_understood_without_a_warning(name):
         if name == "bitnami-8":
             assert facts["refused"] in " ".join(support.check(properties_of(variables)).errors)
             continue
-        assert not service_of(variables, (), *mounts).warnings
+        container = Fake(mounts=tuple(mounts), hostname="0123456789ab")
+        assert not read_service(variables, container, OWN).warnings
         data = facts.get("data", OWN).replace("kafka1", "abc")
         assert config_of(variables, (), *mounts).log_dirs == (data,)
 
@@ -387,17 +388,25 @@ def test_topics():
 
 
 @pytest.mark.parametrize(
-    ("container", "plain_host"),
+    ("container", "host"),
     [
         (Fake(hostname="kafka"), "kafka"),
         (Fake(hostname="0123456789ab"), ""),
-        (Fake(hostname="kafka-0", in_kubernetes=True), ""),
+        (Fake(hostname="kafka-0.kafka", in_kubernetes=True), "kafka-0.kafka"),
+        (Fake(hostname="kafka-5d9c-x2x", in_kubernetes=True), ""),
     ],
 )
-def test_a_listener_without_a_host_advertises_the_host_name(container, plain_host):
-    for name, host in (("KAFKA_ADVERTISED_LISTENERS", plain_host), ("KAFKA_LISTENERS", "")):
+def test_a_tls_listener_without_a_host_advertises_a_chosen_host_name(container, host):
+    for name in ("KAFKA_ADVERTISED_LISTENERS", "KAFKA_LISTENERS"):
         found = read_service({name: "PLAINTEXT://:1,\\\n  SSL://:2"}, container, OWN).properties
-        assert found["advertised.listeners"] == f"PLAINTEXT://{host}:1,SSL://{container.hostname}:2"
+        advertised = found.get("advertised.listeners", found["listeners"])
+        assert advertised == f"PLAINTEXT://:1,SSL://{host}:2"
+
+
+def test_a_plain_listener_without_a_host_gets_advice():
+    (warning,) = service_of({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://:1"}).warnings
+    assert "advertise PLAINTEXT://abc:1," in warning
+    assert service_of({"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://abc:1"}).warnings == []
 
 
 def test_plain_without_users_is_not_offered_beside_scram():

@@ -157,7 +157,7 @@ def this_service(file: Mapping[str, str] | None, *, file_only: bool = False) -> 
 def this_role() -> Role:
     """Choose this container's role. Raises `Failure`."""
     container = ThisContainer()
-    has_files = has_node_files(container, os.path.abspath(DEFAULT_DATA))
+    has_files = has_node_files(os.environ, container, os.path.abspath(DEFAULT_DATA))
     return role_of(settings_in(os.environ), container, has_node_files=has_files)
 
 

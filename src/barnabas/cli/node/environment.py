@@ -15,7 +15,14 @@ from typing import Final, cast
 
 from barnabas.cli.common.exits import Failure
 from barnabas.cli.node.images import apache, bitnami, confluent, jvm, leftovers, wurstmeister
-from barnabas.cli.node.images.image import PREFIX, Container, Service, config_name, refusal
+from barnabas.cli.node.images.image import (
+    OWN_VOLUME,
+    PREFIX,
+    Container,
+    Service,
+    config_name,
+    refusal,
+)
 from barnabas.cli.node.images.variables import NAME, settings_in, without_effect
 from barnabas.properties import ConfigError, load_handwritten
 from barnabas.security.layers import merged
@@ -54,8 +61,7 @@ _SUCCESSORS: Final = {
         "log.message.timestamp.after.max.ms",
     ),
 }
-_OWN_VOLUME: Final = "/var/lib/barnabas"
-_OWN_DATA: Final = f"{_OWN_VOLUME}/data"
+_OWN_DATA: Final = f"{OWN_VOLUME}/data"
 _BROKERS_WAIT_MS: Final = "10000"
 
 
@@ -125,10 +131,14 @@ class _Recorded:
         return self._outputs.get(variable, "")
 
 
-def has_node_files(container: Container, default_data: str) -> bool:
-    """Whether the container has a node's data or config file in one of the usual places."""
-    data = _data(Service({}), container, default_data)
-    return container.exists(f"{data}/meta.properties") or bool(_mounted_file(container)[0])
+def has_node_files(variables: Mapping[str, str], container: Container, default_data: str) -> bool:
+    """Whether the container has a node's data or config file, in a usual or a configured place."""
+    places = [_data(Service({}), container, default_data)]
+    for name, value in variables.items():
+        if re.fullmatch("KAFKA_(CFG_)?LOGS?_DIRS?", name):
+            places += value.split(",")
+    has_data = any(container.exists(f"{each}/meta.properties") for each in places)
+    return has_data or bool(_mounted_file(container)[0])
 
 
 def _read(
@@ -241,7 +251,7 @@ def _data(service: Service, container: Container, default: str) -> str:
     default = named or default
     if not container.is_image or container.exists(f"{default}/meta.properties"):
         return default
-    if not named and container.mount_of(_OWN_DATA).startswith(_OWN_VOLUME):
+    if not named and container.mount_of(_OWN_DATA).startswith(OWN_VOLUME):
         default = _OWN_DATA  # not ./data, because the service may have another working directory
     places = {
         path.format(hostname=container.hostname): volumes

@@ -41,16 +41,17 @@ IMAGE: Final = Image(
 
 
 def advertise_hostname(service: Service, container: Container) -> None:
-    """Advertise the host name for listeners without a host, as Kafka does.
+    """Advertise the host name for TLS listeners without a host, as Kafka does.
 
     Otherwise the node advertises the IP address at which a client arrived, which is not in a
-    certificate. Without TLS that address is kept if Docker or Kubernetes has generated the host
-    name, because clients can't resolve such a name.
+    certificate. Clients can't always resolve the name, though. So that address is kept without
+    TLS, and for a name that Docker or Kubernetes has generated.
     """
     given, protocols = service.properties.get, service.listeners()
     controllers = re.findall(r"[^,\s]+", given("controller.listener.names", "CONTROLLER").upper())
-    generated = container.in_kubernetes or re.fullmatch("[0-9a-f]{12}", container.hostname)
-    is_known = container.is_image and not generated and given("advertised.listeners")
+    if re.fullmatch("[0-9a-f]{12}", container.hostname):
+        return
+    is_named = container.is_image and not container.in_kubernetes and given("advertised.listeners")
     listed = re.findall(r"[^,\s]+", given("advertised.listeners", "")) or [
         each
         for each in re.findall(r"[^,\s]+", given("listeners", ""))
@@ -59,8 +60,15 @@ def advertise_hostname(service: Service, container: Container) -> None:
 
     def with_host(entry: str) -> str:
         name, no_host, port = entry.partition("://:")
-        if no_host and (is_known or protocols.get(name.upper(), "").endswith("SSL")):
-            return f"{name}://{container.full_hostname}:{port}"
+        if no_host and protocols.get(name.upper(), "").endswith("SSL"):
+            # Only a pod whose name has a domain is in the cluster's DNS.
+            if not container.in_kubernetes or "." in container.full_hostname:
+                return f"{name}://{container.full_hostname}:{port}"
+        elif no_host and is_named:
+            service.warnings.append(
+                f"Listener {name} advertises the IP address at which a client arrives. If clients "
+                f"can't reach that, advertise {name}://{container.hostname}:{port}, as Kafka would."
+            )
         return entry
 
     if (named := list(map(with_host, listed))) != listed:

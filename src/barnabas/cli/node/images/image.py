@@ -14,6 +14,8 @@ from typing import Final, NamedTuple, Protocol
 from barnabas.cli.common.exits import Exit, Failure
 
 PREFIX: Final = "KAFKA_"
+#: The anonymous volume of Barnabas's image.
+OWN_VOLUME: Final = "/var/lib/barnabas"
 #: The bodies of start scripts. `RUN` performs the whole start. `SERVE` starts a node from the
 #: properties file in its first argument.
 RUN: Final = 'exec barnabas container run -- "$@"'

@@ -3,8 +3,12 @@
 Compose files collect lines from examples for other images, such as KAFKA_CFG_LOG_RETENTION_HOURS in
 a service of Confluent's. Ignoring such a line is not safe either: the image may have read it after
 all, and an earlier Barnabas did. So the service is read with and without it. Of two retentions the
-longer one counts. If the line changes the cleanup, moves the data or changes who is authorized, neither
-choice is safe, and the user has to decide.
+longer one counts.
+
+If the line changes the cleanup, moves the data or changes who is authorized, the volume decides.
+Once Barnabas has run on it, the line has either applied before or was added for Barnabas, so it
+applies. It also applies to a node without data, unless it can lose records. Otherwise neither choice
+is safe, and the user has to decide.
 """
 
 from __future__ import annotations
@@ -17,13 +21,11 @@ from typing import Final
 
 from barnabas.cli.common.exits import Failure
 from barnabas.cli.node.images import bitnami
-from barnabas.cli.node.images.image import Container, Service, refusal
+from barnabas.cli.node.images.image import OWN_VOLUME, Container, Service, refusal
 from barnabas.server.config import definitions, values
 
-_RISKY: Final = re.compile(
-    r"(?i)retention(?!.check)|cleanup|compaction|unclean|logs?.dirs?$|extra_flags"
-    r"|authorizer|super.users|no.acl"
-)
+_DELETING: Final = re.compile(r"(?i)retention(?!.check)|cleanup|compaction|unclean|extra_flags")
+_RISKY: Final = re.compile(rf"{_DELETING.pattern}|logs?.dirs?$|authorizer|super.users|no.acl")
 #: The configs for the retention time, in their order of precedence, with their units.
 _TIMES: Final = {
     "log.retention.ms": 1,
@@ -54,13 +56,28 @@ def read_safely(
             return all(_is_harmless(name, before, after) for name in changed)
         return False
 
+    def suits_volume(names: list[str]) -> bool:
+        from barnabas.server.storage import ownership  # slow to import
+
+        after = applying(names).properties
+        folders = after["log.dirs"].split(",")
+        places = (*folders, after.get("metadata.log.dir", folders[0]))
+        if any(container.exists(f"{each}/{ownership.FILE}") for each in places):
+            return True
+        former = applying([]).properties["log.dirs"].split(",")
+        has_data = any(container.exists(f"{each}/meta.properties") for each in (*former, *folders))
+        was_mounted = container.mount_of(former[0]) not in ("/", OWN_VOLUME)
+        leaves_volume = was_mounted and container.mount_of(folders[0]) == "/"
+        return not (has_data or leaves_volume) and is_safe([*filter(_DELETING.search, names)])
+
     def advice(names: list[str]) -> str:
         return f"To apply it, set {', '.join(twins[name] for name in names)} to the same value."
 
     if not risky or is_safe(risky):
         return read(variables)
     shorter = [name for name in risky if "RETENTION" in name and not is_safe([name])]
-    if not is_safe(rest := [name for name in risky if name not in shorter]):
+    rest = [name for name in risky if name not in shorter]
+    if not (is_safe(rest) or suits_volume(rest)):
         raise refusal(
             f"This service's former image may have ignored {', '.join(risky)}. Applying that now "
             "could lose records or change who has access.",
@@ -71,6 +88,12 @@ def read_safely(
         f"{name} is not applied, because it deletes data sooner and this service's former image "
         f"may have ignored it. {advice([name])}"
         for name in shorter
+    ]
+    service.warnings += [
+        f"{name} is applied, although this service's former image may have ignored it. Remove it, "
+        f"or set {twins[name]} to the same value."
+        for name in rest
+        if not is_safe([name])
     ]
     return service
 

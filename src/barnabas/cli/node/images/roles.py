@@ -73,6 +73,10 @@ _HINTS: Final = (
     _Program("Redpanda Console", "KAFKA_BROKERS|CONSOLE_CONFIG_FILE", advice=_CONSOLE),
     _Program("a web UI", "SCHEMAREGISTRY_URL|KAFKA_CONNECT_URIS", advice=_CONSOLE),
 )
+#: Clients have these variables too. With a loopback address, they are for a program on the host.
+_LOCAL_CLIENT: Final = re.compile(
+    r"(KAFKA_BROKERS|KAFKA_CONNECT_URIS|SCHEMAREGISTRY_URL|ZK_HOSTS)=(\w+://)?(localhost\b|127\.)"
+)
 _NODE_MARKS: Final = (
     r"KAFKA_(CFG_.*|PROCESS_ROLES|(NODE|BROKER)_ID|LISTENERS|ADVERTISED_.*|LOG_DIRS?|CREATE_TOPICS)"
     r"|HOSTNAME_COMMAND|ALLOW_PLAINTEXT_LISTENER|BARNABAS_APPLY|KAFKA_BARNABAS_BROKERS"
@@ -112,6 +116,7 @@ def role_of(variables: Mapping[str, str], container: Container, *, has_node_file
     like_node = has_node_files or bool(given(_NODE_MARKS)) or (has_configs and not clear)
     named = [each for each in found if container.is_called(variables.get(each.host, ""))]
     signs = ", ".join(given(each.marks)[0] for each in found)
+    warning = f"This service runs as a node, although it has {signs}. Set {ROLE} to choose."
     if len(named) == 1 and not (at_node and like_node):
         found = named
     elif at_node or like_node:
@@ -121,8 +126,9 @@ def role_of(variables: Mapping[str, str], container: Container, *, has_node_file
                 f"This service has {signs}, and the variables of a broker on another host.",
                 f"Set {ROLE} to {NODE}, {REGISTRY} or {CONNECT}.",
             )
-        warning = f"This service runs as a node, although it has {signs}. Set {ROLE} to choose."
         return Role(NODE, warning if clear and not at_node else None)
+    elif all(_LOCAL_CLIENT.match(f"{n}={variables[n]}") for p in found for n in given(p.marks)):
+        return Role(NODE, warning)
     if len(found) > 1:
         raise refusal(
             f"This service has the variables of {' and '.join(p.name for p in found)}: {signs}.",
