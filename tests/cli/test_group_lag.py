@@ -10,6 +10,7 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from barnabas.cli.main import run
 from barnabas.client.admin.quotas import QuotaAlteration
 from barnabas.sync import Admin
 from barnabas.testing import Broker
@@ -121,7 +122,7 @@ def check_what_any_broker_shows(api):
 def test_each_reason_is_found_and_healthy_groups_have_none():
     with Broker({**FAST, "offsets.topic.num.partitions": 1}) as node, busy(node) as (sh, api):
         with ThreadPoolExecutor() as pool:
-            text = pool.submit(sh, "groups", "describe", "draining")
+            text = pool.submit(sh, "groups", "describe", "draining", "--watch=15")
             check_what_any_broker_shows(api)
         rows = dict(line.partition(" ")[::2] for line in text.result().decode().splitlines())
         assert rows["behind"].endswith("s, by timestamp")
@@ -191,3 +192,14 @@ def test_a_group_whose_unread_records_were_deleted_is_not_keeping_up():
         found = shell.json("groups", "describe", "g")
         assert found["trend"] == "partly unknown"
         assert "t-0 that were deleted" in found["notes"][0]
+
+
+@pytest.mark.parametrize("terminal", [False, True])
+def test_only_a_terminal_watches_unasked(terminal, kafka, kafka_topic, capsys, monkeypatch):
+    Shell(kafka.bootstrap_servers)("produce", kafka_topic, "--partition=0", stdin=b"1\n")
+    with Admin(bootstrap_servers=kafka.bootstrap_servers) as admin:
+        admin.alter_consumer_group_offsets(kafka_topic, {(kafka_topic, 0): 0})
+    monkeypatch.setattr("barnabas.cli.admin.groups._WATCH_S", 1)
+    monkeypatch.setattr("sys.stdout.isatty", lambda: terminal)
+    assert run(["groups", "describe", kafka_topic, "-b", kafka.bootstrap_servers]) == 0
+    assert ("Watching" in capsys.readouterr().err) == terminal

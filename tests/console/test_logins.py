@@ -178,7 +178,9 @@ def site(tmp_path_factory):
         )
         options = f"--schema-registry={registry}", f"--ca-file={folder / 'ca.pem'}"
         url = stack.enter_context(console(sasl, SASL, "--cluster-logins", *options)).url
-        yield SimpleNamespace(url=url, admin=admin, sasl=sasl, plain=plain, registry=registry)
+        yield SimpleNamespace(
+            url=url, admin=admin, sasl=sasl, plain=plain, registry=registry, options=options
+        )
 
 
 def test_every_route_is_tried_without_its_right(site):
@@ -208,6 +210,14 @@ def test_every_route_is_tried_without_its_right(site):
     assert "changing schemas needs Write" in viewer.error("register_schema", **SCHEMA)
     assert Person(site.url, "lister").is_refused("connector_config", CONNECTOR)
     assert [name for name, body in WRITES.items() if not is_served(root, name, body)] == []
+
+
+def test_a_console_with_its_own_credentials_keeps_the_statuses_of_0_3(site):
+    login = "-Xsasl.mechanism=SCRAM-SHA-512", "-Xsasl.username=nobody", "-Xsasl.password=secret"
+    with console(site.sasl, SASL, *login, *site.options) as api:
+        for name in ("acls", "sql", "create_topic", "register_schema"):
+            assert api.request(name, (READS | WRITES)[name])[0] == 400, name
+        assert api("topic_summary", name="absent") == {}
 
 
 def test_records_need_read_even_if_a_query_has_cached_them(site):

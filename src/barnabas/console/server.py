@@ -107,7 +107,7 @@ def _application(config: ConsoleConfig, clusters: Mapping[str, Sessions]) -> ASG
             body, status = {"error": str(error)}, error.status
         except (*CLIENT_ERRORS, ValueError, RecursionError, ClientDisconnect) as error:
             failure = explained(error)
-            body, status = {"error": str(failure)}, failure.status
+            body, status = {"error": str(failure)}, failure.status if config.cluster_logins else 400
         except TimeoutError:
             body, status = {"error": "No answer in time. A change may still have been made."}, 504
         content = body if isinstance(body, bytes) else msgspec.json.encode(body)

@@ -107,7 +107,8 @@ class SqlPool:
             ) from None
         if response.startswith(b'{"error"'):
             failure = json.loads(response)
-            raise ConsoleError(failure["error"], failure["status"])
+            status = failure["status"] if self._config.cluster_logins else 400
+            raise ConsoleError(failure["error"], status)
         return response
 
     async def _use(self, worker: _Worker, query: Query) -> bytes:

@@ -45,7 +45,10 @@ _SENTENCES: Final = {
 
 
 def explained(error: BaseException) -> ConsoleError:
-    """Turn a client's error into the response. A missing right has the status 403, and says so."""
+    """Turn a client's error into the response. A missing right has the status 403, and says so.
+
+    Without cluster logins the right is the console's and not the caller's, so the API sends 400.
+    """
     text = in_words(error)
     if not _is_denied(error):
         return ConsoleError(text)

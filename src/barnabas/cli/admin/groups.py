@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Iterable, Iterator
 
 import click
@@ -79,7 +80,7 @@ def list_(bootstrap: str, output: str) -> None:
     type=click.IntRange(0, 180),
     metavar="SECONDS",
     help=f"Watch the group for this long. Default: up to {_WATCH_S} if it is behind, and 0 "
-    "for JSON and YAML.",
+    "for JSON, YAML or output that is not to a terminal.",
 )
 @bootstrap_option
 @output_option
@@ -110,6 +111,8 @@ def describe(group: str, watch: int | None, bootstrap: str, output: str) -> None
         return
     for name, value in facts.items():
         click.echo(f"{name:<12} {printable(value)}")
+    if watch is None and not sys.stdout.isatty():
+        watch = 0  # a script that polls a group's state must not wait
     for name, value in _diagnosis_rows(_diagnose(bootstrap, group, watch)):
         click.echo(f"{name:<12} {printable(value)}")
 

@@ -110,7 +110,10 @@ class Schemas:
             status = 502 if isinstance(error, RegistryUnavailable) else 400
             text = str(error)
             if isinstance(error, RegistryError) and error.status in (401, 403):
-                status, text = 403, f"Not allowed: {text}"
+                status, text = (
+                    403 if self._config.cluster_logins else status,
+                    f"Not allowed: {text}",
+                )
             elif "CERTIFICATE_VERIFY_FAILED" in text:
                 text += " Name its CA with --ca-file, or with schema.registry.ssl.ca.location."
             raise ConsoleError(text[:1].upper() + text[1:], status) from None

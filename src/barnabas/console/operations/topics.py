@@ -130,8 +130,9 @@ class TopicOperations:
         topic = ConfigResource(ResourceType.TOPIC, request.name)
         names = ["cleanup.policy", "retention.ms", "retention.bytes"]
         admin, found = self._monitor.admin, {}
-        described = await admin.describe_topics([request.name], include_authorized_operations=True)
-        if Right.DESCRIBE_CONFIGS in (described[request.name].operations or ()):
+        call = admin.describe_topics([request.name], include_authorized_operations=True)
+        described = await (call if self._config.cluster_logins else partial_results(call))
+        if any(Right.DESCRIBE_CONFIGS in (each.operations or ()) for each in described.values()):
             found = await partial_results(admin.describe_configs([topic], names))
         rows = (row for row in overview.topics(self._monitor) if row["name"] == request.name)
         return next(rows, {}) | {name: each.value for name, each in found.get(topic, {}).items()}
