@@ -1,7 +1,9 @@
 """What an application passes to a client works, is refused, or gets a warning."""
 
+import inspect
 import re
 from decimal import Decimal
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -46,7 +48,6 @@ def generator(*_):
         ("on_partitions_lost", "on_lost"),
         ("on_assign", "on_assigned"),
         ("on_revoke", "on_revoked"),
-        ("on_asigned", "on_assigned"),
     ],
 )
 def test_a_listener_with_another_name_is_refused_until_it_has_ours(name, ours):
@@ -60,14 +61,48 @@ def test_other_listeners_and_serializers_that_cannot_work_are_refused():
     for harmless in (Mock(), RebalanceListener()):
         barnabas.Consumer(listener=harmless)
     with pytest.raises(TypeError, match="has none of"):
-        barnabas.Consumer(listener=listener("rebalanced"))
-    with pytest.raises(TypeError, match=r"must take \(partitions\)"):
-        barnabas.Consumer(listener=listener("on_lost", method=lambda _, _client, _parts: None))
+        barnabas.Consumer(listener=object())
     with pytest.raises(ValueError, match="never awaited"):
-        barnabas.Consumer(value_deserializer=coroutine)
+        barnabas.Producer(value_serializer=coroutine)
     foreign = type("Serializer", (), {"serialize": lambda _, topic, value: (topic, value)})
     with pytest.raises(ValueError, match="topic first"):
         barnabas.Producer(value_serializer=foreign())
+
+
+@pytest.mark.parametrize(
+    ("given", "text"),
+    [
+        (listener("on_asigned"), "did you mean on_assigned"),
+        (listener("on_assigned", "on_close"), "never calls on_close"),
+        (listener("on_lost", "on_revoke", method=lambda own, _: own.on_revoke), "never calls"),
+        (listener("on_assign", method=None), "has none of"),
+        (listener("rebalanced"), "has none of"),
+        (listener("on_lost", method=lambda _, _client, _parts: None), "must take (partitions)"),
+    ],
+)
+def test_a_listener_that_may_work_gets_a_warning(given, text, caplog):
+    barnabas.Consumer(listener=given)
+    assert text in caplog.text
+
+
+def test_unusual_functions_that_can_work_are_accepted(broker, caplog):
+    queue, seen = Queue(broker), []
+
+    async def decode(data):
+        return data.decode()
+
+    async def handle(job):
+        seen.append(await job.value)
+
+    handle.__signature__ = inspect.signature(lambda _job, _injected: None)
+    static = SimpleNamespace(serialize=lambda value, topic: value.encode())  # noqa: ARG005
+    with Producer(bootstrap_servers=queue.address, value_serializer=static) as producer:
+        producer.send(queue.name, "tea")
+    with queue.consumer(value_deserializer=decode) as consumer:
+        consumer.process(handle, on_error=lambda _: None, until_empty=True)
+    assert seen == ["tea"]
+    assert "must await each result" in caplog.text
+    assert "on_error must take (event, error)" in caplog.text
 
 
 def test_functions_that_would_not_run_are_refused(broker, caplog):
@@ -75,7 +110,6 @@ def test_functions_that_would_not_run_are_refused(broker, caplog):
     with queue.consumer() as consumer:
         for handler, options, text in [
             (lambda _job, _more: None, {}, r"must take \(event\)"),
-            (len, {"on_error": lambda _: None}, r"must take \(event, error\)"),
             (len, {"initializer": generator, "processes": 1}, "plain function"),
             (abs, {"on_error": lambda *_: coroutine()}, "on_error returned a coroutine"),
         ]:
@@ -113,16 +147,19 @@ def test_what_has_no_effect_gets_a_warning(broker, caplog):
 
 
 def test_until_end_says_that_a_topic_is_missing(served, caplog):
-    def read(topic):
-        with Consumer(topic, bootstrap_servers=served.bootstrap_servers, group_id="typo") as reader:
+    def read(topic, **more):
+        with Consumer(
+            topic, bootstrap_servers=served.bootstrap_servers, group_id="typo", **more
+        ) as reader:
             return list(reader.events(until_end=True))
 
+    with pytest.raises(KafkaError, match=r"'ordrs' .* not exist"):
+        read("ordrs", allow_auto_create_topics=False)
     with pytest.raises(KafkaError, match="no topic matches"):
         read(re.compile("ordrs"))
-    with pytest.raises(KafkaError, match=r"'ordrs' .* not exist"):
-        read("ordrs")
-    assert eventually(lambda: read("ordrs") == [], ignoring=KafkaError)  # subscribing created it
-    assert "'ordrs' has never held a readable record" in caplog.text
+    assert read("ordrs") == []
+    assert "'ordrs' did not exist" in caplog.text
+    eventually(lambda: read("ordrs") == [] and "'ordrs' has never held" in caplog.text)
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ A value is either an object with a `serialize` or `deserialize` method, or a pla
 from __future__ import annotations
 
 import inspect
+import logging
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
@@ -41,9 +42,12 @@ def conversion(setting: str, given: object) -> Conversion | None:
     if isinstance(given, type) and found is not None:
         raise ValueError(f"{setting} takes an object: {given.__name__}(), not {given.__name__}")
     if inspect.iscoroutinefunction(found or given):
-        raise ValueError(f"{setting} is never awaited, so it cannot be a coroutine function")
-    code = getattr(found, "__code__", None)
-    if inspect.iscode(code) and code.co_varnames[1:2] == ("topic",):
+        if method == "serialize":
+            raise ValueError(f"{setting} is never awaited, so it cannot be a coroutine function")
+        text = "%s is a coroutine function: the application must await each result itself"
+        logging.getLogger("barnabas.client").warning(text, setting)
+    code, first = getattr(found, "__code__", None), int(inspect.ismethod(found))
+    if inspect.iscode(code) and code.co_argcount > first and code.co_varnames[first] == "topic":
         raise ValueError(
             f"{setting}: {method} takes (value, context), not kafka-python's topic first"
         )

@@ -209,7 +209,8 @@ class Consumer(ConsumerBase[K, V]):
                 begins. It waits for the group's assignment, and leaves out paused partitions.
 
         Raises:
-            KafkaError: As for `get_many`. With `until_end`, also if a topic does not exist.
+            KafkaError: As for `get_many`. With `until_end`, also if a topic does not exist and
+                subscribing does not create it.
 
         Example:
             orders = [event.value async for event in consumer.events(until_end=True)]

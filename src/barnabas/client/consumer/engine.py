@@ -651,7 +651,7 @@ class Engine:
         """
         names = list(self.subscriptions.held) if self._member is None else []
         if self._matcher is not None and not self.topics:
-            _log.warning("until_end has nothing to read: no topic matches the pattern")
+            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "no topic matches the pattern")
         ends = await find_ends(self.cluster, self.config, self.topics, names, self._created)
         self.read_on(self._ends_of)
         self._ends, self._ends_of, group = ends, reader, self.config.group_id

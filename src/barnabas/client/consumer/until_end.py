@@ -19,7 +19,7 @@ from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.coordinator import group_configs
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.offsets import LATEST, list_offsets
-from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.errors import KafkaError
 from barnabas.wire.partitions import TopicPartition
 
 _log = logging.getLogger("barnabas.client")
@@ -37,19 +37,21 @@ async def find_ends(
 ) -> dict[TopicPartition, int]:
     """Return the end offsets of `assigned`, and of all partitions of `topics`.
 
-    Raises `KafkaError` if a topic does not exist, or is empty and was `created` by subscribing.
+    Raises `KafkaError` if a topic does not exist. One that was `created` by subscribing only gets a
+    warning, because a scheduled job may rightly run before the first record is written.
     """
     names = list(assigned)
     for topic in sorted(topics):
-        state = await cluster.retrying(partial(cluster.topic, topic), NEW_TOPIC_MS)
+        look_up = partial(cluster.topic, topic, create=config.allow_auto_create_topics)
+        state = await cluster.retrying(look_up, NEW_TOPIC_MS)
         names += [(topic, index) for index in state.partitions]
     wanted = dict.fromkeys(names, LATEST)
     found = await list_offsets(cluster, wanted, read_committed=config.read_committed)
     for topic in sorted(set(topics) - {name[0] for name, end in found.items() if end.offset}):
         if topic in created:
-            text = f"topic {topic!r} did not exist when this consumer subscribed: check its name"
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, text)
-        _log.warning("topic %r has never held a readable record: check its name", topic)
+            _log.warning("topic %r did not exist until this subscription: check its name", topic)
+        else:
+            _log.warning("topic %r has never held a readable record: check its name", topic)
     return {name: each.offset for name, each in found.items()}
 
 
