@@ -149,6 +149,32 @@ def test_django_under_gunicorn_and_its_worker(project, address):
     assert sorted(lines) == [f"shop: invoiced order {number}" for number in (1, 2, 3)]
 
 
+STEP = """
+import sys, django
+from barnabas.streams import KafkaStreams, StreamsBuilder
+from barnabas.sync import Producer
+django.setup()
+from shop.models import Order
+
+with Producer(bootstrap_servers=sys.argv[1]) as producer:
+    producer.send("sales", b"tea")
+models = [Order]
+for name, step in {
+    "named": lambda *_: print(Order.objects.count()),
+    "unnamed": lambda *_: print(models[0].objects.count()),
+}.items():
+    (builder := StreamsBuilder()).stream("sales").foreach(step)
+    config = {"bootstrap.servers": sys.argv[1], "application.id": name, "state.dir": "state"}
+    KafkaStreams(builder.build(), config, source_idle_ms=0).run(until_drained=True)
+"""
+
+
+@pytest.mark.usefixtures("project")
+def test_djangos_orm_in_a_plain_step_of_streams(address):
+    python("manage.py", "migrate", "--run-syncdb")
+    assert python("-c", STEP, address).split() == ["0", "0"]
+
+
 @pytest.mark.usefixtures("project")
 def test_jupyter_with_pandas(address):
     write, since, group = (

@@ -6,7 +6,9 @@ import sys
 import threading
 from dataclasses import fields
 from datetime import timedelta
+from operator import methodcaller
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 import sentry_sdk
@@ -24,7 +26,6 @@ from barnabas.streams import (
     Record,
     RecordError,
     StreamsBuilder,
-    TopologyError,
     TopologyTestDriver,
 )
 from barnabas.streams.config import StreamsConfig
@@ -93,6 +94,44 @@ def test_a_plain_function_can_start_a_task(application, step):
     getattr(builder.stream("in"), step)(Starting if step == "process" else lambda *_: start())
     application(builder.build()).run(until_drained=True)
     assert [task.result() for task in tasks] == ["done"]
+
+
+LIBRARY = """
+import asyncio
+
+class Client:
+    def notify(self):
+        return self._start()
+
+    def _start(self):
+        return asyncio.create_task(asyncio.sleep(0, "done"))
+
+    def fetch(self):
+        return _wait()
+
+def _wait():
+    return asyncio.run(asyncio.sleep(0, "done"))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("case", ["starts", "starts unseen", "starts beside Django", "blocks"])
+def test_a_plain_function_can_call_a_library_that_uses_asyncio(application, monkeypatch, case):
+    library = ModuleType("notifier")
+    library.__file__ = "/lib/site-packages/notifier/__init__.py"
+    exec(LIBRARY, vars(library))
+    monkeypatch.setitem(sys.modules, "notifier", library)
+    if "Django" in case:
+        monkeypatch.setitem(sys.modules, "django.db", ModuleType("django.db"))
+    builder, client, results = StreamsBuilder(), library.Client(), []
+    calls = {
+        "blocks": lambda: client.fetch(),
+        "starts unseen": lambda: methodcaller("notify")(client),
+    }
+    call = calls.get(case, lambda: client.notify())
+    builder.stream("in").foreach(lambda *_: results.append(call()))
+    application(builder.build()).run(until_drained=True)
+    assert [each if case == "blocks" else each.result() for each in results] == ["done"]
 
 
 @pytest.mark.slow
@@ -199,14 +238,25 @@ def test_annotations_are_not_evaluated():
     assert "MAPVALUES" in str(copying(same).describe())
 
 
-def test_the_driver_refuses_what_a_start_would_refuse():
-    with pytest.raises(ValueError, match=r"did you mean 'commit\.interval\.ms'"):
-        TopologyTestDriver(copying(), {"commit.intervall.ms": 1})
+@pytest.mark.parametrize(
+    ("config", "text"),
+    [
+        ({"commit.intervall.ms": 1}, r"did you mean 'commit\.interval\.ms'"),
+        ({"processes": "${CORES}", "max.request.size": "${SIZE}"}, "processes"),
+        ({"statestore.cache.max.bytes": 1e6}, "not a whole number"),
+        ({"max.task.idle.ms": 0}, "its own stream fills"),
+    ],
+)
+def test_the_driver_warns_of_what_a_start_would_refuse_and_runs(config, text):
     builder = StreamsBuilder()
-    stream = builder.stream("in")
-    stream.join(stream.group_by(lambda key, _: key).count(), max)
-    with pytest.raises(TopologyError, match="its own stream fills"):
-        TopologyTestDriver(builder.build())
+    stream = builder.stream("in", **SERDES)
+    stream.join(stream.group_by(lambda key, _: key).count(), max).to("out", **SERDES)
+    with pytest.warns(UserWarning, match=text):
+        driver = TopologyTestDriver(builder.build(), {"max.task.idle.ms": -1} | config)
+    with driver:
+        for value in (5, 6):
+            driver.input_topic("in").pipe("k", value)
+        assert driver.output_topic("out").read() == [("k", 6)]
 
 
 def test_every_setting_has_a_type():

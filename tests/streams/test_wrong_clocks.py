@@ -9,7 +9,7 @@ from datetime import timedelta
 import pytest
 
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
-from barnabas.streams import Processor, StreamsBuilder, TimeWindows
+from barnabas.streams import Processor, Response, StreamsBuilder, TimeWindows
 from barnabas.streams.deployment import reconcile, topic_configs
 from barnabas.streams.status import State, metrics_of, process_status
 from tests.sim.stream_queries import MINUTE, SERDES
@@ -83,14 +83,14 @@ def test_results_do_not_wait_for_a_partition_whose_clock_goes_wrong(minutes, cap
     assert ("in-0 stays far behind" if minutes < 0 else "far ahead") in caplog.text
 
 
-def copied(times, *, behind_ms=0, extracts=False, settings=None):
+def copied(times, *, behind_ms=0, extracts=False, settings=None, **input_configs):
     """Copies records whose times are so far ahead of the brokers' clock. Returns those that arrive."""
     builder = StreamsBuilder()
     extractor = (lambda _, time, __: time + 5) if extracts else None
     builder.stream("in", **SERDES, timestamp_extractor=extractor).to("out", **SERDES)
 
     async def scenario(sim):
-        await sim.create("in", 1)
+        await sim.create("in", 1, **input_configs)
         await sim.create("out", 1)
         app = sim.instance(builder.build(), settings)
         now = app.host.ports.clock.wall_ms()
@@ -108,7 +108,7 @@ def copied(times, *, behind_ms=0, extracts=False, settings=None):
 
 @pytest.mark.parametrize("extracts", [False, True])
 @pytest.mark.parametrize("minutes", [30, 61, 24 * 60])
-@pytest.mark.parametrize("handler", [{}, {"deserialization.exception.handler": "log_and_continue"}])
+@pytest.mark.parametrize("handler", [{}, {"deserialization.exception.handler": "log_and_fail"}])
 def test_an_application_whose_own_clock_is_behind_skips_nothing(minutes, extracts, handler):
     times = [-3_000 * MINUTE, -2, -1, 0]
     assert copied(times, behind_ms=minutes * MINUTE, extracts=extracts, settings=handler) == times
@@ -117,6 +117,15 @@ def test_an_application_whose_own_clock_is_behind_skips_nothing(minutes, extract
 def test_an_explicit_timestamp_limit_uses_the_applications_clock():
     with pytest.raises(AssertionError, match="TooFarAhead"):
         copied([0], behind_ms=61 * MINUTE, settings={"timestamp.after.max.ms": 60 * MINUTE})
+
+
+def test_a_handler_that_the_user_has_named_decides_on_a_record_far_ahead():
+    setting, times = "deserialization.exception.handler", [0, 9_000 * MINUTE, 1]
+    with pytest.raises(AssertionError, match="TooFarAhead"):
+        run("direct", lambda _: [9_000 * MINUTE], {setting: "log_and_fail"})
+    options = {"extracts": True, "message_timestamp_after_max_ms": str(2**62)}
+    assert copied(times, settings={setting: lambda *_: Response.RESUME}, **options) == [0, 1]
+    assert copied(times, settings={setting: "log_and_continue"}, **options) == times
 
 
 def test_a_limit_and_a_handler_skip_a_record_far_ahead():

@@ -18,7 +18,7 @@ the processing loop and the commit protocol, and then read `task`.
   Observation   `queries`, `status`, `http`, `overview`, `progress`, and spans in `surroundings`
 
 The worker reaches the clock, the network and the disk through `Ports`, so it also runs in the
-simulator. `instance`, `processes` and `http` put it on a real machine.
+simulator. `instance`, `loop_use`, `processes` and `http` put it on a real machine.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import Field, dataclass, field, fields, replace
 from datetime import timedelta
 from difflib import get_close_matches
@@ -126,6 +126,8 @@ class Settings:
     restore: ConsumerSettings
     producer_client: ClientConfig
     producer: ProducerConfig
+    implies_time_limit: bool = False
+    """Whether `task.timestamp_after_max_ms` comes from a handler (see `_task_config`)."""
 
     def for_subtraction(self) -> Settings:
         """Return the settings for a topology that regroups a table. They turn transactions on.
@@ -187,18 +189,46 @@ def streams_settings(
     for name in ("application.server", "http.listener"):
         if (address := getattr(streams, _OWN[name].name)) is not None:
             split_address(name, address)
-    task = TaskConfig(**_take(given, _TASK))
+    task = _task_config(of_task := _take(given, _TASK))
     topics = {n[6:]: _text(given.pop(n)) for n in list(given) if n.startswith("topic.")}
-    return _with_clients(streams, task, topics, given)
+    implied = task.timestamp_after_max_ms != of_task.get("timestamp_after_max_ms")
+    return replace(_with_clients(streams, task, topics, given), implies_time_limit=implied)
 
 
-def own_settings(config: Mapping[str, object]) -> tuple[StreamsConfig, TaskConfig]:
-    """Validate the settings of Streams as `streams_settings` does, and ignore those of clients."""
-    given = {setting_name(name): value for name, value in config.items()}
-    found = StreamsConfig(**_take(given, _OWN)), TaskConfig(**_take(given, _TASK))
-    for name in given:
-        _refuse_misspelt(name, name)
-    return found
+def _task_config(given: dict[str, Any]) -> TaskConfig:
+    """A deserialization handler that the user has set also decides on records over an hour ahead.
+
+    `log_and_continue` does not, because it would drop sound records along with unreadable ones.
+    """
+    task = TaskConfig(**given)
+    handler = given.get("deserialization_exception_handler", log_and_continue)
+    if handler is log_and_continue or task.timestamp_after_max_ms is not None:
+        return task
+    return replace(task, timestamp_after_max_ms=max(3_600_000, task.timestamp_skew_max_ms))
+
+
+def own_settings(
+    config: Mapping[str, object], on_invalid: Callable[[Exception], None]
+) -> tuple[StreamsConfig, TaskConfig]:
+    """Parse the settings of Streams for the test driver, and ignore those of clients.
+
+    Each error that `streams_settings` would raise for them goes to `on_invalid`. Such a setting is
+    then used as it is if it belongs to tasks, and is otherwise left out.
+    """
+    own: dict[str, Any] = {}
+    task: dict[str, Any] = {}
+    for option, value in config.items():
+        name = setting_name(option)
+        try:
+            own |= _take({name: value}, _OWN)
+            task |= _take({name: value}, _TASK)
+            if name not in _OWN | _TASK:
+                _refuse_misspelt(name, name)
+        except ValueError as error:
+            on_invalid(error)
+            if name in _TASK:
+                task[_TASK[name].name] = value
+    return StreamsConfig(**own), _task_config(task)
 
 
 def _refuse_misspelt(name: str, bare: str) -> None:

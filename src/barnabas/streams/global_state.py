@@ -119,6 +119,7 @@ class GlobalState:
             context.settings.task,
             context.clock.wall_ms(),
             context.surroundings,
+            context.trusts_brokers,
         )
 
     def fits(self, topics: Topics) -> bool:

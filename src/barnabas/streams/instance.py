@@ -53,12 +53,13 @@ from barnabas.streams.config import Settings
 from barnabas.streams.deployment.deployer import Deployer
 from barnabas.streams.deployment.verdict import Verdict
 from barnabas.streams.errors import StoreNotAvailable, cannot_start
+from barnabas.streams.loop_use import hides_loop
 from barnabas.streams.queries import Query, QueryResult, run_query
 from barnabas.streams.restore import RestoreProgress
 from barnabas.streams.state.directory import StateDirectory
 from barnabas.streams.state.storage import StorageEngine
 from barnabas.streams.status import ProcessStatus, State, process_status
-from barnabas.streams.surroundings import HostSurroundings, needs_event_loop
+from barnabas.streams.surroundings import HostSurroundings
 from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.topology.plan import TopologyPlan
@@ -209,7 +210,8 @@ class Instance:
                 application.restore_listener,
                 self._turned,
                 HostSurroundings(
-                    hides_loop=not (self._shares_loop or needs_event_loop(application.plan))
+                    hides_loop=not self._shares_loop
+                    and hides_loop(application.plan, application.settings.task)
                 ),
             )
             worker = Worker(ports, application.plan, application.settings, directory, options)

@@ -2,9 +2,8 @@
 
 A plain step runs on the thread of the worker's event loop, because another thread would cost a
 switch for each slice of records. Django's ORM and `asyncio.run` refuse to work where they see a
-running loop. So a loop that Streams has started is hidden while plain steps run, and they find the
-same conditions as in the test driver. It stays visible to an application whose plain steps start
-tasks on it.
+running loop. So a loop that Streams has started can be hidden while plain steps run, and they then
+find the same conditions as in the test driver. `loop_use.py` decides whether it is.
 
 A record's spans continue the trace in its headers, and its results carry that trace on.
 """
@@ -15,43 +14,17 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar, copy_context
-from inspect import iscoroutinefunction
-from types import FunctionType
 from typing import Any, Final
 
 from barnabas.client.tracing import attributes, error_type, tracer
-from barnabas.streams.deployment.source_hash import used_functions
 from barnabas.streams.topology.engine.surroundings import Surroundings
 from barnabas.streams.topology.engine.task import Task
 from barnabas.streams.topology.functions import Function
 from barnabas.streams.topology.graph import Node, ProcessorNode, SinkNode, SourceNode, Step
-from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.rows import offset_of
 
 _carrier: Final = ContextVar[dict[str, str] | None]("barnabas_trace_headers", default=None)
 """The headers from which the current trace context was taken."""
-_LOOP_FUNCTIONS: Final = ("create_task", "ensure_future", "get_running_loop", "get_event_loop")
-
-
-def needs_event_loop(plan: TopologyPlan) -> bool:
-    """Whether the user's own code for a plain step asks asyncio for the running loop."""
-    subtopologies = *plan.subtopologies.values(), *plan.global_subtopologies.values()
-    nodes = (n for sub in subtopologies for n in sub.nodes if isinstance(n, ProcessorNode))
-    steps = (node.meaning.function or node.operator for node in nodes)
-    plain = (step for step in steps if not iscoroutinefunction(step))
-    return any(map(_asks_for_loop, used_functions(*plain)))
-
-
-def _asks_for_loop(function: FunctionType) -> bool:
-    names = function.__code__.co_names
-    if iscoroutinefunction(function) or "run_until_complete" in names:
-        return False
-    # A function of the user's may be called `create_task` too.
-    return any(
-        "asyncio" in names or function.__globals__.get(name) is getattr(asyncio, name)
-        for name in _LOOP_FUNCTIONS
-        if name in names
-    )
 
 
 @contextmanager

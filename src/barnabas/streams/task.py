@@ -43,7 +43,7 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 from typing import Final, NamedTuple
@@ -126,6 +126,12 @@ class TaskContext:
     collector: RecordCollector
     placement: Placement
     surroundings: Surroundings | None
+    own_time_limit: set[str] = field(default_factory=set)
+    """The input topics that override the brokers' `message.timestamp.after.max.ms`."""
+
+    def trusts_brokers(self, topic: str) -> bool:
+        """Whether a time that this topic has accepted is within the limit that a handler implies."""
+        return self.settings.implies_time_limit and topic not in self.own_time_limit
 
 
 class Task:
@@ -226,6 +232,7 @@ class Task:
             metadata={topic: at.metadata for (topic, _), at in self.committed.items()},
             ordering=Ordering(dataflow.timing, dataflow.in_order, self._sorters, absent),
             surroundings=context.surroundings,
+            trusts_brokers=context.trusts_brokers,
         )
         self.state = TaskState.RUNNING
 

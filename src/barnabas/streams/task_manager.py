@@ -28,6 +28,7 @@ from barnabas.streams.restore import (
     tombstone_retention_ms,
 )
 from barnabas.streams.task import Task, TaskContext, TaskState
+from barnabas.streams.topics import topics_overriding_time_limit
 from barnabas.streams.topology.engine.metadata import TaskTimes
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.streams.watermarks import Dataflow
@@ -251,6 +252,11 @@ class TaskManager:
         logs = [(log.topic, task.id.partition) for task in tasks for log in task.changelogs]
         bounds = await log_bounds(self._cluster, logs)
         await find_rollbacks(self._cluster, [log for t in tasks for log in t.changelogs])
+        if self._context.settings.implies_time_limit:
+            external = {topic for topic, _ in inputs} - self._context.plan.internal_topics.keys()
+            overriding = await topics_overriding_time_limit(self._deployer.access.admin, external)
+            self._context.own_time_limit.difference_update(external)
+            self._context.own_time_limit.update(overriding)
         return _StartOffsets(committed, positions, bounds, recovered)
 
     def _start_created(self) -> None:

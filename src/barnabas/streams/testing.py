@@ -52,13 +52,19 @@ _MAX_ROUNDS: Final = 100_000
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
 
 
+def _warn_of_refusal(error: Exception) -> None:
+    """This is no error, because a test's settings need not be those of the application."""
+    warnings.warn(f"An application with these settings would not start: {error}", stacklevel=1)
+
+
 class TopologyTestDriver:
     """Runs a topology in the test's own thread, without a broker.
 
     Every topic has one partition, and each input record is processed and committed immediately.
     Tests may use any date of the next hundred years. To test how production treats timestamps that
     are far ahead of the wall clock, give `start_ms` and `timestamp_skew_max_ms`. A result or a
-    store's entry that exceeds `max.request.size` gives a `UserWarning`.
+    store's entry that exceeds `max.request.size` gives a `UserWarning`, and so does a setting or a
+    join that a start would refuse.
 
     Args:
         topology: The result of `StreamsBuilder.build`.
@@ -69,7 +75,6 @@ class TopologyTestDriver:
 
     Raises:
         TopologyError: The topology is invalid.
-        ValueError: A setting is misspelt or invalid.
 
     Example:
         lines.map_values(str.upper).to("shouts")
@@ -92,7 +97,7 @@ class TopologyTestDriver:
         check_options(settings, _SETTINGS)
         given = {name.replace(".", "_"): value for name, value in (config or {}).items()}
         given.update(settings)
-        runtime, self._config = own_settings(given)
+        runtime, self._config = own_settings(given, _warn_of_refusal)
         limited = not given.keys().isdisjoint({"timestamp_after_max_ms", "timestamp_skew_max_ms"})
         if not (limited and start_ms):
             lead = max(wall_ms() - start_ms, 0) + (0 if limited or start_ms else _CENTURY_MS)
@@ -102,11 +107,14 @@ class TopologyTestDriver:
                 timestamp_skew_max_ms=skew + lead,
                 timestamp_after_max_ms=None if after is None else after + lead,
             )
-        size = given.get("producer_max_request_size", given.get("max_request_size"))
-        self._max_bytes = int(size or ProducerConfig().max_request_size)
+        size = str(given.get("producer_max_request_size", given.get("max_request_size")))
+        self._max_bytes = int(size) if size.isdecimal() else ProducerConfig().max_request_size
         self._topology = topology
         self._plan = topology.plan(application_id or given.get("application_id", "test"))
-        Timing(self._plan, sorts=runtime.max_task_idle_ms >= 0).check()
+        try:
+            Timing(self._plan, sorts=runtime.max_task_idle_ms >= 0).check()
+        except TopologyError as error:
+            _warn_of_refusal(error)
         self._surroundings = HostSurroundings(hides_loop=False)
         self._timing = timing = Timing(self._plan, sorts=False)
         in_order = frozenset(source for source in timing.sources if not is_held_back(source))

@@ -6,7 +6,8 @@ import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from barnabas import Admin
+from barnabas import Admin, AdminError
+from barnabas.admin import ConfigResource, ConfigSource, ResourceType
 from barnabas.client.cluster import Cluster
 from barnabas.client.fetching.offsets import LATEST, list_offsets
 from barnabas.client.metadata import TopicState
@@ -18,6 +19,7 @@ from barnabas.streams.topology.plan import Layout, TopologyPlan
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 
+_TIME_LIMIT: Final = "message.timestamp.after.max.ms"
 PROPAGATION_MS: Final = 2_000
 """How long to wait for a new topic to reach a broker's metadata before it counts as missing."""
 
@@ -147,3 +149,21 @@ async def check_sinks(access: MetadataAccess, plan: TopologyPlan) -> None:
                 ) from None
             if not error.code.retriable:
                 raise TopologyError(f"Cannot use output topic {topic!r}: {error}") from error
+
+
+async def topics_overriding_time_limit(admin: Admin, topics: Iterable[str]) -> set[str]:
+    """The topics that override the brokers' limit on timestamps in the future.
+
+    A topic whose configs can't be read is left out, so that no record is skipped on a guess.
+    """
+    resources = [ConfigResource(ResourceType.TOPIC, name) for name in sorted(topics)]
+    try:
+        found = await admin.describe_configs(resources, [_TIME_LIMIT]) if resources else {}
+    except AdminError as error:
+        found = error.results
+    return {
+        resource.name
+        for resource, entries in found.items()
+        if _TIME_LIMIT in entries
+        and entries[_TIME_LIMIT].source is ConfigSource.DYNAMIC_TOPIC_CONFIG
+    }

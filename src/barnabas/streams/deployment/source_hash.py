@@ -44,7 +44,7 @@ _INSTALLED: Final = re.compile(r"[/\\](?:site|dist)-packages[/\\]([^/\\]+)")
 
 def source_hash(*values: object) -> str:
     """Return the hash of a step's functions and parameters."""
-    return _digest([_Hasher().of(value, 0) for value in _unwrapped(values)])
+    return _digest([_Hasher().of(value, 0) for value in unwrapped(values)])
 
 
 def class_fields(*values: object) -> frozenset[str]:
@@ -54,7 +54,7 @@ def class_fields(*values: object) -> frozenset[str]:
     that the hashes of earlier releases stay valid.
     """
     found = set()
-    for value in _unwrapped(values):
+    for value in unwrapped(values):
         (hasher := _Hasher()).of(value, 0)
         for kind in hasher.classes:
             for attribute in ("__dataclass_fields__", "model_fields"):
@@ -66,7 +66,7 @@ def class_fields(*values: object) -> frozenset[str]:
 
 def used_functions(*values: object) -> Iterator[FunctionType]:
     """Yield the user's functions that these values are, or refer to."""
-    for value in _unwrapped(values):
+    for value in unwrapped(values):
         (hasher := _Hasher()).of(value, 0)
         yield from hasher.functions
 
@@ -75,7 +75,8 @@ def _digest(parts: object) -> str:
     return hashlib.sha256(ascii(parts).encode()).hexdigest()[:10]
 
 
-def _variables(function: FunctionType) -> dict[str, object]:
+def variables(function: FunctionType) -> dict[str, object]:
+    """Return the variables of a function's closure."""
     found = {}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         with suppress(ValueError):  # The variable is not assigned yet.
@@ -83,13 +84,13 @@ def _variables(function: FunctionType) -> dict[str, object]:
     return found
 
 
-def _unwrapped(value: object) -> Iterator[object]:
+def unwrapped(value: object) -> Iterator[object]:
     """Yield the user's functions and values, removing the wrappers that the DSL put around them."""
     if isinstance(value, FunctionType) and str(value.__module__).startswith("barnabas."):
-        value = tuple(filter(callable, _variables(value).values()))
+        value = tuple(filter(callable, variables(value).values()))
     if isinstance(value, tuple):
         for each in value:
-            yield from _unwrapped(each)
+            yield from unwrapped(each)
     elif value is not None:
         yield value
 
@@ -210,7 +211,7 @@ class _Hasher:
         return None
 
     def _function(self, function: FunctionType, depth: int) -> object:
-        scope = function.__globals__ | _variables(function)
+        scope = function.__globals__ | variables(function)
         if (node := _definition(function)) is not None:
             return _Syntax(node, scope, self, depth).function()
         names: set[str] = set()

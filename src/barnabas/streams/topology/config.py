@@ -45,7 +45,8 @@ class TaskConfig:
     timestamp_after_max_ms: int | None = None
     """How far a record's time may be ahead of the wall clock.
 
-    A record that is further ahead goes to the deserialization handler. None means no limit.
+    A record that is further ahead goes to the deserialization handler. None means no limit,
+    or an hour if the user has set a handler other than `log_and_continue`.
     """
 
     @property

@@ -100,12 +100,14 @@ class TaskExecutor:
         metadata: Mapping[str, str] | None = None,
         ordering: Ordering | None = None,
         surroundings: Surroundings | None = None,
+        trusts_brokers: Callable[[str], bool] | None = None,
     ) -> None:
         self._sub = sub = {**plan.subtopologies, **plan.global_subtopologies}[subtopology_id]
         self._ordering = ordering or Ordering(Timing(plan, sorts=False))
         timing = self._ordering.timing
         self._task = task = Task(plan, sub, partition, config, timing)
         task.now_ms = self._opened_ms = now_ms
+        task.trusts_brokers = trusts_brokers or task.trusts_brokers
         task.surroundings = surroundings or task.surroundings
         decimal.getcontext()  # It is made on first use, which would otherwise be in every record.
         self.cache_max_bytes = config.statestore_cache_max_bytes
@@ -581,13 +583,21 @@ class GlobalExecutor:
         config: TaskConfig,
         now_ms: int,
         surroundings: Surroundings | None = None,
+        trusts_brokers: Callable[[str], bool] | None = None,
     ) -> None:
         self.stores: dict[str, Any] = {}
         """A read-only view of each global store, by name."""
         self._executors: dict[object, TaskExecutor] = {}
         for sub in plan.global_subtopologies.values():
             executor = TaskExecutor(
-                plan, sub.id, 0, backends, config, now_ms, surroundings=surroundings
+                plan,
+                sub.id,
+                0,
+                backends,
+                config,
+                now_ms,
+                surroundings=surroundings,
+                trusts_brokers=trusts_brokers,
             )
             self._executors[sub.sources[0].topic] = executor
             self.stores |= {name: executor.store(name) for name in sub.stores}

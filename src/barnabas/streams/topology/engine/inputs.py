@@ -299,6 +299,8 @@ class InputQueue:
             self._column("value", raw_values, headers),
         )
         self._readable = True
+        if self._task.trusts_brokers(self.topic):
+            self._task.note_accepted(max(times))
         if self._extractor is not None:
             times = self._extract(self._extractor, keys, values, times)
         elif min(times) < 0:

@@ -41,7 +41,7 @@ from barnabas.streams.topology.plan import SubTopology, TopologyPlan
 from barnabas.streams.topology.rows import NO_ROW, Origin, Stored
 from barnabas.streams.topology.serdes import Codec, bind
 from barnabas.streams.topology.timing import Timing, sources_of
-from barnabas.streams.topology.windows import FOREVER, time_text
+from barnabas.streams.topology.windows import FOREVER, YEAR_9999_MS, time_text
 
 log = logging.getLogger("barnabas.streams")
 
@@ -137,6 +137,9 @@ class Task:
         If False, an exception ends the task, and its partly updated state is never committed.
         """
         self.now_ms = 0
+        self._accepted_ms = 0
+        self.trusts_brokers: Callable[[str], bool] = lambda _topic: False
+        """Returns whether a topic's timestamps are passed to `note_accepted`."""
         self.surroundings = Surroundings()
         self.topic: str | None = None
         self.row = NO_ROW
@@ -187,10 +190,18 @@ class Task:
         """Bind a serde to one of the application's internal topics."""
         return bind(serde, self.config, f"{self.application_id}-{internal_topic}", part)
 
+    def note_accepted(self, timestamp: int) -> None:
+        """Note that the brokers, under their default limit, have stored a record with this time.
+
+        If it looks too far ahead, this machine's clock is behind, or the brokers have no limit.
+        """
+        if self.now_ms + (self.config.timestamp_after_max_ms or 0) < timestamp < YEAR_9999_MS:
+            self._accepted_ms = max(self._accepted_ms, timestamp)
+
     def check_timestamp(self, timestamp: int) -> None:
         """Raise `ValueError` for a timestamp beyond the user's limit, or too large to store."""
         limit = self.config.timestamp_after_max_ms
-        if limit is not None and timestamp > self.now_ms + limit:
+        if limit is not None and timestamp > max(self.now_ms, self._accepted_ms) + limit:
             raise TooFarAhead(
                 f"The timestamp {time_text(timestamp)} is further ahead of the clock than "
                 "timestamp.after.max.ms allows. Check its unit (milliseconds) and the clock of "
