@@ -95,6 +95,7 @@ class InputQueue:
         False for an unsorted repartition topic whose records may be far out of order. Only
         `observe` can advance the watermark of such a topic.
         """
+        self.source.follows_records = self.moves_time
         self.rows: list[Row] = []
         self.times: Sequence[int] = ()
         self.index = 0

@@ -52,7 +52,7 @@ class Outlet:
             write(key, value, time)
             if len(headers) == count:
                 return
-            place = time if time <= task.stream_time else min(time, task.reached(mark))
+            place = time if time <= mark.reached else min(time, task.reached(mark))
             if sorts and place < time and mark.holders:
                 # The record is ahead, and was delayed. The task may since have read later records.
                 place = self._sent

@@ -227,9 +227,12 @@ class Task:
         """Return the latest event time that the task has reached at a step.
 
         `mark` is the step's watermark. A record that arrives at the step with a later timestamp
-        comes from a clock that runs ahead.
+        comes from a clock that runs ahead. Only the step's own inputs count: a table that is looked
+        up may be much newer than the stream, and says nothing about the stream's clocks.
         """
-        return max(self.stream_time, mark.reached)
+        if self.stream_time <= mark.reached:
+            return mark.reached
+        return max(min(self.stream_time, mark.input_time()), mark.reached)
 
     def stamp(self, mark: Watermark, timestamp: int, original: int) -> None:
         """Update the watermark downstream of a user's step that forwards a result with `timestamp`.
@@ -238,7 +241,7 @@ class Task:
         to be trusted, the watermark is left as it is.
         """
         if timestamp <= self.now_ms + self.config.timestamp_skew_max_ms:
-            if original <= self.stream_time or original <= mark.reached:
+            if original <= mark.reached or original <= self.reached(mark):
                 self.watermarks.stamp(mark, timestamp, original)
         elif timestamp != original:
             self.ahead(mark.nodes[0].name, timestamp, "this machine's clock")

@@ -58,6 +58,8 @@ class SourceTime:
 
     Records from this time on may still arrive here, even though other sources are further ahead.
     """
+    follows_records: bool = True
+    """Whether the source's records advance `time` (see `InputQueue.moves_time`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +103,11 @@ class Watermark:
     caps: list[SourceTime] = field(default_factory=list)
     holders: list[Watermark] = field(default_factory=list)
     """The watermarks of the nearest upstream steps that have a `hold`."""
+
+    def input_time(self) -> int:
+        """Return an upper limit for the trusted times of the records that were read upstream."""
+        times = [source.time if source.follows_records else FOREVER for source in self.sources]
+        return max(times + [holder.input_time() for holder in self.holders], default=FOREVER)
 
     def ceiling(self, time: int) -> int:
         """Limit `time` to the earliest time at which a record may still arrive at this operator."""

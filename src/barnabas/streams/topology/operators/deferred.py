@@ -155,7 +155,7 @@ class _Rejoin(_Collector):
         for record in records:
             # The other path held the watermark back when the record arrived, so catch up now.
             _, _, time, _, _, self._task.turn, _ = record
-            if in_order and time <= self._task.stream_time:
+            if in_order and time <= self._task.reached(self._watermark):
                 self._pass(time)
             self._forward(record)
         self._end()
