@@ -76,3 +76,26 @@ def test_one_record_far_ahead_keeps_its_order_and_makes_no_other_late(steps, min
         assert await sim.rows("out") == [(b"k", b"1")] * 28
 
     StreamWorld().run(scenario)
+
+
+@pytest.mark.parametrize("joins", [False, True])
+def test_one_record_far_ahead_lets_no_duplicates_through(joins):
+    builder = StreamsBuilder()
+    stream, table = builder.stream("in", **SERDES), builder.table("rows", **SERDES)
+    stream = STEPS["join"](stream, table) if joins else stream
+    stream.drop_duplicates(within=timedelta(seconds=5)).to("out", **SERDES)
+
+    async def scenario(sim):
+        for topic in ("in", "rows", "out"):
+            await sim.create(topic, 1)
+        now = sim.cluster.ports.clock.wall_ms()
+        await sim.send("rows", [(b"k", b"1")], timestamps_ms=now)
+        sim.instance(builder.build(), {"source.idle.ms": 1_500}).start()
+        await asyncio.sleep(8)
+        for seconds in (range(10), [10, 11, 1200, *range(13, 30)]):
+            times = [now - 60 * MINUTE + 1_000 * each for each in seconds]
+            await sim.send("in", [(b"k", b"%d" % each) for each in seconds], timestamps_ms=times)
+            await asyncio.sleep(10)
+        assert [int(value) for _, value in await sim.rows("out")] == [0, 6, 1200, 13, 19, 25]
+
+    StreamWorld().run(scenario)

@@ -46,16 +46,19 @@ def drop_duplicates(
         task, forward = wiring.task, wiring.forward
         seen: ExpiringCache = task.stores[store].cache
         identify = by or (lambda key, _: task.stores[store].keys.dump(key))
+        horizons, stored = task.watermarks.horizons, task.stored_name(store)
 
         def step(key: Any, value: Any, time: int) -> None:
             if (identity := identify(key, value)) is not None:
                 _, last = seen.get(identity) or NO_ENTRY
                 if last >= 0 and abs(time - last) <= within_ms:
                     return
-                if time < last <= task.stream_time or not seen.remembers(time - within_ms):
+                # An entry from a clock that runs ahead is replaced, or it would match nothing.
+                is_older = time < last <= task.reached(horizons[stored].writer)
+                if is_older or not seen.remembers(time - within_ms):
                     message = "A late record is passed on, but may be a duplicate"
                     task.late(message, time, seen.horizon(), "raise within=")
-                if not time < last <= task.stream_time:
+                if not is_older:
                     seen.put(identity, b"", time)
             forward(key, value, time)
 
