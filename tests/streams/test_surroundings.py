@@ -115,7 +115,9 @@ def _wait():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", ["starts", "starts unseen", "starts beside Django", "blocks"])
+@pytest.mark.parametrize(
+    "case", ["starts", "starts unseen", "starts beside Django", "Django allows", "blocks"]
+)
 def test_a_plain_function_can_call_a_library_that_uses_asyncio(application, monkeypatch, case):
     library = ModuleType("notifier")
     library.__file__ = "/lib/site-packages/notifier/__init__.py"
@@ -128,6 +130,9 @@ def test_a_plain_function_can_call_a_library_that_uses_asyncio(application, monk
         "blocks": lambda: client.fetch(),
         "starts unseen": lambda: methodcaller("notify")(client),
     }
+    if case == "Django allows":
+        monkeypatch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "true")
+        calls[case] = calls["starts unseen"]
     call = calls.get(case, lambda: client.notify())
     builder.stream("in").foreach(lambda *_: results.append(call()))
     application(builder.build()).run(until_drained=True)

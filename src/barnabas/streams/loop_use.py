@@ -4,7 +4,7 @@ Code that starts a task needs to see it. Django's ORM and `asyncio.run` refuse t
 Both kinds make the same call to asyncio, so the choice is made beforehand, from the names in the
 steps' code and in the libraries that it calls. The first rule that applies decides:
 
-1. The user's own code asks for the loop: it is visible.
+1. The user's own code asks for the loop, or DJANGO_ALLOW_ASYNC_UNSAFE is set: it is visible.
 2. A step uses Django's ORM, or runs a loop of its own: it is hidden.
 3. A library asks for the loop: it is visible.
 4. It is hidden only if the ORM is imported, which a step may reach in ways that names do not show.
@@ -13,6 +13,7 @@ steps' code and in the libraries that it calls. The first rule that applies deci
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 from collections import deque
 from collections.abc import Iterator
@@ -44,6 +45,8 @@ class _Use(NamedTuple):
 
 def hides_loop(plan: TopologyPlan, config: TaskConfig) -> bool:
     """Whether to hide the event loop from this application's plain functions."""
+    if os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE"):
+        return False
     steps = [each for each in _functions(plan, config) if not iscoroutinefunction(each)]
     if any(map(_asks_for_loop, used_functions(*steps))):
         return False
