@@ -36,14 +36,14 @@ CLEANER_POINTS: Final = "cleaner-offset-checkpoint"
 METADATA_TOPIC: Final = "__cluster_metadata"
 METADATA_DIR: Final = "__cluster_metadata-0"
 REMOTE_CACHE: Final = "remote-log-index-cache"
-#: The single journal file of releases 0.1 and 0.2. They delete it even when they refuse to start.
+#: The single journal file of releases up to early 0.2.0. They delete it even if they refuse to start.
 OLD_JOURNAL: Final = "barnabas.journal"
 JOURNALS: Final = ("barnabas.1.journal", "barnabas.2.journal")
 #: Appended to the name of a journal that could not be restored in full.
 UNRESTORED: Final = ".unrestored"
 #: An operator creates this file to let the next start proceed although the journal has lost data.
 ACCEPT_LOSS: Final = "accept-journal-loss"
-#: An empty directory that exists while the journal is in use. Apache Kafka and Barnabas 0.2 do not
+#: An empty directory that exists while the journal is in use. Apache Kafka and early 0.2.0 do not
 #: read this journal, and would miss acknowledged records. Both refuse to start if they find a
 #: directory that is not a partition, and print its name, which tells the operator what to do.
 JOURNAL_GUARD: Final = "start-and-stop-the-latest-barnabas-here-first"
