@@ -50,7 +50,7 @@ run: kernels ## Start a node on localhost:9092 with its data in ./data (DATA=…
 cluster: kernels ## Start three nodes on this machine (ARGS=…)
 	@exec $(BIN)/barnabas cluster up --nodes 3 $(ARGS)
 
-test: $(VENV)/.dev ## The quick tests, in five to ten minutes (PART=streams: one part; ARGS=… goes to pytest)
+test: $(VENV)/.dev ## The quick tests, in about five minutes (PART=streams: one part; ARGS=… goes to pytest)
 	$(PYTEST) $(PARALLEL) $(call select,$(QUICK)) $(ARGS)
 
 test-rest: interop-setup ## What `make test` leaves out: slow tests, and those with outside programs

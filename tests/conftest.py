@@ -133,17 +133,22 @@ def pytest_runtest_teardown(
 ) -> Generator[None, object, object]:
     """Freeze the heap again after each file, because a simulated world unfreezes it.
 
-    A collection of the whole heap stops every node in this process for seconds. But only such a
-    collection frees ended worlds, so a release test's many seeds get one from time to time.
+    A collection of the whole heap stops every node in this process for a second or more. But only
+    such a collection frees ended worlds, so there is one from time to time: between two files, or
+    between a release test's many seeds.
     """
     try:
         return (yield)
     finally:
         cpu_s, stash = time.process_time(), item.config.stash
-        is_due = item.get_closest_marker("release") and cpu_s > stash.get(_COLLECTED_S, 0) + 20
-        if nextitem is not None and (nextitem.path != item.path or is_due):
-            stash[_COLLECTED_S] = cpu_s
-            gc.collect()
+        is_due = cpu_s > stash.get(_COLLECTED_S, 0) + 20
+        may_pause = is_due and item.get_closest_marker("release")
+        if nextitem is not None and (nextitem.path != item.path or may_pause):
+            if is_due:
+                stash[_COLLECTED_S] = cpu_s
+                gc.unfreeze()
+            if is_due or gc.get_freeze_count():
+                gc.collect()
             gc.freeze()
 
 

@@ -226,6 +226,7 @@ def check_all_whole(store):
 
 @pytest.mark.usefixtures("deep")
 @pytest.mark.parametrize("event", ["failure", "rival"])
+@pytest.mark.slow
 def test_a_failure_or_a_concurrent_run_at_any_step_damages_no_backup(broker, event):
     first = MemoryObjectStore()
     send(broker, b"a")

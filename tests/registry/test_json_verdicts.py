@@ -32,6 +32,7 @@ def validator(schema: Any) -> Any:
 
 @pytest.mark.parametrize("draft", json_pairs.DRAFTS)
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.slow
 def test_a_compatible_reader_accepts_the_writers_data(seed: int, draft: int) -> None:
     draw, passed, tried = Random(seed), 0, 0
     for reader, writer in json_pairs.pairs(draw, draft, 600):

@@ -71,6 +71,7 @@ ACKNOWLEDGED_TRANSACTIONS = {
 
 
 @pytest.mark.parametrize("tails", TAILS)
+@pytest.mark.slow
 def test_all_acknowledged_records_are_recovered(tails, stored, tmp_path):
     data, records = tmp_path / "node", stored["records"]
     cut_power(data, stored["synced"], tails)

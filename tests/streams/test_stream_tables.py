@@ -75,6 +75,7 @@ def totals(counts):
         "self",
     ],
 )
+@pytest.mark.slow
 def test_an_uneven_backlog_is_not_late_behind_a_foreign_key_join(shape):
     async def scenario(sim):
         await sim.create("in", 2)

@@ -370,6 +370,7 @@ def check_history(monkeypatch, caplog, seed, faults):
 
 
 @pytest.mark.parametrize("faults", ["deploy", "kill node", "poison", "fleet"])
+@pytest.mark.slow
 def test_every_job_ends_as_its_script_says(monkeypatch, caplog, seed, faults):
     fired = check_history(monkeypatch, caplog, seed, faults)
     assert fired >= set(faults.split()), "a kind of fault never fired"

@@ -50,6 +50,7 @@ def workers(tmp_path):
         each.wait()
 
 
+@pytest.mark.slow
 def test_a_rolling_deployment_under_load_repeats_no_job(broker, workers):
     queue, sent = Queue(broker, partitions=3), 0
 
@@ -83,6 +84,7 @@ def test_a_rolling_deployment_under_load_repeats_no_job(broker, workers):
         ("consumer asyncio processes", signal.SIGTERM, 0),
     ],
 )
+@pytest.mark.slow
 def test_a_signal_to_all_processes_lets_the_job_finish(broker, workers, style, number, status):
     queue = Queue(broker)
     queue.send(b"gate")

@@ -145,6 +145,7 @@ class Reader:
 
 @pytest.mark.parametrize("mode", ["synced", "page-cache"])
 @pytest.mark.parametrize("kind", ["bare", "acks=1", "idempotent", "transactional", *CODECS])
+@pytest.mark.slow
 def test_producing_to_100_partitions_costs_as_many_calls_as_to_one(kind, mode):
     async def scenario(s):
         await s.create("t", MANY, barnabas_ack_mode=mode)
@@ -164,6 +165,7 @@ def test_producing_to_100_partitions_costs_as_many_calls_as_to_one(kind, mode):
 @pytest.mark.parametrize("isolation", [0, 1])
 @pytest.mark.parametrize("session", [True, False])
 @pytest.mark.parametrize("waits", [True, False])
+@pytest.mark.slow
 def test_fetching_from_100_partitions_costs_as_many_calls_as_from_one(waits, session, isolation):
     async def scenario(s):
         await s.create("t", MANY)

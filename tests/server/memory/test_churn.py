@@ -89,6 +89,7 @@ async def churn(one: Callable[[str], Awaitable[None]], rest: Callable[[], Awaita
         assert not (left := left_behind(before)), str(left)
 
 
+@pytest.mark.slow
 def test_the_census_sees_cycles_and_growth() -> None:
     with collector_off():
         before = live()
@@ -103,6 +104,7 @@ def test_the_census_sees_cycles_and_growth() -> None:
 
 @pytest.mark.simulated
 @pytest.mark.parametrize("life", lives.LIVES, ids=lambda life: life.__name__)
+@pytest.mark.slow
 def test_what_ends_on_a_node_leaves_nothing(life: lives.Life) -> None:
     async def scenario(s: Session) -> None:
         await s.create("t")
@@ -214,6 +216,7 @@ def test_what_moves_in_a_cluster_leaves_nothing(kind: str) -> None:
         *(pytest.param(p, marks=pytest.mark.slow) for p in ("PLAINTEXT", "SSL", "SASL_SSL")),
     ],
 )
+@pytest.mark.slow
 def test_closed_connections_leave_nothing(protocol: str, tmp_path: Path) -> None:
     key = jwt.algorithms.RSAAlgorithm.to_jwk(secured.SIGNER.public_key(), as_dict=True)
     (tmp_path / "keys").write_text(json.dumps({"keys": [{**key, "kid": "one"}]}))

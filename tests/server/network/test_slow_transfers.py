@@ -53,6 +53,7 @@ async def nothing_is_counted(s: Session) -> None:
 
 
 @pytest.mark.parametrize("reads", [True, False], ids=["reader", "writer"])
+@pytest.mark.slow
 def test_a_steady_transfer_ends_and_delays_nobody(reads: bool) -> None:
     async def scenario(s: Session) -> None:
         await s.create("near")

@@ -39,6 +39,7 @@ def alive():
     return Counter(type(each).__name__ for each in gc.get_objects() if type(each) in KINDS)
 
 
+@pytest.mark.slow
 def test_a_stopped_partition_is_freed_while_its_log_stays_open():
     log, before = World(SimDisk()).open(), alive()["HostedPartition"]
     hosted = HostedPartition(Replica(1, "t", TOPIC_ID, 0), log, TopicCounters(), validate_all=False)
@@ -70,6 +71,7 @@ async def use_and_delete(s, partitions, before):
     [{}, {"barnabas_ack_mode": "page-cache", "flush_ms": "3600000"}, {"segment_bytes": "1048576"}],
     ids=["plain", "flush timer", "rolled"],
 )
+@pytest.mark.slow
 def test_a_deleted_topic_is_freed(configs):
     async def scenario(s):
         before = alive()

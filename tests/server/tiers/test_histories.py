@@ -125,6 +125,7 @@ def test_the_objects_of_a_topic_that_a_rollback_lost_are_kept_and_reported():
 
 @pytest.mark.parametrize("brokers", [1, 2])
 @pytest.mark.parametrize("since", ["uploads", "metadata"])
+@pytest.mark.slow
 def test_a_cluster_started_from_a_snapshot_keeps_the_objects_of_its_stopped_original(
     since, brokers
 ):

@@ -9,6 +9,7 @@ pytestmark = pytest.mark.simulated
 
 
 @pytest.mark.seeds([*range(6), 55, 95, 457], release=42, turn_s=20)
+@pytest.mark.slow
 def test_the_results_equal_those_of_the_finished_topics(seed):
     Deployments(seed).execute()
 
