@@ -66,6 +66,14 @@ BUGS = (
         (PRODUCERS + "test_five_batches_are_remembered", SEEDS),
     ),
     Bug(
+        "inherited batches outlive a truncation",
+        "A batch that is no longer in the log is acknowledged as a duplicate.",
+        "server/datapath/state/producers.py",
+        "self._verifications.clear()\n        self.inherit(0)",
+        "self._verifications.clear()",
+        (PRODUCERS + "test_an_inherited_batch_that_was_truncated_is_no_duplicate",),
+    ),
+    Bug(
         "sequences not checked",
         "A repeated batch is appended again.",
         "server/datapath/state/producers.py",

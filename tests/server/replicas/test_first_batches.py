@@ -61,6 +61,30 @@ def test_a_sequence_gap_is_out_of_order_only_if_it_remains_at_the_retry(filled):
     in_trio(scenario)
 
 
+def test_a_batch_of_the_former_leader_is_a_duplicate_after_any_number_of_later_ones():
+    """Java's producer sends those while it still waits for the former leader's response."""
+
+    async def scenario(trio):
+        await trio.create()
+        former = trio.sessions[1]
+        me = await former.identity()
+        batches = [former.batch(b"%d" % at, base_sequence=at, **me) for at in range(20)]
+        offsets = [(await former.produce("t", batch)).base_offset for batch in batches[:7]]
+        await trio.cluster[1].stop()
+        assert await trio.cluster.until(lambda: trio.state.leader in (2, 3))
+        await trio.seconds_until_writable()
+        session = trio.sessions[trio.state.leader]
+        for batch in batches[7:]:
+            assert (await session.produce("t", batch)).error_code == ErrorCode.NONE
+        before, _ = await trio.read(trio.state.leader)
+        for batch, offset in zip(batches[2:7], offsets[2:], strict=True):
+            response = await session.produce("t", batch)
+            assert (response.error_code, response.base_offset) == (ErrorCode.NONE, offset)
+        assert (await trio.read(trio.state.leader))[0] == before
+
+    in_trio(scenario)
+
+
 def batch_of(producer, sequence):
     return build_batch([(None, b"", 0, ())], producer_id=producer, base_sequence=sequence)
 

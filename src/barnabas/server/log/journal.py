@@ -1,6 +1,6 @@
 """The file format of the journal, which makes appends to many logs durable with one sync.
 
-Syncing 100 files costs 10 times as much as syncing one. So the batches that all logs of a
+Syncing 100 files can cost 10 times as much as one. So the batches that all logs of a
 directory receive in one event loop iteration are written to its journal together, as one *frame*.
 They are written to their segments later. `server/datapath/log/journaling.py` writes the journal. A
 node reads it back only at startup, in `journal_restore.py`.

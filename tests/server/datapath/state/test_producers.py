@@ -7,7 +7,11 @@ from operator import attrgetter
 import pytest
 
 from barnabas.records.batch import MAX_INT32, TRANSACTIONAL_BIT, BatchHeader
-from barnabas.server.datapath.state.producers import ProducerStates
+from barnabas.server.datapath.state.producers import (
+    INHERITED_MS,
+    INHERITED_PRODUCERS,
+    ProducerStates,
+)
 from barnabas.wire.errors import ErrorCode
 
 fields = attrgetter("first_sequence", "last_sequence", "base_offset", "last_offset", "timestamp")
@@ -65,6 +69,43 @@ def mark(
 def test_a_producer_never_seen_may_start_anywhere() -> None:
     for sequence in (0, 1, 500, MAX_INT32):
         assert ProducerStates().check(batch(sequence)) == OK
+
+
+def after_a_failover(producers: int = 1) -> ProducerStates:
+    """Each producer has written 7 batches of two records before it, and 9 after it."""
+    states = ProducerStates()
+    for sequences in (range(0, 14, 2), range(14, 32, 2)):
+        states.inherit(states.end_offset)
+        wrote(states, *(batch(at, 2, pid=PID + n) for n in range(producers) for at in sequences))
+    return states
+
+
+def test_a_new_leader_recognises_exactly_the_inherited_batches_and_the_latest() -> None:
+    states = after_a_failover()
+    found = {
+        (at, count): (duplicate.base_offset, duplicate.last_offset)
+        for at in range(32)
+        for count in (1, 2, 3)
+        if (duplicate := states.check(batch(at, count))[1])
+    }
+    assert found == {(at, 2): (at, at + 1) for at in (*range(4, 14, 2), *range(22, 32, 2))}
+    wrote(states, batch(0, epoch=1))
+    assert states.check(batch(4, 2)) == FENCED
+    assert states.check(batch(4, 2, epoch=1)) == OUT_OF_ORDER
+
+
+def test_an_inherited_batch_that_was_truncated_is_no_duplicate() -> None:
+    states = after_a_failover()
+    states.truncate(0)
+    assert wrote(states, batch(0, 2)).check(batch(4, 2)) == OUT_OF_ORDER
+
+
+def test_inherited_batches_are_limited_in_number_and_time() -> None:
+    states = after_a_failover(INHERITED_PRODUCERS + 1)
+    assert states.check(batch(4, 2, pid=PID + INHERITED_PRODUCERS)) == OUT_OF_ORDER
+    for now_ms, is_kept in ((5, True), (INHERITED_MS + 4, True), (INHERITED_MS + 5, False)):
+        states.expire(now_ms, 10 * INHERITED_MS)
+        assert (states.check(batch(4, 2))[1] is not None) == is_kept
 
 
 def test_sequences_must_continue() -> None:

@@ -1,6 +1,6 @@
 """`Journal`: writes, syncs and reuses the journal of one log directory.
 
-Syncing 100 files costs 10 times as much as syncing one. So the writer puts the batches of all
+Syncing 100 files can cost 10 times as much as one. So the writer puts the batches of all
 logs in a directory into one journal frame, which needs one write and one sync. The segments get the
 same bytes later. After a crash, the journal is copied into the segments before any log is opened.
 `server/log/journal.py` defines the format.

@@ -254,6 +254,8 @@ class HostedPartition:
         end = log.end_offset
         if replica.apply(leader, leader_epoch, partition_epoch, replicas, isr, end, now_ms):
             log.begin_epoch(leader_epoch, end)
+            if replica.followers and not was_leader:
+                log.producers.inherit(end)
         log.set_follower(not replica.is_leader)
         if log.follower and leader >= 0:
             log.drop_empty_epoch()

@@ -42,9 +42,9 @@ nothing, and its lease ends with it.
 
 The refusal can mislead, as when a firewall begins to reject connections to a live broker. Until
 that broker learns that it is fenced, or its lease lapses, it may acknowledge acks=1 writes that are
-then lost. Writes with acks=all stay safe. They wait for the whole ISR, and such a fencing defers
-its unclean elections for a session timeout, which outlasts the lease. An unclean election by an
-operator, or by a newly active controller, is not deferred.
+then lost. Writes with acks=all wait for the whole ISR, so only an unclean election can lose them.
+Such a fencing defers its unclean elections for a session timeout, which outlasts the lease. One by
+an operator, or by a newly active controller, is not deferred.
 """
 
 from __future__ import annotations

@@ -11,6 +11,10 @@ A transaction passes through three states at a partition:
 
 The last stable offset is the first offset of the oldest transaction that is not stable
 (`_unstable`).
+
+A retry is recognised among its producer's last five batches. That is too few after a failover:
+while Java's producer waits for a lost leader's responses, it sends any number of later batches to
+the new one. So a new leader also keeps, for some minutes, the five that it inherited.
 """
 
 from __future__ import annotations
@@ -35,6 +39,10 @@ from barnabas.wire.errors import ErrorCode
 MAX_EPOCH: Final = 0x7FFF
 COPIED_PRODUCERS: Final = 1_000
 """How many producers one `stamp` on a follower takes for active, whatever their timestamps say."""
+INHERITED_MS: Final = 300_000
+"""Inherited batches are kept for at least this long, which is ten default request time-outs."""
+INHERITED_PRODUCERS: Final = 1_000
+"""For how many producers a partition keeps them."""
 _OK: Final[tuple[int, SentBatch | None]] = (0, None)
 _INVALID_EPOCH: Final = (int(ErrorCode.INVALID_PRODUCER_EPOCH), None)
 _OUT_OF_ORDER: Final = (int(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER), None)
@@ -69,6 +77,9 @@ class ProducerStates:
     __slots__ = (
         "_any_transaction",
         "_completed",
+        "_inherited",
+        "_inherited_end",
+        "_inherited_since_ms",
         "_open",
         "_producers",
         "_unstable",
@@ -88,6 +99,10 @@ class ProducerStates:
         self.admit: Callable[[int, int], bool] | None = None
         self._producers: dict[int, ProducerEntry] = {}
         self._verifications: dict[int, Verification] = {}
+        self._inherited: dict[int, ProducerEntry] = {}
+        """Producer id -> its batches below `_inherited_end`. They are copied at its next append."""
+        self._inherited_end = 0
+        self._inherited_since_ms: int = NO_TIMESTAMP
         self._any_transaction = False
         """Whether the partition has ever had a transaction. If not, `first_unstable_offset` returns
         early.
@@ -156,8 +171,8 @@ class ProducerStates:
     ) -> tuple[int, SentBatch | None]:
         """Check a data batch that has a producer id. Returns (error code, duplicate).
 
-        (0, None) means that the batch may be appended. For a duplicate of one of the last five
-        batches, the result is (0, the original batch). The caller then responds with the original's
+        (0, None) means that the batch may be appended. For a duplicate of a remembered
+        batch, the result is (0, the original batch). The caller then responds with the original's
         offsets and appends nothing. The errors are INVALID_PRODUCER_EPOCH (47),
         OUT_OF_ORDER_SEQUENCE_NUMBER (45), INVALID_TXN_STATE (48), and NOT_ENOUGH_REPLICAS (19) at
         the memory limit.
@@ -178,6 +193,9 @@ class ProducerStates:
                 return 0, duplicate
             if epoch < entry.epoch:
                 return _INVALID_EPOCH
+            inherited = self._inherited.get(header.producer_id) if client else None
+            if inherited is not None and (duplicate := inherited.duplicate_of(header)):
+                return 0, duplicate
         if header.is_transactional and verify and not self._ongoing(entry, epoch):  # noqa: SIM102
             if guard is None or guard is not verification:
                 return _INVALID_TXN_STATE
@@ -257,6 +275,8 @@ class ProducerStates:
         entry = self._producers.get(producer_id)
         if entry is None:
             entry = self._producers[producer_id] = ProducerEntry(producer_id)
+        elif self._inherited_end:
+            self._keep_inherited(entry)
         entry.add(epoch, sequence, delta, base_offset, timestamp)
         self.end_offset = base_offset + delta + 1
         if transactional:
@@ -264,6 +284,20 @@ class ProducerStates:
             if entry.txn_first_offset < 0:
                 entry.txn_first_offset = base_offset
                 self._begin(base_offset, producer_id)
+
+    def inherit(self, end_offset: int) -> None:
+        """Note that this replica begins to lead, and that another wrote the log up to this offset."""
+        self._inherited.clear()
+        self._inherited_end, self._inherited_since_ms = end_offset, NO_TIMESTAMP
+
+    def _keep_inherited(self, entry: ProducerEntry) -> None:
+        batches = entry.batches
+        is_first = len(batches) > 0 and batches[-1].last_offset < self._inherited_end
+        if is_first and len(self._inherited) < INHERITED_PRODUCERS:
+            kept = self._inherited[entry.producer_id] = ProducerEntry(entry.producer_id)
+            for sent in batches:
+                delta = sent.last_offset - sent.base_offset
+                kept.add(entry.epoch, sent.first_sequence, delta, sent.base_offset, sent.timestamp)
 
     def _begin(self, first_offset: int, producer_id: int) -> None:
         self._any_transaction = True
@@ -386,6 +420,11 @@ class ProducerStates:
         idle = [pid for pid, entry in self._producers.items() if entry.idle(now_ms, expiration_ms)]
         for producer_id in idle:
             del self._producers[producer_id]
+            self._inherited.pop(producer_id, None)
+        if self._inherited_since_ms == NO_TIMESTAMP:
+            self._inherited_since_ms = now_ms
+        elif now_ms - self._inherited_since_ms >= INHERITED_MS:
+            self.inherit(0)
         lingering = [
             pid
             for pid, verification in self._verifications.items()
@@ -407,6 +446,7 @@ class ProducerStates:
         self._unstable.clear()
         self._completed.clear()
         self._verifications.clear()
+        self.inherit(0)
         self.end_offset, self.gap_end = end_offset, 0
 
     def load(
