@@ -6,6 +6,7 @@ from contextlib import contextmanager
 
 from tests.interop.fixtures import absent
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import attempts
 
 HOME = (REPOSITORY / ".cache" / "windows").resolve()
 PYTHON = ("wine", str(HOME / "python" / "python.exe"))
@@ -34,7 +35,10 @@ def running():
     """
     env, null = environment(), subprocess.DEVNULL
     command = [*PYTHON, "-c", "print(flush=True); open(0).read()"]
-    subprocess.run(["wine", "cmd", "/c", "exit"], env=env, stdout=null, stderr=null, check=True)
+    # A start can fail right after another test, whose Wine server may be shutting down.
+    for _ in attempts("`wine cmd /c exit` to succeed"):
+        if not subprocess.call(["wine", "cmd", "/c", "exit"], env=env, stdout=null, stderr=null):
+            break
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": null}
     with subprocess.Popen(command, env=env, **pipes) as keeper:
         keeper.stdout.readline()
