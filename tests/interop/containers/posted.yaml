@@ -81,7 +81,7 @@ confluent-2:
   nodes:
     kafka1: {BROKER_ID: 1, ADVERTISED_LISTENERS: "PLAINTEXT://kafka1:9092"}
     kafka2: {BROKER_ID: 2, ADVERTISED_LISTENERS: "PLAINTEXT://kafka2:9093"}
-  clients: [kafka1:9092, kafka2:9093]
+  clients: [127.0.0.2:9092, kafka2:9093]
   init:
     - kafka-topics --create --bootstrap-server localhost:9092 --replication-factor 2 --partitions 3 --topic made
   topics: {made: 3}
@@ -209,7 +209,7 @@ wurstmeister-1:
   nodes:  # both listened on 9092
     kafka1: {BROKER_ID: 1, ADVERTISED_PORT: 9092}
     kafka2: {BROKER_ID: 2, ADVERTISED_PORT: 9093, PORT: 9093}
-  clients: [kafka1:9092, kafka2:9093]
+  clients: [127.0.0.2:9092, kafka2:9093]
 wurstmeister-2:  # Docker makes the missing folders of the host for root
   env: {ADVERTISED_HOST_NAME: host, MESSAGE_MAX_BYTES: 2000000, ZOOKEEPER_CONNECT: "host:2181"}
   nodes:  # all listened on 9092
