@@ -81,7 +81,7 @@ confluent-2:
   nodes:
     kafka1: {BROKER_ID: 1, ADVERTISED_LISTENERS: "PLAINTEXT://kafka1:9092"}
     kafka2: {BROKER_ID: 2, ADVERTISED_LISTENERS: "PLAINTEXT://kafka2:9093"}
-  clients: [127.0.0.2:9092, kafka2:9093]
+  clients: [kafka1:9092, kafka2:9093]
   init:
     - kafka-topics --create --bootstrap-server localhost:9092 --replication-factor 2 --partitions 3 --topic made
   topics: {made: 3}
