@@ -153,6 +153,11 @@ LEADERS: Final = {
         f"{PRODUCERS}.test_a_marker_of_the_same_epoch_keeps_the_sequence",
     ),
     "12 duplicates of the last five batches": (f"{PRODUCERS}.test_five_batches_are_remembered",),
+    "12 duplicates of the batches that a new leader inherited": (
+        f"{PRODUCERS}.test_a_new_leader_recognises_exactly_the_inherited_batches_and_the_latest",
+        f"{PRODUCERS}.test_an_inherited_batch_that_was_truncated_is_no_duplicate",
+        f"{PRODUCERS}.test_inherited_batches_are_limited_in_number_and_time",
+    ),
     "12 sequences and epochs": (
         f"{PRODUCERS}.test_a_producer_never_seen_may_start_anywhere",
         f"{PRODUCERS}.test_sequences_must_continue",
