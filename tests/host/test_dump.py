@@ -15,7 +15,7 @@ from barnabas.host.system.dump import stack_of
 pytestmark = pytest.mark.processes
 
 HEAD = """
-import asyncio, logging, sys, time
+import asyncio, logging, sys, threading, time
 from barnabas.host import run
 from barnabas.host.system.dump import dump_on_signal
 
@@ -31,6 +31,15 @@ def stuck_for_ever():
     print("ready", flush=True)
     while True:
         time.sleep(0.01)
+
+def recurse(depth):
+    return depth and sum(map(recurse, [depth - 1]))
+
+def start_threads():
+    while True:
+        thread = threading.Thread(target=recurse, args=(50,))
+        thread.start()
+        thread.join()
 
 async def main(stop):
     with dump_on_signal(asyncio.get_running_loop(), more):
@@ -63,6 +72,21 @@ def test_the_dump_has_threads_tasks_and_the_programs_own_lines(tmp_path: Path) -
     assert said.index("hread 0x") < said.index("barnabas.dump dump")
     for line in ("barnabas.dump task", "barnabas.dump of the program"):
         assert line in said
+
+
+def test_dumps_do_not_crash_a_process_whose_threads_start_and_end() -> None:
+    program = HEAD + "        threading.Thread(target=start_threads).start()\n" + TURNS
+    with subprocess.Popen(
+        [sys.executable, "-c", program], stdout=subprocess.PIPE, stderr=subprocess.STDOUT
+    ) as process:
+        try:
+            assert process.stdout.readline() == b"ready\n"
+            for _ in range(2000):
+                process.send_signal(signal.SIGQUIT)
+                assert any(b"in start_threads" in line for line in process.stdout), process.wait()
+                assert any(b"end of the dump" in line for line in process.stdout), process.wait()
+        finally:
+            process.kill()
 
 
 def test_a_stuck_event_loop_still_dumps_its_thread_stack(tmp_path: Path) -> None:

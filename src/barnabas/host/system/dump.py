@@ -1,8 +1,11 @@
 """Dumps what the process is doing on SIGQUIT, as a JVM does.
 
-First, faulthandler writes the stacks of all threads to stderr. It does so inside the signal
-handler, which works even if the event loop is stuck in a call that never returns. Then, when the
-event loop next runs, it logs its tasks and the program's state.
+First, faulthandler writes the stack of the interrupted thread to stderr. That is usually the event
+loop's. It does so inside the signal handler, which works even if the loop is stuck in a call that
+never returns. When the loop next runs, it adds all threads, its tasks and the program's state.
+
+The signal handler must not read other threads' stacks. It does not hold the GIL, so they may free
+their frames meanwhile, and the process would crash.
 """
 
 from __future__ import annotations
@@ -44,7 +47,9 @@ def dump_on_signal(
     # The order matters. faulthandler chains to the handler installed before it, which wakes the
     # event loop.
     loop.add_signal_handler(signal.SIGQUIT, dump, loop, more)
-    faulthandler.register(signal.SIGQUIT, file=sys.__stderr__ or sys.stderr, chain=True)
+    faulthandler.register(
+        signal.SIGQUIT, file=sys.__stderr__ or sys.stderr, all_threads=False, chain=True
+    )
     try:
         yield
     finally:
@@ -53,7 +58,8 @@ def dump_on_signal(
 
 
 def dump(loop: asyncio.AbstractEventLoop, more: Callable[[], Iterable[Line]]) -> None:
-    """Log the tasks of `loop` and the lines of `more`."""
+    """Write the stacks of all threads, then log the tasks of `loop` and the lines of `more`."""
+    faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
     tasks = asyncio.all_tasks(loop)
     log.info("dump", extra={"tasks": len(tasks)})
     for task in islice(sorted(tasks, key=asyncio.Task.get_name), TASKS_MAX):
