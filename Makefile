@@ -98,7 +98,7 @@ bench: interop-setup ## Measure beside Apache Kafka and others, and write benchm
 	$(BIN)/python -m benchmarks $(ARGS)
 
 # With CI=true, a missing tool fails its tests instead of skipping them.
-release-test: interop-setup ## The fixed tests that CI leaves out, in up to 2.5 hours; a second run resumes (PART=…)
+release-test: interop-setup ## The fixed tests that CI leaves out, in about 1.5 hours; a second run resumes (PART=…)
 	ledger=$$($(BIN)/python -m tests.support.ledger); \
 	CI=true exec $(PYTEST) $(PARALLEL) $(call select,release) --ledger=build/release-test/$$ledger \
 	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 3600 -rfEs $(ARGS)
