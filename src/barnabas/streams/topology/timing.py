@@ -268,7 +268,8 @@ class Timing:
 
         1. A stream waits for the tables that it looks up.
         2. The right table of a foreign-key join waits for the subscriptions.
-        3. Each source waits for all other sources of its task. Sources that feed their own task
+        3. A table waits for the streams that look it up, so that they find no newer rows.
+        4. Each source waits for all other sources of its task. Sources that feed their own task
            through a repartition topic come last, because whatever they wait for has to run ahead
            too.
         """
@@ -276,6 +277,7 @@ class Timing:
         sources = sorted(self.sources, key=feeding.__contains__)
         pairs = [(stream, rows) for _, stream, rows in self._lookups]
         pairs += self._subscriptions()
+        pairs += [(rows, stream) for _, stream, rows in self._lookups]
         pairs += [p for p in permutations(sources, 2) if p[1] in self.siblings(p[0])]
         for source, other in pairs:
             if self.sub_of[source].id not in self.sorted or not self._depends(other, source):
