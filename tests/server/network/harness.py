@@ -169,8 +169,9 @@ class Server:
         return None
 
     def feed(self, data: bytes, chunk: int | None = None) -> None:
+        """Deliver bytes until the connection is closed, as a real transport does."""
         pos = 0
-        while pos < len(data):
+        while pos < len(data) and not self.connection.closed:
             view = self.connection.get_buffer(65536)
             n = min(len(view), len(data) - pos, chunk or len(data))
             view[:n] = data[pos : pos + n]
