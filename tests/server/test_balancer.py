@@ -287,6 +287,6 @@ def test_among_faults(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.seeds([1], release=6, turn_s=20)
+@pytest.mark.seeds([1, 788387110487], release=6, turn_s=20)
 def test_among_faults_on_zookeeper(seed):
     check_seed(ZooKeeperBalancerSeed, seed)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import combinations, product
+
 import pytest
 
+from barnabas.server.metadata.controller.leadership import begin_change
 from barnabas.server.metadata.controller.reassignments import (
     alter_reassignments,
     list_reassignments,
@@ -130,11 +133,23 @@ def test_a_clean_cancellation_needs_an_old_replica_in_sync(image: MetadataImage)
 
 
 def test_a_reordered_target_keeps_the_adding_replicas(image: MetadataImage) -> None:
-    """Kafka's rule: an empty difference leaves the list of the reassignment before."""
     going = reassigned(image, {1: [3, 4]})
     assert partition(going, number=1).adding_replicas == (4,)
     more = partition(reassigned(going, {1: [4, 3]}), number=1)
     assert (more.replicas, more.adding_replicas) == ((4, 3), (4,))
+
+
+def test_after_any_three_targets_a_partition_ends_on_the_last(image: MetadataImage) -> None:
+    targets = [each for size in (1, 2, 3, 4) for each in combinations((1, 2, 3, 4), size)]
+    for history in product(targets, repeat=3):
+        going = image
+        for target in history:
+            going = reassigned(going, {0: list(target)})
+        change = begin_change(going, partition(going), min_isr=1)
+        change.isr = list(change.replicas)
+        if record := change.build(T, 0):
+            going = replayed(going, [record])
+        assert (partition(going).replicas, listed(going)) == (history[-1], {}), history
 
 
 def test_invalid_reassignments_are_refused(image: MetadataImage) -> None:

@@ -150,19 +150,14 @@ def begin_move(
     """Start a reassignment to `target`. Returns None if nothing changes."""
     if not factor_may_change:
         _check_factor(partition, target)
-    removing = sorted(set(partition.replicas) - set(target))
-    adding = sorted(set(target) - set(partition.replicas))
     change = begin_change(image, partition, min_isr=effective_min_isr(image, settings, topic))
-    change.replicas = [*target, *removing]
-    # If this request removes no replica, keep the `removing` list of an earlier reassignment. The
-    # same goes for `adding`.
-    change.removing = removing or change.removing
-    change.adding = adding or change.adding
-    if image.cluster.nodes.surplus(change.replicas):
-        # A replica in both lists would keep the move from ending, with two replicas on one node.
-        # And one that is still being copied must not count as complete.
-        earlier = (each for each in partition.adding_replicas if each in target)
-        change.adding = sorted({*adding, *earlier})
+    # Both lists must agree with the latest target. If one were left from an earlier target, the move
+    # could wait for a replica that it removes, or remove one that is wanted. A wanted replica that
+    # is still being copied stays in `adding`, so that it does not count as complete.
+    complete = set(partition.replicas) - set(partition.adding_replicas)
+    change.adding = sorted(set(target) - complete)
+    change.removing = sorted(set(partition.replicas) - set(target))
+    change.replicas = [*target, *change.removing]
     return change.build(topic.id, number)
 
 
