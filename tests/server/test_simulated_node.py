@@ -11,7 +11,7 @@ from tests.sim.node_run import Seed
 
 pytestmark = pytest.mark.simulated
 
-FIXED = range(25)
+FIXED = [*range(25), 460934091100]
 
 
 @pytest.mark.seeds(

@@ -618,7 +618,12 @@ class LogManager:
             if log is not None:
                 for segment in log.segments:
                     segment.forget(self.pool)
-            self._renames.add(home.path, path, target, renamed)
+            if home.offline is None:
+                self._renames.add(home.path, path, target, renamed)
+            else:
+                # The checkpoints or the journal may still name the partition. Without its folder,
+                # the next start would take those entries for a later partition's lost records.
+                done(home.offline)
 
         def forget() -> None:
             # Even after a crash, a later partition of this name must not inherit these checkpoints.

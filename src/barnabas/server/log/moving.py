@@ -215,6 +215,8 @@ class LogMove:
         manager.homes[key] = self._target
         del self._source.partitions[key]
         self._source.high_watermarks.pop(key, None)
+        self._source.recovery_points.pop(key, None)
+        self._source.log_starts.pop(key, None)
         if key in self._source.cleaner_points:
             self._target.cleaner_points[key] = self._source.cleaner_points.pop(key)
         self._when(lambda: not log.sync.syncing, self._retire)
