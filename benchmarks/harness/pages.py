@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import math
 import re
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
@@ -109,11 +108,23 @@ def _tables(rows: Sequence[Row]) -> list[str]:
     return tables
 
 
+def _build(at: Conditions) -> str:
+    return f"Barnabas {at.version.partition(' ')[0]} with {at.kernels} kernels"
+
+
 def _setting(at: Conditions) -> str:
-    return f"Barnabas {at.version.partition(' ')[0]} with {at.kernels} kernels, on {at.machine}"
+    return f"{_build(at)}, on {at.machine}"
 
 
-def _section(part: Part, result: Result, usual_setting: str) -> list[str]:
+def _settings_block(settings: Sequence[str]) -> str:
+    """Names each setting once. If there are several, the sections refer to them by number."""
+    if len(settings) == 1:
+        return f"The figures are of {settings[0]}."
+    lines = "\n".join(f"{at}. {setting}." for at, setting in enumerate(settings, 1))
+    return f"Each part ran all its sides in one of these set-ups, and says in which:\n\n{lines}"
+
+
+def _section(part: Part, result: Result, settings: Sequence[str]) -> list[str]:
     at = result.conditions
     rounds = len(result.rows[0].columns[0].rounds)
     blocks = [f"## {part.title}", " ".join([part.terms, *result.notes]), *_tables(result.rows)]
@@ -125,10 +136,11 @@ def _section(part: Part, result: Result, usual_setting: str) -> list[str]:
     if not result.finished:
         blocks.append("The run ended early, so rows are missing.")
     footer = f"`make bench ARGS={part.name}`: {f'{rounds} rounds' if rounds > 1 else 'one run'}"
-    footer += f" beside {at.peer}." if at.peer else "."
-    if _setting(at) != usual_setting:
-        footer += f" This part measured {_setting(at)}."
-    return [*blocks, footer]
+    if at.peer:
+        footer += f" beside {at.peer}"
+    if len(settings) > 1:
+        footer += f", in set-up {settings.index(_setting(at)) + 1}"
+    return [*blocks, f"{footer}."]
 
 
 def _anchor(part: Part) -> str:
@@ -140,14 +152,15 @@ def results_page(parts: Sequence[Part], results: Mapping[str, Result]) -> str:
     blocks = [INTRODUCTION.rstrip()]
     measured = [part for part in parts if part.name in results and results[part.name].rows]
     if runs := [results[part.name].conditions for part in measured]:
-        [(usual_setting, _)] = Counter(map(_setting, runs)).most_common(1)
+        settings = list(dict.fromkeys(map(_setting, runs)))
+        blocks.append(_settings_block(settings))
         blocks.append(
-            f"The figures are of {usual_setting}. Before each part the cores were at most "
+            "Before each part the cores were at most "
             f"{max(at.busy_percent for at in runs)} % busy. Its file has the date and the commit."
         )
         blocks.append(NOT_STEADY)
         for part in measured:
-            blocks += _section(part, results[part.name], usual_setting)
+            blocks += _section(part, results[part.name], settings)
     if missing := [part for part in parts if part not in measured]:
         lines = (f"- {part.title}: `make bench ARGS={part.name}`" for part in missing)
         blocks += ["## Not measured", "\n".join(lines)]
@@ -198,8 +211,11 @@ def headline_table(
     if "†" in blocks[0]:
         blocks.append(NOT_STEADY)
     runs = [results[part.name].conditions for part, _ in shown.values()]
-    settings, peers = dict.fromkeys(map(_setting, runs)), dict.fromkeys(at.peer for at in runs)
-    blocks.append(f"{'; '.join(settings)}. Peers: {'; '.join(peers)}.")
+    builds, peers = dict.fromkeys(map(_build, runs)), dict.fromkeys(at.peer for at in runs)
+    machines = len({at.machine for at in runs})
+    where = runs[0].machine if machines == 1 else f"[{machines} machines](benchmarks/RESULTS.md)"
+    advice = ", so compare figures only within a row" * (machines > 1)
+    blocks.append(f"{'; '.join(builds)}, on {where}{advice}. Peers: {'; '.join(peers)}.")
     return "\n\n".join(blocks)
 
 

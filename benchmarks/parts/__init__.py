@@ -12,6 +12,7 @@ _CHEAP_CLIENTS = (
     "five requests in flight to 100 partitions. A batch has one record of 100 bytes, unless the row says "
     "otherwise. Two readers follow with fetch sessions, and must get each record once."
 )
+_WITHOUT_STALLS = "latencies leave out stalls of the whole machine"
 _STREAMS = (
     "Each job is one process that reads 150-byte JSON records with 10,000 keys from 4 partitions of "
     "a Barnabas node, and commits every second. Only the job's CPU time counts. Each side keeps "
@@ -90,8 +91,9 @@ PARTS = (
         30,
         "The keyed load with one thing changed, at 10,000 records/s unless a row names a rate. Unless "
         "a column says otherwise, only Barnabas syncs. Consumers have fixed partitions. librdkafka "
-        "is driven from Python. The late reader's backlog has 360,000 records, so 120,000 records/s "
-        "only says that it read them all within the round.",
+        "is driven from Python. The late reader's backlog has up to 360,000 records, which caps its "
+        "rate at 120,000 records/s. A p50 of hundreds of milliseconds means that the node and its "
+        "clients could not keep up on their shared cores, so that ratio says little about either alone.",
     ),
     Part(
         "keyed-replicas",
@@ -109,6 +111,7 @@ PARTS = (
         f"{_MODES} Topics have one partition. librdkafka produces and consumes in bulk, and is "
         "itself the limit when it consumes. The other rows send prepared requests of one 100-byte "
         "record, on 1 or 20 connections.",
+        _WITHOUT_STALLS,
     ),
     Part(
         "cluster",
@@ -118,6 +121,7 @@ PARTS = (
         f"Three nodes on one machine and one disk, with `min.insync.replicas=2`. {_MODES} Bulk rows "
         "write to 6 partitions with leaders on all nodes. Single records go to one leader, with 12 "
         "partitions for 20 connections.",
+        _WITHOUT_STALLS,
     ),
     Part(
         "sustained",
@@ -131,7 +135,7 @@ PARTS = (
         "Kafka's restarted JVMs are cold, and it waits 9 s for a killed broker's session to end. Each "
         "side runs once, so a range is over the outages or the nodes. "
         "[The method](README.md#sustained-load) has the details.",
-        "larger batches, quicker retention",
+        "larger batches, quicker retention; restarted JVMs are cold",
     ),
     Part(
         "clients",
@@ -275,7 +279,8 @@ PARTS = (
         "zookeeper:measure",
         4,
         "Three Barnabas brokers in each mode, with default settings. Records never pass through "
-        "ZooKeeper. Failover is from `kill -9` of the controller's node until 30 partitions take writes.",
+        "ZooKeeper. Failover is from `kill -9` of the controller's node until 30 partitions take writes. "
+        "Raft's rounds here are only the base of that ratio; [Failover](#failover) has its figure.",
     ),
 )
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -159,12 +160,21 @@ def test_a_ratio_reads_the_same_for_rates_and_costs(ours, lower_is_better, ratio
     assert f"| {ratio} |\n" in pages.results_page([PART], {"node": result})
 
 
-def test_the_machine_is_named_once_and_another_in_its_part() -> None:
+def test_each_machine_is_named_once_and_each_part_says_which_it_used() -> None:
     stored = {name: new_result(row("a", [1], [1])) for name in "abc"}
-    stored["a"].conditions.machine = "8 cores"
-    page = pages.results_page([PART._replace(name=name) for name in stored], stored)
-    named = [(each.count("2 cores"), each.count("8 cores")) for each in page.split("\n## ")]
-    assert named == [(1, 0), (0, 1), (0, 0), (0, 0)]
+    parts = [PART._replace(name=name) for name in stored]
+    headlines = [pages.Headline(name, name, "a") for name in stored]
+    page = pages.results_page(parts, stored)
+    assert (page.count("2 cores"), page.count("set-up")) == (1, 0)
+    assert pages.headline_table(headlines, parts, stored).count("2 cores") == 1
+
+    stored["b"].conditions.machine = "8 cores"
+    page = pages.results_page(parts, stored)
+    assert (page.count("2 cores"), page.count("8 cores")) == (1, 1)
+    machines = dict(re.findall(r"^(\d)\. .* on (\d cores)", page, re.M))
+    used = [machines[each] for each in re.findall(r"in set-up (\d)", page)]
+    assert used == ["2 cores", "8 cores", "2 cores"]
+    assert "[2 machines]" in pages.headline_table(headlines, parts, stored)
 
 
 def test_the_headlines_end_with_the_worst_rows() -> None:
