@@ -146,7 +146,7 @@ def settle(sink, tables, value):
         put_all(sink, [record(t, 0, 0, value) for t in tables])
 
 
-@on("postgres", "mariadb")
+@on(*SERVERS)
 def test_the_servers_own_records_show_no_catalog_query_for_a_write(url, started, monkeypatch):
     monkeypatch.setattr("barnabas.connect.connectors.sql.mysql._LINKS_MS", float("inf"))
     postgres = "postgres" in url
@@ -213,7 +213,7 @@ def test_a_new_unique_index_is_noticed_by_the_next_write(url):
     assert [each.value for each, _ in sink.reported] == [{"n": 0}]
 
 
-@on("postgres", "mariadb")
+@on(*SERVERS)
 @pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ"])
 def test_a_table_that_changes_just_before_the_statement_rounds_nothing(url, monkeypatch, isolation):
     sql(url, "CREATE TABLE t (n numeric(9, 3))")
@@ -249,7 +249,7 @@ def test_a_write_takes_a_statement_for_each_table_and_reads_no_columns(url, monk
     assert sql(url, "SELECT count(*) FROM a JOIN b USING (id, n) WHERE id = n") == [(50,)]
 
 
-@on("postgres", "mariadb")
+@on(*SERVERS)
 def test_a_write_that_waits_for_one_table_holds_no_lock_on_another(url):
     sql(url, *(f"CREATE TABLE {t} (id int PRIMARY KEY, n int)" for t in "abc"))
     with sink_of(url, UPSERT) as sink, ThreadPoolExecutor() as pool:
@@ -261,6 +261,40 @@ def test_a_write_that_waits_for_one_table_holds_no_lock_on_another(url):
         write.result()
     assert sink.reported == []
     assert sql(url, "SELECT a.n, b.n, c.n FROM a, b, c") == [(2, 1, 1)]
+
+
+@on("mysql")
+def test_a_write_that_deadlocks_with_a_migration_gives_way_and_goes_on(url):
+    sql(url, *(f"CREATE TABLE {t} (id int PRIMARY KEY, n int)" for t in "ab"))
+    with sink_of(url, UPSERT) as sink, ThreadPoolExecutor() as pool:
+        settle(sink, "ab", {"n": 0})
+        writer, swaps = sink.task._writer, []
+
+        def then_migrate(*given):
+            del writer._execute
+            writer._execute(*given)
+            # The server locks tables by name. So this holds `a`, and waits for the sink's `b`.
+            swaps.append(pool.submit(sql, url, "RENAME TABLE a TO c, b TO a, c TO b"))
+            eventually(lambda: "metadata lock" in str(sql(url, "SHOW PROCESSLIST")))
+
+        writer._execute = then_migrate
+        put_all(sink, [record("b", 1, 0, {"n": 2}), record("a", 1, 0, {"n": 1})])
+        swaps[0].result()
+    assert sink.reported == []
+    assert sql(url, "SELECT a.n, b.n FROM a, b") == [(1, 2)]
+
+
+@on("mariadb")
+@pytest.mark.parametrize("status", [[], [("Com_stmt_prepare", "0"), ("Com_stmt_reprepare", "0")]])
+def test_a_change_is_noticed_on_a_server_that_counts_no_statements(url, status):
+    sql(url, "CREATE TABLE t (n numeric(9, 3))")
+    with sink_of(url, TOLERANT) as sink:
+        query = sink.task._db.query
+        sink.task._db.query = lambda text, *more: status if "STATUS" in text else query(text, *more)
+        settle(sink, "t", {"n": 0})
+        sql(url, "ALTER TABLE t MODIFY n numeric(9, 1)")
+        put_all(sink, [record("t", 1, 0, {"n": 1.25})])
+    assert [each.value for each, _ in sink.reported] == [{"n": 1.25}]
 
 
 @on("mariadb")

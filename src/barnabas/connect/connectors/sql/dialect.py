@@ -80,8 +80,6 @@ class Dialect:
     insert_option: ClassVar[str] = ""
     no_foreign_keys: ClassVar[str] = "PRAGMA foreign_keys = OFF"
     """The statement that suspends foreign keys."""
-    joins_tables = True
-    """Whether one transaction may write several tables, in a `joined_transaction`."""
 
     def __init__(self, connection: Any) -> None:
         """`connection` is an SQLAlchemy connection."""
@@ -191,7 +189,7 @@ class Dialect:
         return [None] * len(tables)
 
     def joined_transaction(self) -> AbstractContextManager[None]:
-        """Run a transaction that gives up on a lock before it can cause a deadlock."""
+        """Run a transaction that gives up on a lock early, so as not to cause a deadlock."""
         return self.transaction()
 
     def check_rights(self, table: TableName, rights: Sequence[str]) -> None:

@@ -74,9 +74,10 @@ def is_transient(error: Any) -> bool:
     return driver == "sqlite3" and bool(re.search("is locked|disk is full|readonly database", text))
 
 
-def is_lock_timeout(error: Exception) -> bool:
+def is_lock_conflict(error: Exception) -> bool:
     """Return whether the server gave up on a lock. PostgreSQL may report that as a cancellation."""
-    return error.args[:1] == (1205,) or getattr(error, "pgcode", None) in ("55P03", "57014")
+    is_mysqls = error.args[:1] in ((1205,), (1213,))
+    return is_mysqls or getattr(error, "pgcode", None) in ("55P03", "57014")
 
 
 def is_refused_login(error: Exception) -> bool:

@@ -139,7 +139,7 @@ class MySql(Dialect):
         self._floors = "MariaDB" in version
         release = tuple(map(int, re.findall(r"\d+", version.removeprefix("5.5.5-"))[:2]))
         self._stamps_until_2106 = "MariaDB" in version and release >= (11, 5)
-        self.joins_tables = "MariaDB" in version and release >= (10, 3)
+        self._recent_mariadb = "MariaDB" in version and release >= (10, 3)
         self._binary = "utf8mb4_nopad_bin" if "MariaDB" in version else "utf8mb4_0900_bin"
         for code in (*_TEMPORAL_CODES, *_DECIMAL_CODES):
             self.driver.decoders.pop(code, None)
@@ -285,15 +285,19 @@ class MySql(Dialect):
     def stamps(self, tables: Sequence[TableName]) -> Sequence[object]:
         """Run an empty prepared query of each table, and count the session's re-preparations.
 
-        The server prepares a statement again if the definition of its table has changed. Only
-        MariaDB is asked. On MySQL, with one table in a transaction, this costs more than `versions`.
+        The server prepares a statement again if the definition of its table has changed. Other
+        servers that speak this protocol, and proxies, may not count. They get no stamps.
         """
-        if self.joins_tables and (probes := list(filter(None, map(self._probe, tables)))):
-            steps = "".join(f"EXECUTE {name}; " for name in probes)
+        if steps := [f"EXECUTE {name};" for name in map(self._probe, tables) if name]:
+            if self._recent_mariadb:
+                steps = [f"BEGIN NOT ATOMIC {' '.join(steps)} END"]
             with self._unless_refused():
-                self.execute(f"BEGIN NOT ATOMIC {steps}END")
-                count = self.query("SHOW SESSION STATUS LIKE 'Com_stmt_reprepare'")[0]
-                return [self._probes.get(each) and (count, self._links(each)) for each in tables]
+                for step in steps:
+                    self.execute(step)
+                counts = dict(self.query("SHOW SESSION STATUS LIKE 'Com_stmt_%%prepare'"))
+                count = counts.get("Com_stmt_reprepare")
+                if count and counts.get("Com_stmt_prepare", "0") != "0":
+                    return [self._probes.get(t) and (count, self._links(t)) for t in tables]
         return super().stamps(tables)
 
     def _probe(self, table: TableName) -> str | None:
@@ -317,9 +321,12 @@ class MySql(Dialect):
 
     @contextmanager
     def joined_transaction(self) -> Iterator[None]:
-        """Wait for no lock, because InnoDB picks a deadlock's victim at once. MySQL can't do this."""
+        """Wait as briefly as possible, because InnoDB picks a deadlock's victim at once.
+
+        MySQL's shortest wait is one second, so a deadlock remains possible during that time.
+        """
         with self.transaction():
-            self.execute(_LOCK_WAITS, [0, 0])
+            self.execute(_LOCK_WAITS, [0, 0] if self._recent_mariadb else [1, 1])
             try:
                 yield
             finally:

@@ -4,8 +4,8 @@ Changes are combined into as few statements as the table's `Traits` allow. The r
 same as if they had been applied one at a time. If the database refuses a transaction, it is split
 until the bad rows are isolated. Those are reported, and all others are written.
 
-A transaction that writes several tables is also split if it has to wait for a lock. Otherwise it
-could deadlock with an application or a migration, and the database might abort theirs.
+A transaction that writes several tables is split by table if it has to wait for a lock. Otherwise
+it could deadlock with an application or a migration, and the database might abort theirs.
 
 Descriptions of tables are cached. No row is committed or reported before its table's version has
 been compared with the description's. The comparison is a transaction's last statement, when its
@@ -39,7 +39,7 @@ from barnabas.connect.connectors.exact.tables import (
 from barnabas.connect.connectors.exact.types import Type
 from barnabas.connect.connectors.exact.values import MISFITS, converter
 from barnabas.connect.connectors.sql.dialect import Dialect, TableName, Traits
-from barnabas.connect.connectors.sql.failures import is_lock_timeout, is_transient, reason
+from barnabas.connect.connectors.sql.failures import is_lock_conflict, is_transient, reason
 from barnabas.connect.connectors.sql.java_tables import Vendor, java_column
 from barnabas.connect.errors import ConnectError, DataError, MismatchError
 from barnabas.connect.schema import Schema
@@ -80,6 +80,10 @@ class _Description(NamedTuple):
 
 class _MissingColumn(MismatchError):
     """A row lacks a column that is NOT NULL and has no default."""
+
+
+class _Locked(DataError):
+    """A transaction of several tables has given up on a lock."""
 
 
 class Writer:
@@ -141,7 +145,7 @@ class Writer:
 
     def _verify(self, tables: Iterable[str], *, by_stamps: bool = False) -> None:
         """Drop the outdated descriptions of these tables, and raise `TableChanged` if there are any."""
-        known = sorted(self._described.keys() & tables)
+        known = [each for each in dict.fromkeys(tables) if each in self._described]
         stamps: dict[str, object] = {}
         if by_stamps and known:
             found = self._db.stamps([self._names[each] for each in known])
@@ -308,6 +312,8 @@ class Writer:
                     for each in part:
                         if isinstance(each, Refusal):
                             self._context.report(each.batch.record(each.at), each.error)
+                elif isinstance(error, _Locked):
+                    parts += [list(same) for _, same in groupby(part, lambda c: c.table)][::-1]
                 elif len(part) == 1:
                     parts.append([Refusal(part[0].table, part[0].batch, part[0].at, error)])
                 else:
@@ -332,10 +338,8 @@ class Writer:
             traits = Traits() if key is None else self._traits_of(table, key)
             if traits.one_by_one or (traits.checks_late and strict):
                 parts += [*([each] for each in group), []]
-            elif self._db.joins_tables or (parts[-1] and parts[-1][-1].table == table):
-                parts[-1] += group
             else:
-                parts.append(list(group))
+                parts[-1] += group
         return list(filter(None, parts))
 
     def _traits_of(self, table: str, key: tuple[str, ...]) -> Traits:
@@ -365,14 +369,16 @@ class Writer:
                     for run in _runs(_last_per_key(group) if traits.independent else group):
                         self._execute(self._names[table], traits, run, unwritten)
                 if not traits.one_by_one:
-                    self._verify({each.table for each in part}, by_stamps=len(changes) == len(part))
+                    # Backwards, because MySQL keeps only a connection's last 250 tables open.
+                    tables = [each.table for each in reversed(part)]
+                    self._verify(tables, by_stamps=len(changes) == len(part))
         except DataError as error:
             return error
         except (ValueError, OverflowError) as error:  # raised by the driver, as for a NUL in text
             return DataError(f"the database can't take the row: {reason(error)}")
         except self._db.error as error:
-            if joined and is_lock_timeout(error):
-                return DataError(reason(error))
+            if joined and is_lock_conflict(error):
+                return _Locked(reason(error))
             if not changes or not self._db.is_about_row(error):
                 raise
             refusal = self._refusal(error, group)
