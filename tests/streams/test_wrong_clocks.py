@@ -83,6 +83,27 @@ def test_results_do_not_wait_for_a_partition_whose_clock_goes_wrong(minutes, cap
     assert ("in-0 stays far behind" if minutes < 0 else "far ahead") in caplog.text
 
 
+def test_an_idle_partition_whose_last_record_was_far_ahead_delays_no_result():
+    async def scenario(sim):
+        await sim.create("in", 2)
+        await sim.create("out", 1)
+        builder = StreamsBuilder()
+        stream = builder.stream("in", **SERDES)
+        for _ in range(2):
+            windows = TimeWindows(timedelta(seconds=1))
+            counts = stream.group_by_key().windowed_by(windows, emit="on_window_close").count()
+            stream = counts.to_stream().select_key(lambda window, _: window.key)
+        stream.to("out", **SERDES)
+        app = sim.instance(builder.build(), {"source.idle.ms": 500}).start()
+        now = app.host.ports.clock.wall_ms()
+        await sim.send("in", [(b"wrong", b"1")], partition=0, timestamps_ms=[now + 20 * MINUTE])
+        times = [now + 40_000, now + 50_000, now + 55_000]
+        await sim.send("in", [(b"right", b"1")] * 3, partition=1, timestamps_ms=times)
+        await sim.until(lambda: sim.rows("out"), "the first window is closed", 15)
+
+    StreamWorld().run(scenario)
+
+
 def copied(times, *, behind_ms=0, extracts=False, settings=None, **input_configs):
     """Copies records whose times are so far ahead of the brokers' clock. Returns those that arrive."""
     builder = StreamsBuilder()

@@ -210,8 +210,13 @@ class WatermarkSurvey:
         """
         # If a partition's clock runs ahead, its task accepts the timestamps of its backlog up to a
         # little past the wall clock. While such a time is in the future, cap the watermarks that
-        # are passed to other tasks.
-        early = (self._committed(n, self._now).time for n in inputs if self._clocks[n] < 0)
+        # are passed to other tasks. A time beyond the task's own records was lifted, so it came
+        # from another partition and does not count.
+        early = (
+            min(self._committed(name, self._now).time, self._now.of(flow.task_of[name]).stream_time)
+            for name in inputs
+            if self._clocks[name] < 0
+        )
         self._ceiling = FOREVER
         if max(early, default=-1) > self._now.wall_ms:
             self._ceiling = self._now.wall_ms - settings.streams.source_idle_ms
