@@ -42,6 +42,8 @@ def is_corrected(old, new):
     if " damaged " in new and re.search(r"-> \w+Error", new):
         return limits_plan(AvroSchema(json.dumps(case.schema))) is not None
     has_crashed = "-> TypeError" in old
+    # fastavro 1.10 refuses a union's record if the reader's schema refers to it by name.
+    has_crashed |= fastavro.__version__.startswith("1.10.") and "schema mismatch: [" in old
     return " resolved " in new and (
         has_crashed or AvroSchema(json.dumps(case.reader)).has_branch_defaults
     )
@@ -50,9 +52,11 @@ def is_corrected(old, new):
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [120, pytest.param(3_000, marks=pytest.mark.release)])
 def test_generated_schemas_give_what_the_last_release_gave(count, tmp_path):
+    # Both sides need the same fastavro, which the test of lowest versions puts on the path.
+    path = [str(source_of("73137bb9", tmp_path)), *filter(None, [os.environ.get("LOWER_BOUNDS")])]
     released = subprocess.run(
         [sys.executable, "-P", avro_cases.__file__, "0", str(count)],
-        env=os.environ | {"PYTHONPATH": str(source_of("73137bb9", tmp_path))},
+        env=os.environ | {"PYTHONPATH": os.pathsep.join(path)},
         capture_output=True,
         text=True,
         check=True,
