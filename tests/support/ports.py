@@ -11,6 +11,7 @@ import contextlib
 import itertools
 import os
 import socket
+from collections import deque
 from random import SystemRandom
 
 PAIRS = range(12_000, 32_000, 2)
@@ -26,6 +27,8 @@ def _share() -> list[int]:
 
 _candidates = itertools.cycle(_share())
 _of_further_brokers: set[int] = set()
+_recent: deque[int] = deque(maxlen=50)
+"""The latest results, which their servers may not have bound yet."""
 
 
 def free_port(brokers: int = 1) -> int:
@@ -36,10 +39,11 @@ def free_port(brokers: int = 1) -> int:
     while True:
         port = next(_candidates)
         wanted = {port + 1, *range(port, port + 100 * brokers, 100)}
-        if wanted & _of_further_brokers or max(wanted) > PAIRS.stop:
+        if wanted & {*_of_further_brokers, *_recent} or max(wanted) > PAIRS.stop:
             continue
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
             for each in wanted:
                 stack.enter_context(socket.socket()).bind(("127.0.0.1", each))
             _of_further_brokers.update(wanted - {port, port + 1})
+            _recent.append(port)
             return port
