@@ -2,6 +2,9 @@
 
 Each program is the manual's, or the manual's with another class or mode. The engine and its bridges
 are in a network namespace that leads nowhere else.
+
+On a busy machine, Java's module can run its start script before the engine has finished copying it.
+The container then exits with code 126 (testcontainers-java issue 11682), whatever its image.
 """
 
 import re
