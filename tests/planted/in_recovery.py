@@ -55,6 +55,17 @@ BUGS = (
         (RECOVERY + "test_a_segment_of_only_zeros_is_recovered_as_empty",),
     ),
     Bug(
+        "a skipped epoch counts as flipped",
+        "Recovery drops the first batch after a rollback of the metadata, on every replica.",
+        "server/log/scan.py",
+        "UNLIKELY_EPOCH_STEP: Final = 1 << 24",
+        "UNLIKELY_EPOCH_STEP: Final = 1024",
+        (
+            "tests/server/storage/test_flipped_epoch.py"
+            "::test_recovery_keeps_a_last_batch_after_any_skip_of_epochs",
+        ),
+    ),
+    Bug(
         "CRC not checked",
         "Recovery believes a torn batch whose header is whole.",
         "server/log/scan.py",

@@ -6,12 +6,16 @@ import pytest
 
 from barnabas.records.batch import iter_batches
 from barnabas.records.builder import build_batch
+from barnabas.server.datapath.state.epochs import LeaderEpochs
+from barnabas.server.log.scan import Scan
+from barnabas.server.metadata.controller.restored import MAX_EPOCH_SKIP
+from barnabas.testing.sim import SimWorld
 from tests.sim.replica_faults import VALUE_BYTES, in_trio
 
 pytestmark = pytest.mark.simulated
 
-#: (byte of the batch, bit): the epoch 0 becomes 2, or 2 ** 28.
-SMALL, LARGE = (15, 1), (12, 4)
+#: (byte of the batch, bit): the epoch 0 becomes 2, 2 ** 10, or 2 ** 28.
+SMALL, MEDIUM, LARGE = (15, 1), (14, 2), (12, 4)
 
 
 def whole_log(trio, node):
@@ -29,6 +33,7 @@ async def crash(trio, node):
         (7, LARGE, "compact"),
         (7, SMALL, "delete"),
         (9, LARGE, "compact"),
+        (9, MEDIUM, "delete"),
         (9, SMALL, "delete"),
     ],
 )
@@ -73,6 +78,16 @@ def test_records_of_an_epoch_that_the_metadata_has_lost_are_kept(count, caplog):
 
     in_trio(scenario)
     assert "which the metadata has not reached" in caplog.text
+
+
+@pytest.mark.parametrize("keep_below", [0, 2])
+def test_recovery_keeps_a_last_batch_after_any_skip_of_epochs(keep_below):
+    file = SimWorld(1).host("node").ports.disk.open("/segment", create=True)
+    first, last = (build_batch([(None, b"v", 0, ())], base_offset=at) for at in range(2))
+    for bit in range(MAX_EPOCH_SKIP.bit_length() + 1):
+        file.pwritev([with_epoch(first, 0), with_epoch(last, 1 << bit)], 0)
+        scan = Scan(file, 0, 4096, keep_below=keep_below, known_epochs=LeaderEpochs())
+        assert (scan.next_offset, scan.epochs) == (2, [(0, 0), (1 << bit, 1)])
 
 
 def with_epoch(batches, epoch):

@@ -25,12 +25,15 @@ from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.segment import MIN_LENGTH, MIN_LENGTH_V2, OVERHEAD
 
 MAGIC_AT: Final = 16
-UNLIKELY_EPOCH_STEP: Final = 1024
+UNLIKELY_EPOCH_STEP: Final = 1 << 24
 """The smallest change of the last batch's leader epoch that can count as a flipped bit.
 
 No later batch can confirm the last batch's epoch. So it counts as damaged if it differs from the
-previous epoch in exactly one bit, and that bit is worth at least this much. An example is 1029
-after 5.
+previous epoch in exactly one bit, and that bit is worth at least this much.
+
+Recovery drops such a batch, on every replica that has it. So this must be well above any real step,
+and a rollback of the metadata makes epochs skip by up to `MAX_EPOCH_SKIP` (`controller/restored.py`).
+A smaller flip is found by comparison with other replicas, in `replicas/flipped_epoch.py`.
 """
 BLOCK: Final = 1 << 20
 """Bytes per read, unless one batch is larger."""
