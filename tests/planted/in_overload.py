@@ -13,12 +13,12 @@ REPLICA = "server/datapath/state/replica.py"
 BUGS = (
     Bug(
         "producers run ahead of the followers",
-        "Nothing slows a producer down, so its backlog pushes healthy followers out of the ISR.",
+        "Nothing slows a producer down, so its backlog delays writes, or pushes followers out of the ISR.",
         "server/datapath/state/pace.py",
         "return self.awaited or self.room <= 0",
         "return False",
         (f"{KIND}[flood]", f"{KIND}[flood_without_acks]"),
-        "left: ",
+        "left: |waited: ",
     ),
     Bug(
         "a follower must catch up in one fetch",
