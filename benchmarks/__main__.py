@@ -81,17 +81,13 @@ def supervise(name: str, options: argparse.Namespace, seconds: float) -> str:
 
 
 def write_pages() -> None:
-    """Write RESULTS.md with its plots, and the README's table."""
+    """Write RESULTS.md with its plot, and the README's table."""
     stored, readme = results.load(results.STORED), REPOSITORY / "README.md"
     page = pages.results_page(PARTS, stored, SUMMARY)
     (REPOSITORY / "benchmarks" / "RESULTS.md").write_text(page, "utf-8")
     if "keyed" in stored:
         drawn = plot.latency_plot(stored["keyed"].rows)
         (REPOSITORY / "benchmarks" / "latency.svg").write_text(drawn, "utf-8")
-    for name, result in stored.items():
-        if result.timelines:
-            drawn = plot.timeline_plot(result.timelines)
-            (REPOSITORY / "benchmarks" / f"{name}.svg").write_text(drawn, "utf-8")
     table = pages.headline_table(HEADLINES, PARTS, stored)
     readme.write_text(pages.with_table(readme.read_text("utf-8"), table), "utf-8")
 

@@ -151,23 +151,26 @@ def _settings_block(settings: Sequence[str]) -> str:
     return f"Each part ran all its sides in one of these set-ups, and says in which:\n\n{lines}"
 
 
-def _section(part: Part, result: Result, settings: Sequence[str]) -> list[str]:
-    at = result.conditions
-    rounds = len(result.rows[0].columns[0].rounds)
-    blocks = [f"## {part.title}", " ".join([part.terms, *result.notes]), *_tables(result.rows)]
-    if result.timelines:
-        blocks.append(f"![Throughput, p99 and memory over time]({part.name}.svg)")
-        blocks += (line.evidence for line in result.timelines)
+def findings(result: Result, terms: str = "") -> list[str]:
+    """The paragraphs and tables that say what a run found."""
+    blocks = [" ".join([terms, *result.notes]).strip(), *_tables(result.rows)]
+    blocks += (line.evidence for line in result.timelines)
     if result.failed:
         blocks.append(f"These failed: {'; '.join(result.failed)}.")
     if not result.finished:
         blocks.append("The run ended early, so rows are missing.")
+    return blocks
+
+
+def _section(part: Part, result: Result, settings: Sequence[str]) -> list[str]:
+    at = result.conditions
+    rounds = len(result.rows[0].columns[0].rounds)
     footer = f"`make bench ARGS={part.name}`: {f'{rounds} rounds' if rounds > 1 else 'one run'}"
     if at.peer:
         footer += f" beside {at.peer}"
     if len(settings) > 1:
         footer += f", in set-up {settings.index(_setting(at)) + 1}"
-    return [*blocks, f"{footer}."]
+    return [f"## {part.title}", *findings(result, part.terms), f"{footer}."]
 
 
 def _anchor(part: Part) -> str:

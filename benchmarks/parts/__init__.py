@@ -93,19 +93,6 @@ PARTS = (
         "are far above those of the other parts, because a batch has thousands of records.",
     ),
     Part(
-        "sustained",
-        "Five minutes of load, with restarts and a kill",
-        "sustained:measure",
-        35,
-        "Four Java producers send 1 KB records to three nodes with `acks=all`, while a consumer reads "
-        "along and retention and compaction are at work. The *paced* phase runs at 70 % of the slower "
-        "side's limit, through four outages: a restart of each node, and a `kill -9` of the active "
-        "controller's. Then the producers go flat out. Only Barnabas syncs before it acknowledges. "
-        "Kafka's restarted JVMs are cold, and it waits 9 s for a killed broker's session to end. Each "
-        "side runs once, so a range is over the outages or the nodes. "
-        "[The method](README.md#sustained-load) has the details.",
-    ),
-    Part(
         "clients",
         "The Python client",
         "clients:measure",
@@ -159,18 +146,9 @@ PARTS = (
         "and from there to another file. Only the worker's CPU time counts. The copy is checked.",
     ),
     Part(
-        "checks",
-        "What the checks cost",
-        "upkeep:checks",
-        2,
-        "Two clusters of three Barnabas nodes. *On* is the default. *Off* has "
-        "`barnabas.validation=header` and `barnabas.scrub.bytes.per.second=0`. The scrub also runs "
-        "during the other cluster's rounds, so its cost shows in the nodes' CPU time, not in the rate.",
-    ),
-    Part(
         "idle",
         "An idle cluster",
-        "upkeep:idle",
+        "idle:measure",
         2.5,
         "Three Barnabas nodes with default settings and no clients. Each partition has three "
         "replicas and one record.",

@@ -1,1 +1,1 @@
-"""Minutes of load on three nodes, through restarts and a kill. `parts/sustained.py` compares two sides."""
+"""Minutes of load on three nodes, through restarts and a kill."""

@@ -1,4 +1,4 @@
-"""Runs one side of the part `sustained` alone. It prints the figures, which are not published."""
+"""Puts three nodes under load through restarts and a kill. The figures are printed, not published."""
 
 from __future__ import annotations
 
@@ -10,9 +10,8 @@ from pathlib import Path
 
 from benchmarks.harness import pages, plot, results
 from benchmarks.harness.rounds import Run
-from benchmarks.parts import PARTS
-from benchmarks.parts.sustained import paced_rate, probe
 from benchmarks.sustained import figures
+from benchmarks.sustained.limit import paced_rate, probe
 from benchmarks.sustained.scenario import SHORT, Plan, scenario
 from tests.interop.kafka import REPOSITORY
 
@@ -33,15 +32,14 @@ def main() -> bool:
     with tempfile.TemporaryDirectory(prefix="barnabas-") as folder:
         run = Run(Path(folder), result, lambda _: None, smoke=options.short)
         with scenario(options.side, run.folder, SHORT if options.short else Plan()) as stage:
-            limit = probe(run, name, stage, run.rounds)
+            limit = probe(run, name, stage)
             rate = options.rate or paced_rate(run, limit)
             result.notes.append(f"The paced rate was {rate:,} records/s.")
             figures.add(result, {name: stage.record(rate)})
     results.save(OUTPUT, options.side, result)
     drawing = OUTPUT / f"{options.side}.svg"
     drawing.write_text(plot.timeline_plot(result.timelines), "utf-8")
-    part = next(each for each in PARTS if each.name == "sustained")._replace(terms="")
-    print(pages.results_page([part], {part.name: result}).partition("\n## ")[2])
+    print(*pages.findings(result), sep="\n\n")
     print(f"The plot is {drawing}, and the data is beside it.")
     return not result.failed
 

@@ -215,10 +215,6 @@ def test_the_committed_pages_are_those_of_the_committed_results() -> None:
     assert page == pages.results_page(PARTS, stored, SUMMARY)
     drawn = (REPOSITORY / "benchmarks" / "latency.svg").read_text("utf-8")
     assert drawn == plot.latency_plot(stored["keyed"].rows)
-    for name, result in stored.items():
-        if result.timelines:
-            drawn = (REPOSITORY / "benchmarks" / f"{name}.svg").read_text("utf-8")
-            assert drawn == plot.timeline_plot(result.timelines)
     assert readme == pages.with_table(readme, pages.headline_table(HEADLINES, PARTS, stored))
 
 

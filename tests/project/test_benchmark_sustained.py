@@ -19,9 +19,9 @@ from benchmarks.harness import pages, plot, results
 from benchmarks.harness.results import Column, Conditions, Result
 from benchmarks.harness.rounds import Run
 from benchmarks.harness.timeline import IsrChange, Outage
-from benchmarks.parts.sustained import paced_rate
 from benchmarks.sustained import figures, isr
 from benchmarks.sustained.clients import Tick, Totals, acked_rate
+from benchmarks.sustained.limit import paced_rate
 from benchmarks.sustained.scenario import Logs, Recording, Sample
 
 ORIGIN = 1_000.0
@@ -71,9 +71,9 @@ def values(run: Recording) -> dict[str, list[float]]:
     return {row.figure.key: row.columns[0].rounds for row in evaluated(Barnabas=run).rows}
 
 
-def test_the_slower_side_sets_the_rate() -> None:
-    limits = Column("a", [900, 1_000, 5_000], [], True), Column("b", [10, 2_000, 2_000], [], True)
-    assert paced_rate(Run(Path(), evaluated(), print), *limits) == 700
+def test_the_median_limit_sets_the_rate() -> None:
+    limit = Column("a", [900, 1_000, 5_000], [], True)
+    assert paced_rate(Run(Path(), evaluated(), print), limit) == 700
 
 
 def test_a_tick_at_the_edge_counts_in_proportion() -> None:
@@ -172,10 +172,9 @@ def test_the_isrs_are_full_when_the_last_replica_has_joined(since, full) -> None
 def test_the_page_and_the_plot_come_from_the_stored_result(tmp_path: Path) -> None:
     results.save(tmp_path, "long", evaluated(Barnabas=recording(), Kafka=recording()))
     stored = results.load(tmp_path)
-    page = pages.results_page([pages.Part("long", "Long", "", 1, "")], stored)
+    page = "\n".join(pages.findings(stored["long"]))
     assert "| flat out: throughput, records/s | 500 | 500 | level |" in page
     assert "| failed writes, records | 0 | 0 | – |" in page
-    assert "(long.svg)" in page
     assert "moved the start offsets by 3,000, and compaction left 1 of 3 MB" in page
     drawing = ElementTree.fromstring(plot.timeline_plot(stored["long"].timelines))
     assert list(drawing.itertext()).count("kill -9 of 2") == 2
