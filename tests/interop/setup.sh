@@ -24,6 +24,7 @@ install_debian_packages() {
   have kcat || wanted+=(kcat)
   have ip || wanted+=(iproute2)
   have strace || wanted+=(strace)
+  [ -e /sbin/mkfs.xfs ] || wanted+=(xfsprogs)
   have cc || wanted+=(gcc libc6-dev)
   [ -e /usr/include/librdkafka/rdkafka.h ] || wanted+=(librdkafka-dev)
   [ -e /usr/include/jemalloc/jemalloc.h ] || wanted+=(libjemalloc-dev)

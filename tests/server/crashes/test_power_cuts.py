@@ -11,14 +11,12 @@ from random import Random
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
+from tests.interop.fixtures import absent
 from tests.interop.kafka import BarnabasProcess
 from tests.support import volumes
 from tests.support.waiting import attempts
 
-pytestmark = [
-    pytest.mark.release,
-    pytest.mark.skipif(bool(volumes.lacking()), reason=f"needs {volumes.lacking()}"),
-]
+pytestmark = pytest.mark.release
 
 PARTITIONS = 48
 CUTS = 3
@@ -28,6 +26,12 @@ ROUTES = {
     # This volume is so slow that its bytes are the limit even while other tests take the cores.
     "segments": (volumes.DEFAULT._replace(bytes_per_second=12 << 20), 15_000, 800, 100 << 20),
 }
+
+
+@pytest.fixture(autouse=True)
+def _volumes_can_be_made():
+    if lacking := volumes.lacking():
+        absent(lacking)
 
 
 def value(number: int, size: int) -> bytes:
