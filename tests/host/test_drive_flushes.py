@@ -26,12 +26,14 @@ class Logs:
     def __init__(self, drive, disk):
         self.drive, self.disk = drive, disk
         self.world, self.count, self.config = None, 0, LogConfig()
-        self.acknowledged = {}
+        self.acknowledged, self.journal = {}, True
 
     def start(self):
         self.kill()
         path = f"{self.drive.root}/logs"
         self.world = World(self.disk, self.config, path=path, max_open_files=1024)
+        if not self.journal:
+            self.world.manager.writer.cache.limit = 0
         self.world.maintenance.start()
         self.world.advance(1)
 
@@ -88,7 +90,10 @@ def logs(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("history", range(2))
-def test_a_power_cut_before_any_flush_loses_nothing_acknowledged(logs, seed, history):
+@pytest.mark.parametrize("route", ["journal", "segments"])
+def test_a_power_cut_before_any_flush_loses_nothing_acknowledged(logs, seed, history, route):
+    """Only without the journal does an acknowledgement rest on a round of several files."""
+    logs.journal = route == "journal"
     random, failures = Random(f"{seed} {history}"), []
 
     def cut_power():
