@@ -52,6 +52,8 @@ def measure(options: argparse.Namespace) -> bool:
     part = BY_NAME[options.parts[0]]
     stored = options.inside / "results" if options.smoke else results.STORED
     save = partial(results.save, stored, part.name)
+    if not options.smoke:
+        os.sync()  # The part before this one may have left gigabytes for the kernel to write.
     result = results.Result(results.conditions())
     run = Run(options.inside, result, save, options.rounds, options.patience, options.smoke)
     pkgutil.resolve_name(f"benchmarks.parts.{part.function}")(run)

@@ -1,4 +1,4 @@
-"""One round of each load that is put on a node or a cluster."""
+"""One round of each load that is put on one partition of a node."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ def bulk_work(size: int) -> Work:
     return Work(30_000_000 // size, ROUND_BYTES // size)
 
 
-def produce(size: int, partitions: int, target: Target, mode: str) -> Side:
+def produce(size: int, target: Target, mode: str) -> Side:
     """librdkafka writes large batches to a new topic."""
 
     def one_round(count: int) -> Values:
-        topic = target.topic(partitions, mode, spread=True)
+        topic = target.topic(1, mode)
         load = loaders.rdkafka_produce(target.node, topic, count, size)
         target.drop(topic)
         return _rate(load)
@@ -40,13 +40,12 @@ def produce(size: int, partitions: int, target: Target, mode: str) -> Side:
     return Side(one_round, target.compiler_seconds)
 
 
-def single_events(connections: int, partitions: int, target: Target, mode: str) -> Side:
+def single_events(connections: int, target: Target, mode: str) -> Side:
     """Prepared requests with one record each, five in flight on each connection."""
 
     @cache
     def requests() -> list[bytes]:
-        topic = target.topic(partitions, mode)
-        return [frames.produce_frame(topic, index, 1, 100) for index in range(partitions)]
+        return [frames.produce_frame(target.topic(1, mode), 0, 1, 100)]
 
     def one_round(count: int) -> Values:
         return _rate(loaders.wire_produce(target.node, requests(), connections, 5, count))
@@ -92,13 +91,13 @@ def compare_writes(run: Run, ours: Target, kafka: Target) -> None:
         title = f"single records, {connections} × 5 in flight"
         run.compare(
             [Figure(title, "requests/s")],
-            both_modes(partial(single_events, connections, 1), ours, kafka),
+            both_modes(partial(single_events, connections), ours, kafka),
             Work(4_000, 200_000, patience),
         )
     for label, size in SIZES.items():
         run.compare(
             [Figure(f"produce {label}", "records/s")],
-            both_modes(partial(produce, size, 1), ours, kafka),
+            both_modes(partial(produce, size), ours, kafka),
             bulk_work(size),
         )
     run.compare(

@@ -56,7 +56,7 @@ PARTS = (
         "brokers",
         "Two brokers in one node",
         "brokers:measure",
-        4,
+        6,
         "`--brokers 2` beside the default, with the C client of *The limit of one node* on the same "
         "cores. Both sides have equally many batches in flight. *Full* requests have twelve batches, "
         "and *thin* ones have one. *Halved* is twelve for one broker and six for two, as when a "
@@ -68,7 +68,7 @@ PARTS = (
         "brokers-idle",
         "An idle node with 16 brokers",
         "brokers:idle",
-        2,
+        3,
         "One node with 100 partitions and no clients. The figures are sums over its 17 processes, so "
         "memory that they share counts for each.",
     ),
@@ -118,7 +118,7 @@ PARTS = (
         "failover",
         "Failover",
         "failover:measure",
-        3.5,
+        6,
         "The time from `kill -9` of the active controller's node until each of 30 partitions has "
         "taken a write, with three replicas and default timeouts. There is no warm-up, and on both sides "
         "the producer retries after 20 to 100 ms. Kafka waits "
@@ -126,10 +126,17 @@ PARTS = (
         "whole machine fails, Barnabas also waits for its [session](../docs/quorum.md) of 2 s.",
     ),
     Part(
+        "zookeeper",
+        "Failover with ZooKeeper",
+        "zookeeper:measure",
+        4,
+        "The same `kill -9`, but the three brokers keep their metadata in ZooKeeper.",
+    ),
+    Part(
         "recovery",
         "Recovery",
         "capacity:recovery",
-        4,
+        6,
         "One node takes 48,000 batches of 1 KB in four seconds, which is more than Barnabas's journal "
         "holds, and is killed. The time runs from its new start until each of the 100 partitions has "
         "taken a write. Kafka's includes the wait for its old session to end.",
@@ -149,7 +156,7 @@ PARTS = (
         "idle",
         "An idle cluster",
         "idle:measure",
-        2.5,
+        5,
         "Three Barnabas nodes with default settings and no clients. Each partition has three "
         "replicas and one record.",
     ),
@@ -157,7 +164,7 @@ PARTS = (
         "balancing",
         "While the balancer moves replicas",
         "balancing:measure",
-        3,
+        5,
         "Three Barnabas nodes. confluent-kafka sends 500 records a second to 12 partitions with two "
         "replicas and 160 MB. The balancer moves one replica of each at its default throttle, some of "
         "them leaders.",
@@ -166,7 +173,7 @@ PARTS = (
         "start",
         "Start and memory",
         "node:start",
-        1.5,
+        3,
         "One node starts on a formatted, empty directory. Kafka's heap may grow to 1 GB. Memory grows "
         "with [traffic](#keyed-traffic) and with [partitions](#an-idle-cluster).",
     ),
@@ -184,7 +191,7 @@ PARTS = (
         "capture-mysql",
         "Change capture from MySQL",
         "mysql:measure",
-        8,
+        12,
         "A worker reads a MySQL table, then inserts from its binary log, and writes JSON without an "
         "envelope. Java's worker runs Debezium. Only the worker's CPU time counts.",
     ),
@@ -209,15 +216,6 @@ PARTS = (
         4,
         "`Consumer.process` in the order of keys beside a plain `async for`, on one partition. The "
         "handler waits 20 ms (`concurrency=1000`), or computes in two processes.",
-    ),
-    Part(
-        "zookeeper",
-        "ZooKeeper and Raft",
-        "zookeeper:measure",
-        4,
-        "Three Barnabas brokers in each mode, with default settings. Records never pass through "
-        "ZooKeeper. Failover is from `kill -9` of the controller's node until 30 partitions take writes. "
-        "Raft's rounds here are only the base of that ratio; [Failover](#failover) has its figure.",
     ),
 )
 

@@ -23,10 +23,11 @@ BATCH_OVERHEAD = 78
 VOLUME_MIB = 8_000
 ROUND_BYTES = 3 << 30
 CASES = (
-    # The title, the volume, the load, its partitions, and the milliseconds of a round.
-    ("default volume, {}, flat out", volumes.DEFAULT, BULK, 100, 5_000),
-    ("small volume, {}, flat out", volumes.SMALL, BULK, 100, 5_000),
-    ("small volume, {}, 1,000 partitions", volumes.SMALL, WIDE, 1_000, 25_000),
+    # The title, the volume, its file systems, the load, its partitions, and a round's milliseconds.
+    ("default volume, {}, flat out", volumes.DEFAULT, ("ext4", "XFS"), BULK, 100, 5_000),
+    ("small volume, {}, flat out", volumes.SMALL, ("ext4", "XFS"), BULK, 100, 5_000),
+    # These rounds are long, and Barnabas has the same rate and p99 on both file systems.
+    ("small volume, {}, 1,000 partitions", volumes.SMALL, ("ext4",), WIDE, 1_000, 25_000),
 )
 
 
@@ -66,8 +67,8 @@ def measure(run: Run) -> None:
     if lacking := volumes.lacking():
         raise ToolError(f"the model of a volume needs root, and lacks {lacking}")
     run.result.conditions.peer = kafka_version()
-    for title, limits, load, partitions, ms in CASES[: 1 if run.smoke else None]:
-        for file_system in ("ext4", "XFS"):
+    for title, limits, file_systems, load, partitions, ms in CASES[: 1 if run.smoke else None]:
+        for file_system in file_systems:
             with contextlib.ExitStack() as stack:
                 sides = {}
                 for name in ("Barnabas", "Kafka"):

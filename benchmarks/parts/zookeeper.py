@@ -1,29 +1,20 @@
-"""Three brokers on ZooKeeper beside three nodes on Raft."""
+"""The failover of three brokers on ZooKeeper."""
 
 from __future__ import annotations
 
-from benchmarks import workloads
-from benchmarks.harness.results import Figure
 from benchmarks.harness.rounds import Run, Work
 from benchmarks.parts.failover import FAILOVER, kill_controller
-from benchmarks.targets import SYNCED, Target, make_cluster
+from benchmarks.targets import Target
 from tests.interop.zookeeper.servers import Ensemble, ZooKeeperCluster
 
 
 def measure(run: Run) -> None:
-    """Bulk writes and failover."""
+    """Records never pass through ZooKeeper, so only the failover differs from Raft's."""
     with (
         Ensemble(run.folder) as ensemble,
-        ZooKeeperCluster(run.folder, ["barnabas"] * 3, ensemble.new_chroot()) as zookeeper,
-        make_cluster("barnabas", run.folder) as raft,
+        ZooKeeperCluster(run.folder, ["barnabas"] * 3, ensemble.new_chroot()) as cluster,
     ):
-        targets = {"ZooKeeper": Target(*zookeeper.nodes), "Raft": Target(*raft.nodes)}
-        sides = {name: workloads.produce(100, 6, it, SYNCED) for name, it in targets.items()}
-        run.compare([Figure("produce 100 B", "records/s")], sides, workloads.bulk_work(100))
-        sides = {
-            "ZooKeeper": kill_controller(
-                zookeeper, targets["ZooKeeper"], lambda admin: admin.describe_cluster().controller
-            ),
-            "Raft": kill_controller(raft, targets["Raft"]),
-        }
-        run.compare([FAILOVER], sides, Work(1, warm_up_seconds=0))
+        side = kill_controller(
+            cluster, Target(*cluster.nodes), lambda admin: admin.describe_cluster().controller
+        )
+        run.compare([FAILOVER], {"Barnabas": side}, Work(1, warm_up_seconds=0))
