@@ -16,7 +16,14 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 
-LEVELS = {"73137bb9": 33, "f1f78856": 33, "c7c208be": 33, "7db2bed1": 33, "de954c2d": 30}
+LEVELS = {
+    "3c7131c4": 33,
+    "73137bb9": 33,
+    "f1f78856": 33,
+    "c7c208be": 33,
+    "7db2bed1": 33,
+    "de954c2d": 30,
+}
 """The releases, newest first, and the `metadata.version` with which each formats.
 
 86d7f97 ran only single nodes. tests/stored opens its directory.

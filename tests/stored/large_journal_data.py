@@ -19,21 +19,21 @@ BLOBS = [("blobs", n) for n in range(24)]
 TEXTS = ["first", *(letter * 50_000 for letter in "abcdefgh")]
 
 
-def _fill(client):
+def _fill(client, blobs, texts):
     settings = {"linger_ms": 1000, "batch_size": 1 << 17, "compression_type": "none"}
     with Admin(**client) as admin, Producer(**client, **settings) as producer:
-        admin.create_topics([NewTopic("blobs", len(BLOBS))])
-        for text in TEXTS:
-            send(producer, BLOBS, text)
+        admin.create_topics([NewTopic("blobs", len(blobs))])
+        for text in texts:
+            send(producer, blobs, text)
 
 
-def write(commit):
-    with new_archive(f"large-journal-{commit}") as directory:
+def write_journal(name, blobs, texts, least_bytes):
+    with new_archive(name) as directory:
         data = directory / "node"
         for _ in range(10):
             with killed_node(data) as client:
-                _fill(client)
-            if any(path.stat().st_size > 18 << 20 for path in data.glob("barnabas*.journal")):
+                _fill(client, blobs, texts)
+            if any(path.stat().st_size > least_bytes for path in data.glob("barnabas*.journal")):
                 break
             shutil.rmtree(data)
         else:
@@ -42,4 +42,4 @@ def write(commit):
 
 
 if __name__ == "__main__":
-    write(*sys.argv[1:])
+    write_journal(f"large-journal-{sys.argv[1]}", BLOBS, TEXTS, 18 << 20)

@@ -1,4 +1,4 @@
-"""The folder that `cluster init` wrote in 73137bb9 stays usable.
+"""The folders that `cluster init` wrote in 73137bb9 and 3c7131c4 stay usable.
 
 No test makes a TLS connection, so they outlive the stored certificates.
 """
@@ -31,9 +31,9 @@ from tests.support.waiting import eventually
 SUPER_USERS = "User:admin;User:node;User:ANONYMOUS"
 
 
-@pytest.fixture
-def prod(tmp_path, monkeypatch):
-    unpack("init-73137bb9", tmp_path)
+@pytest.fixture(params=["73137bb9", "3c7131c4"])
+def prod(request, tmp_path, monkeypatch):
+    unpack(f"init-{request.param}", tmp_path)
     ca = load_pem_x509_certificate((tmp_path / "prod/ca.pem").read_bytes())
     a_year_later = ca.not_valid_before_utc + timedelta(days=365)
     monkeypatch.setattr(certificates, "datetime", Mock(now=lambda _zone: a_year_later))
@@ -55,7 +55,7 @@ def names(certificate):
 def test_later_runs_keep_the_authority_the_ids_and_the_passwords(prod):
     ca = load_pem_x509_certificate((prod / "ca.pem").read_bytes())
     kept = files(prod, "ca.*", "passwords/*", "cluster-id", "machine.env", "server.properties")
-    issued = files(prod, "node.pem", "tls.pem")
+    issued = files(prod / "machines", "node.pem", "tls.pem")
     assert len(issued) == 16
 
     barnabas("cluster", "init", prod, "six")
@@ -101,6 +101,7 @@ def test_the_stored_admin_logs_in_to_a_node_with_the_first_users(prod, tmp_path)
         assert len(admin.describe_cluster().brokers) == 1
 
 
+@pytest.mark.parametrize("prod", ["73137bb9"], indirect=True)
 def test_edits_that_all_machines_share_are_taken_over(prod, capsys):
     for path in prod.glob("machines/*/node/server.properties"):
         text = path.read_text().replace("min.insync.replicas=2\n", "").replace("/data", "/other")
@@ -118,8 +119,19 @@ def test_edits_that_all_machines_share_are_taken_over(prod, capsys):
         assert words in said
 
 
+@pytest.mark.parametrize("prod", ["3c7131c4"], indirect=True)
+def test_a_common_change_reaches_the_machines_that_have_the_stored_common_value(prod):
+    common = prod / "common.properties"
+    common.write_text(common.read_text().replace("hours=720", "hours=1000"))
+    barnabas("cluster", "init", prod, "six")
+    configs = [node_config(prod, host) for host in ("one", "two", "five", "six")]
+    assert [each["log.retention.hours"] for each in configs] == ["1000", "9000", "1000", "1000"]
+    assert {each["message.max.bytes"] for each in configs} == {"2000000"}
+
+
 @pytest.mark.slow
 @pytest.mark.processes
+@pytest.mark.parametrize("prod", ["73137bb9"], indirect=True)
 def test_after_the_upgrade_connect_registers_and_prometheus_only_scrapes(prod, monkeypatch):
     section = (DOCS / "secured-cluster.md").read_text("utf-8").split("## Upgrade\n")[1]
     steps = [line.split() for line in re.findall(r"(?m)^barnabas (.*)", section)]
