@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from barnabas.server.handlers import DECODED, RAW
+from tests.project import sizes
 from tests.support.paths import REPOSITORY
 
 SOURCE = REPOSITORY / "src"
@@ -34,10 +35,9 @@ ACROSS_PARTS = (
 )
 
 MAX_FUNCTION_LINES = 70
-MAX_FILE_LINES = 800
-# A generated table says so in its first lines; only its length is exempt.
-GENERATED = re.compile(r"^(?:#|\"\"\").*\bgenerated\b", re.IGNORECASE)
-GENERATED_HEAD_LINES = 6
+MAX_FILE_LINES = 650
+"""Both limits count only code, so that no explanation is ever cut to meet them."""
+MANY_FIELDS = 30
 
 # Outside these, time, chance, files and tasks come through the ports.
 WITHOUT_PORTS = ("barnabas/host/", "barnabas/testing/", "barnabas/connect/", "barnabas/console/")
@@ -76,8 +76,7 @@ ENTRY_POINTS = frozenset(
 
 
 LOOKED_AT = (
-    ast.FunctionDef,
-    ast.AsyncFunctionDef,
+    ast.ClassDef,
     ast.Call,
     ast.Expr,
     ast.Import,
@@ -108,12 +107,6 @@ def parsed(path: Path) -> ast.Module:
 def nodes(path: Path) -> tuple[ast.AST, ...]:
     """What the rules look at in one file: one walk for all of them, and no tree stays in memory."""
     return tuple(node for node in ast.walk(parsed(path)) if isinstance(node, LOOKED_AT))
-
-
-def is_generated(path: Path) -> bool:
-    """Whether the head of the file says that a tool wrote it."""
-    head = path.read_text(encoding="utf-8").splitlines()[:GENERATED_HEAD_LINES]
-    return any(GENERATED.match(line) for line in head)
 
 
 def where(path: Path, node: ast.AST | None = None) -> str:
@@ -158,28 +151,42 @@ def report(faults: list[str]) -> None:
         pytest.fail("\n" + "\n".join(faults), pytrace=False)
 
 
-def test_functions_stay_within_the_line_limit() -> None:
+def test_files_and_functions_stay_within_the_line_limits() -> None:
     faults = []
     for path in python_files(*CODE_ROOTS):
-        if is_generated(path):
+        if sizes.is_generated(text := path.read_text(encoding="utf-8")):
             continue
-        for node in nodes(path):
-            if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-                lines = (node.end_lineno or node.lineno) - node.lineno + 1
-                if lines > MAX_FUNCTION_LINES:
-                    faults.append(f"{where(path, node)}: {node.name} has {lines} lines")
+        code = sizes.code_lines(text, tree := parsed(path))
+        if len(code) > MAX_FILE_LINES:
+            faults.append(f"{where(path)}: {len(code)} lines of code")
+        for node in ast.walk(tree):
+            is_function = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+            if is_function and (lines := sizes.function_lines(node, code)) > MAX_FUNCTION_LINES:
+                faults.append(f"{where(path, node)}: {node.name} has {lines} lines of code")
     report(faults)
 
 
-def test_files_stay_within_the_line_limit() -> None:
+def test_no_large_class_gains_a_field() -> None:
+    """Each field is state that any method may change, so a reader has to keep them all in mind."""
+    lines = THIS_FILE.with_name("large_classes.txt").read_text(encoding="utf-8").splitlines()
+    listed = {f"barnabas.{name}": int(count) for count, name in map(str.split, lines[1:])}
+    found = {
+        f"{module_name(path)}.{node.name}": count
+        for path in python_files("src")
+        if not sizes.is_generated(path.read_text(encoding="utf-8"))
+        for node in nodes(path)
+        if isinstance(node, ast.ClassDef) and (count := len(sizes.fields(node))) >= MANY_FIELDS
+    }
     faults = []
-    for path in python_files(*CODE_ROOTS):
-        text = path.read_text(encoding="utf-8")
-        # The opening explanation may be as long as its subject needs.
-        opening = re.match(r'(?s)""".*?"""\n', text)
-        lines = text.count("\n", opening.end() if opening else 0)
-        if lines > MAX_FILE_LINES and not is_generated(path):
-            faults.append(f"{where(path)}: {lines} lines")
+    for name in sorted(found | listed):
+        if name not in found:
+            faults.append(f"{name} is no large class: remove it from large_classes.txt")
+        elif found[name] > listed.get(name, 0):
+            faults.append(
+                f"{name} has {found[name]} fields: give one of its jobs a class of its own"
+            )
+        elif found[name] < listed[name]:
+            faults.append(f"{name} has shrunk: lower it to {found[name]} in large_classes.txt")
     report(faults)
 
 
@@ -290,7 +297,11 @@ def test_every_module_is_used() -> None:
     for path in files:
         name = module_name(path)
         # Generated message modules are complete by design: one per message of the protocol.
-        if path.name != "__init__.py" and name not in used and not is_generated(path):
+        if (
+            path.name != "__init__.py"
+            and name not in used
+            and not sizes.is_generated(path.read_text(encoding="utf-8"))
+        ):
             faults.append(f"{where(path)}: imported by nobody")
     report(faults)
 

@@ -109,11 +109,6 @@ class LogManager:
     `on_offline(directory, error)` is called for a failed directory, after all its logs are offline.
     """
 
-    #: Whether the clean stop has begun, after which no background work may start.
-    stopping = False
-    #: Partitions to recover in the next jobs that open a log, so that they share their syncs.
-    to_recover: Iterator[TopicPartition] = iter(())
-
     def __init__(
         self,
         disk: Disk,
@@ -184,6 +179,10 @@ class LogManager:
         """The topic ids of partitions created in this run and not opened yet. They are empty."""
         self._interrupted: set[TopicPartition] = set()
         """Partitions whose recovery or truncation failed halfway. They reopen as after a crash."""
+        self.to_recover: Iterator[TopicPartition] = iter(())
+        """Partitions to recover in the next jobs that open a log, so that they share their syncs."""
+        self.stopping = False
+        """Whether the clean stop has begun, after which no background work may start."""
 
     def load(self, directories: Sequence[LogDirectory]) -> None:
         """Take over locked directories, list their partitions and restore their journals.

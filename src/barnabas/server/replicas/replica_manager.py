@@ -509,7 +509,8 @@ class ReplicaManager:
             if self._manager.incomplete[name, index] > opened.end_offset:
                 self.digest.add(logging.WARNING, INCOMPLETE, (name, index))
         opened.check_online()
-        # The config may have changed since recovery, retention or this call began to open the log.
+        # The log's config may be stale. Recovery or retention may have opened the log long ago, or
+        # the config may have changed while it was being opened.
         opened.update_config(self.log_config(name))
         hosted = HostedPartition(
             Replica(self.config.node_id, name, topic.id, index),
