@@ -70,8 +70,8 @@ BUGS = (
         "server/replicas/degraded.py",
         "return follower_id in self.slow_ms and",
         "return False and",
-        (PACING + "test_a_degraded_follower_is_named_and_returns_after_its_repair",),
-        "it flapped",
+        (f"{KIND}[degraded_follower]",),
+        "flapped: ",
     ),
     Bug(
         "light producers queue behind bulk requests",

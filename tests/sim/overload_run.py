@@ -171,7 +171,11 @@ class Overloads:
         await self._rejoins(machine, 3 * LASTING_S)
 
     async def degraded_follower(self) -> None:
-        """One follower's links carry a sixth of the pace, and half of a steady load or less."""
+        """One follower's links carry a sixth of the pace, and half of a steady load or less.
+
+        Once it has left, half of each leader's partitions go idle. The load is still too much for it,
+        but it catches up in those, and only its leaders' judgement keeps it out of their ISRs.
+        """
         machine, pace, load = self._follower(), self._knobs.pace, self._load
         others = [each for each in self._cluster.brokers if each is not machine]
         network = self._cluster.world.network
@@ -184,6 +188,11 @@ class Overloads:
             for other in others:
                 network.limit(other.name, machine.name, pace // 6)
             await self._leaves(machine)
+            for other in others:
+                led = [
+                    index for index, each in enumerate(self._states()) if each.leader == other.id
+                ]
+                load.idle.update(led[1::2])
             await asyncio.sleep(TIMEOUT_S)
             load.excused, before = False, load.acknowledged_bytes
             await asyncio.sleep(3 * LAG_S)
