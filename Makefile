@@ -53,10 +53,10 @@ cluster: kernels ## Start three nodes on this machine (ARGS=…)
 test: $(VENV)/.dev $(if $(PART),,$(VENV)/.bytecode) ## The quick tests, in 3 to 10 minutes (PART=streams: one part; ARGS=… goes to pytest)
 	$(PYTEST) $(PARALLEL) $(call select,$(QUICK)) $(ARGS)
 
-test-rest: interop-setup ## What `make test` leaves out: slow tests, and those with outside programs
+test-rest: $(VENV)/.dev ## What `make test` leaves out: slow tests, and those with outside programs
 	$(PYTEST) $(PARALLEL) $(call select,(slow or interop) and not release) -rfEs --durations 30 $(ARGS)
 
-test-all: interop-setup ## Both of these; with PART=streams, all tests of one part
+test-all: $(VENV)/.dev ## Both of these; with PART=streams, all tests of one part
 	$(PYTEST) $(PARALLEL) $(call select,not release) -rfEs $(ARGS)
 
 test-plain: $(VENV)/.dev ## Nodes and the client with plain kernels, as installed without a compiler
@@ -84,13 +84,13 @@ docs: $(VENV)/.docs ## Build the manual into build/manual; a broken link fails i
 	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build
 	@echo "Open $(CURDIR)/build/manual/index.html"
 
-interop: interop-setup ## Other languages' clients, Kafka's tools, a real Apache Kafka beside ours; strace
+interop: $(VENV)/.dev ## Other languages' clients, Kafka's tools, a real Apache Kafka beside ours; strace
 	$(PYTEST) $(PARALLEL) $(call select,interop and not release) -rfEs --durations 30 $(ARGS)
 
-interop-setup: $(VENV)/.dev
-	@tests/interop/setup.sh
+interop-setup: $(VENV)/.dev ## Fetch the outside programs into .cache now; otherwise each test fetches its own
+	@$(BIN)/python -m tests.interop.outside
 
-record: interop-setup ## Ask the pinned Java programs again, and write tests/interop/recordings (PART=…)
+record: $(VENV)/.dev ## Ask the pinned Java programs again, and write tests/interop/recordings (PART=…)
 	$(PYTEST) --numprocesses auto --dist loadfile --record $(call select,recorded) $(ARGS)
 
 bench: interop-setup ## Measure beside Apache Kafka and others, and write benchmarks/RESULTS.md (ARGS=node: one part)
@@ -98,7 +98,7 @@ bench: interop-setup ## Measure beside Apache Kafka and others, and write benchm
 	$(BIN)/python -m benchmarks $(ARGS)
 
 # With CI=true, a missing tool fails its tests instead of skipping them.
-release-test: interop-setup ## The fixed tests that CI leaves out, in 2 hours on fast cores; a second run resumes (PART=…)
+release-test: $(VENV)/.dev ## The fixed tests that CI leaves out, in 2 hours on fast cores; a second run resumes (PART=…)
 	ledger=$$($(BIN)/python -m tests.support.ledger); \
 	CI=true exec $(PYTEST) $(PARALLEL) $(call select,release) --ledger=build/release-test/$$ledger \
 	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 3600 -rfEs $(ARGS)

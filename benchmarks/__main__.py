@@ -23,7 +23,7 @@ from benchmarks import loaders
 from benchmarks.harness import pages, plot, results
 from benchmarks.harness.rounds import ROUNDS, Run
 from benchmarks.parts import HEADLINES, PARTS, SUMMARY
-from tests.interop.kafka import REPOSITORY
+from tests.support.paths import REPOSITORY
 
 BY_NAME = {part.name: part for part in PARTS}
 

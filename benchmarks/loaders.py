@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 from benchmarks import frames
 from benchmarks.frames import Topic
-from tests.interop.kafka import HOST, REPOSITORY, Node, ToolError, run
+from tests.interop.kafka import HOST, Node, ToolError, run
+from tests.support.paths import REPOSITORY
 
 SOURCES = REPOSITORY / "benchmarks" / "loaders"
 PROGRAMS = REPOSITORY / ".cache" / "loaders"

@@ -14,7 +14,8 @@ import msgspec
 from barnabas import __version__
 from barnabas.records.kernels import COMPILED
 from benchmarks.harness.timeline import Timeline
-from tests.interop.kafka import REPOSITORY, run
+from tests.interop.kafka import run
+from tests.support.paths import REPOSITORY
 
 STORED = REPOSITORY / "benchmarks" / "results"
 FORMAT = 1

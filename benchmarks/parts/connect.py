@@ -22,9 +22,11 @@ from benchmarks.parts.live_clients import (
 )
 from benchmarks.targets import Target, make_node, running, wait
 from tests.connect.connectors.sql_checks import sql
+from tests.interop import outside
 from tests.interop.connect.databases import Postgres
 from tests.interop.connect.processes import STRING, WorkerProcess
-from tests.interop.kafka import KAFKAS_JVM, PREVIOUS_LIBS
+from tests.interop.installs import Cached
+from tests.interop.kafka import KAFKAS_JVM
 
 JVM = ("-Xms256m", "-Xmx2g", *KAFKAS_JVM)
 """As Kafka's start script has them."""
@@ -35,9 +37,9 @@ Workers = Mapping[str, WorkerProcess]
 
 
 @contextlib.contextmanager
-def both_workers(run: Run, jars: Path | None = None) -> Iterator[tuple[Target, Workers]]:
+def both_workers(run: Run, jars: Cached | None = None) -> Iterator[tuple[Target, Workers]]:
     run.result.conditions.peer = (
-        f"Kafka Connect of {PREVIOUS_LIBS.parent.name.replace('kafka-', 'Apache Kafka ')}"
+        f"Kafka Connect of {outside.KAFKA_4_3.folder.name.replace('kafka-', 'Apache Kafka ')}"
     )
     with (
         running(make_node("barnabas", run.folder)) as target,

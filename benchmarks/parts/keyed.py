@@ -26,7 +26,8 @@ from benchmarks.targets import (
     make_node,
     running,
 )
-from tests.interop.kafka import REPOSITORY, ToolError, kafka_home
+from tests.interop.kafka import ToolError, kafka_home
+from tests.support.paths import REPOSITORY
 
 PROGRAMS = REPOSITORY / "benchmarks" / "programs"
 ROUND_MS = 3_000

@@ -16,8 +16,9 @@ from benchmarks.parts.connect import (
     worker_side,
 )
 from benchmarks.targets import Target, wait
+from tests.interop import outside
 from tests.interop.connect.processes import WorkerProcess
-from tests.interop.mysql.servers import IN_MEMORY, Database, MySql, debeziums_jars
+from tests.interop.mysql.servers import IN_MEMORY, Database, MySql
 
 ROWS = 30_000
 COLUMNS = "id int PRIMARY KEY, n bigint, note text, price decimal(9,2), at timestamp(6)"
@@ -69,10 +70,12 @@ def _round(target: Target, worker: WorkerProcess, server: MySql, count: int) -> 
 
 def measure(run: Run) -> None:
     """A snapshot of a new table, then inserts from the binary log."""
-    jars = debeziums_jars()
+    jars = outside.DEBEZIUM_FOR_MYSQL
     unsynced = ("--sync-binlog=0", "--innodb-flush-log-at-trx-commit=0")
     with MySql(*unsynced) as server, both_workers(run, jars) as (target, workers):
-        debezium = next(jars.glob("debezium-connector-mysql-*.jar")).stem.rpartition("-")[2]
+        debezium = next(jars.need().glob("libs/debezium-connector-mysql-*.jar")).stem.rpartition(
+            "-"
+        )[2]
         run.result.conditions.peer += f", Debezium {debezium}"
         phases = ("snapshot", "one transaction", "a transaction for each row")
         figures = [Figure(phase, UNIT, phase) for phase in phases]

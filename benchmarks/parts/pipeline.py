@@ -28,11 +28,12 @@ from benchmarks.registry import registry
 from benchmarks.targets import Target, make_node, running, wait
 from tests.connect.connectors.sql_checks import sql
 from tests.connect.workers import unique
+from tests.interop import outside
 from tests.interop.connect.databases import Postgres
-from tests.interop.connect.processes import JAVA_CONNECTORS, WorkerProcess
-from tests.interop.kafka import HOST, REPOSITORY
+from tests.interop.connect.processes import WorkerProcess
+from tests.interop.kafka import HOST
 
-JARS = {"postgres": JAVA_CONNECTORS, "jdbc": REPOSITORY / ".cache" / "sinks" / "libs"}
+JARS = {"postgres": outside.JAVA_CONNECTORS, "jdbc": outside.JAVA_SINKS}
 TRANSACTIONS = 1500
 PACED_PER_SECOND = 100
 ROWS = 20_000
@@ -228,8 +229,8 @@ def _own_ratios(run: Run, target: Target, server: Postgres, avro: Mapping[str, s
 def measure(run: Run) -> None:
     """The whole pipeline beside Java's, and then what Avro and small batches cost us."""
     source, sink = (
-        next(folder.glob(f"debezium-connector-{name}-*.jar")).stem.rpartition("-")[2]
-        for name, folder in JARS.items()
+        next(jars.need().glob(f"libs/debezium-connector-{name}-*.jar")).stem.rpartition("-")[2]
+        for name, jars in JARS.items()
     )
     run.result.conditions.peer = f"Debezium {source}, with the JDBC sink of {sink}"
     with (

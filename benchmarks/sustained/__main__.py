@@ -13,7 +13,7 @@ from benchmarks.harness.rounds import Run
 from benchmarks.sustained import figures
 from benchmarks.sustained.limit import paced_rate, probe
 from benchmarks.sustained.scenario import SHORT, Plan, scenario
-from tests.interop.kafka import REPOSITORY
+from tests.support.paths import REPOSITORY
 
 OUTPUT = REPOSITORY / "build" / "sustained"
 

@@ -20,7 +20,8 @@ from confluent_kafka import Consumer, TopicPartition
 
 from barnabas.sync import Admin
 from examples.flights.source import CACHE, FLIGHTS, Delays, Flight, as_event, flights
-from tests.interop.kafka import JAVA_CLASSES, java_tool
+from tests.interop import outside
+from tests.interop.kafka import java_tool
 from tests.interop.replication.processes import ClusterNode, ProcessCluster
 
 TOPIC = "flights"
@@ -246,7 +247,7 @@ def tour(cluster: ProcessCluster, count: int) -> None:
 
 def has_java() -> bool:
     """Whether Kafka's tools can run here."""
-    return shutil.which("java") is not None and (JAVA_CLASSES / ".made").exists()
+    return outside.JAVA_CLASSES.is_installed() and not outside.JAVA_CLASSES.lacking()
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""Azurite on loopback, with an account of its own. tests/interop/backup/setup.sh installs it."""
+"""Azurite on loopback, with an account of its own."""
 
 import base64
 import contextlib
@@ -7,23 +7,20 @@ import http.client
 import os
 from email.utils import formatdate
 
+from tests.interop import outside
 from tests.interop.connectors.installed import running
-from tests.interop.fixtures import absent
 from tests.interop.kafka import free_port
-from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
 
-HOME = REPOSITORY / ".cache" / "azurite"
 KEY = b"only for this test"
 
 
 @contextlib.contextmanager
 def azurite(folder):
     """The store options of an account with the container `lake`."""
-    if not (HOME / ".made").exists():
-        absent(f"Azurite in {HOME}")
+    home = outside.AZURITE.need()
     port, key, log = free_port(), base64.b64encode(KEY).decode(), folder / "azurite.log"
-    arguments = [HOME / "node_modules/.bin/azurite-blob", "--disableTelemetry", "--silent"]
+    arguments = [home / "node_modules/.bin/azurite-blob", "--disableTelemetry", "--silent"]
     arguments += ["--inMemoryPersistence", "--blobHost=127.0.0.1", f"--blobPort={port}"]
     with running(arguments, log, cwd=folder, env=os.environ | {"AZURITE_ACCOUNTS": f"test:{key}"}):
         eventually(lambda: "listens" in log.read_text())

@@ -1,4 +1,4 @@
-"""Backups in SeaweedFS's S3, which this folder's setup.sh installs."""
+"""Backups in SeaweedFS's S3."""
 
 import random
 

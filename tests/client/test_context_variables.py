@@ -15,9 +15,8 @@ from barnabas.context_variables import run_isolated
 from barnabas.sync import Consumer
 from barnabas.testing import Broker
 from tests.client.share.jobs import Queue
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.support.connections import Connection, Library
-from tests.support.paths import REPOSITORY
 from tests.support.served import FAST
 from tests.support.waiting import PATIENCE_S
 
@@ -108,8 +107,6 @@ asyncio.run(main())
 
 @pytest.mark.interop
 def test_django_keeps_its_database_and_cache_but_not_its_language_and_zone():
-    home = REPOSITORY / ".cache" / "frameworks"
-    if not (home / ".made").exists():
-        absent("the frameworks")
+    home = outside.FRAMEWORKS.need()
     env = os.environ | {"PYTHONPATH": str(home)}
     subprocess.run([sys.executable, "-c", DJANGO], env=env, check=True, timeout=PATIENCE_S)

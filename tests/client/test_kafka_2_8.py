@@ -15,14 +15,13 @@ from barnabas.admin import (
     ResourceType,
 )
 from barnabas.sync import Admin, Consumer, Producer
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import HOST, Node, free_port, lists_no_broker
-from tests.support.paths import REPOSITORY
 from tests.support.waiting import attempts
 
 pytestmark = pytest.mark.interop
 
-HOME = REPOSITORY / ".cache" / "old_broker"
+HOME = outside.KAFKA_2_8.folder
 JAVA = ["java", "-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{HOME}/libs/*"]
 
 
@@ -54,8 +53,7 @@ class OldKafka(Node):
 @pytest.fixture(scope="module")
 def old(tmp_path_factory):
     """The settings of a client of it."""
-    if not (HOME / ".made").exists():
-        absent("the jars of Kafka 2.8")
+    outside.KAFKA_2_8.need()
     directory, port = tmp_path_factory.mktemp("old"), free_port()
     config = directory / "zoo.cfg"
     config.write_text(

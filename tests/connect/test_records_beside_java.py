@@ -10,7 +10,7 @@ import pytest
 from barnabas.connect import DataError, Record
 from barnabas.connect.config import parsed
 from barnabas.connect.plugins import Plugins
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import java_command
 from tests.interop.recording import Recording
 from tests.support.paths import REPOSITORY
@@ -21,7 +21,6 @@ RECORDING = Recording("connect-plugins", ORACLE, REPOSITORY / "tests/interop/con
 live = RECORDING.fixture()
 
 KAFKA = "org.apache.kafka.connect"
-DEBEZIUM = REPOSITORY / ".cache" / "connect" / "libs"
 PLUGINS = Plugins()
 
 
@@ -330,10 +329,8 @@ def _null_loses_its_schema(given, envelope):
 
 
 def ask_oracle(java, question):
-    if not DEBEZIUM.exists():
-        absent("Debezium's jars")
     command = java_command(str(ORACLE), log_level="off")
-    command[command.index("-cp") + 1] = f"{java}/libs/*:{DEBEZIUM}/*"
+    command[command.index("-cp") + 1] = f"{java}/libs/*:{outside.JAVA_CONNECTORS.need()}/libs/*"
     command = [part for part in command if "SharedArchive" not in part]
     done = subprocess.run(command, input=question, capture_output=True, timeout=240)
     assert done.returncode == 0, done.stderr.decode()

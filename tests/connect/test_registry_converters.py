@@ -5,16 +5,13 @@ from types import SimpleNamespace
 import pytest
 
 from tests.connect.rows import ROW, ROW_SCHEMA, converter
-from tests.interop.fixtures import absent
-from tests.interop.schema_registry import HOME, apicurio
+from tests.interop.schema_registry import apicurio
 
 pytestmark = pytest.mark.interop
 
 
 @pytest.fixture(scope="module")
 def registry(tmp_path_factory):
-    if not HOME.exists():
-        absent("Apicurio Registry")
     with apicurio(tmp_path_factory.mktemp("registry")) as url:
         yield SimpleNamespace(url=url)
 

@@ -7,16 +7,14 @@ import subprocess
 import pytest
 
 from tests.connect.workers import read_topic
+from tests.interop import outside
 from tests.interop.connect.processes import WorkerProcess
-from tests.interop.fixtures import absent
 from tests.interop.members import QUICK_GROUPS
-from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.interop
 
 FILES = "org.apache.kafka.connect.file.FileStream"
-CLIENT = REPOSITORY / ".cache" / "connect" / "client" / "bin" / "python"
 ONLY_ONE_SIDE = (
     r"plugin\.version|^microseconds\.header$|^on\.records|^errors\.(restart|deadletterqueue)"
 )
@@ -334,8 +332,7 @@ print(json.dumps([*seen, client.list_connectors(), sorted(client.get_cluster_inf
 
 
 def test_kafka_connect_py_drives_our_worker(node, tmp_path):
-    if not CLIENT.exists():
-        absent("kafka-connect-py")
+    python = outside.CONNECT_CLIENT.need() / "bin" / "python"
     (tmp_path / "in.txt").write_text("line\n")
     config = {
         "connector.class": "FileStreamSource",
@@ -343,7 +340,7 @@ def test_kafka_connect_py_drives_our_worker(node, tmp_path):
         "topic": "py",
     }
     with WorkerProcess("ours", node.address, "py", tmp_path) as worker:
-        command = [str(CLIENT), "-c", DRIVER, worker.ready().url, json.dumps(config)]
+        command = [str(python), "-c", DRIVER, worker.ready().url, json.dumps(config)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=200)
     assert done.returncode == 0, done.stderr
     info = ["commit", "kafka_cluster_id", "version"]

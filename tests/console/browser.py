@@ -9,7 +9,7 @@ from selenium import webdriver
 from selenium.common.exceptions import WebDriverException
 from selenium.webdriver.support.select import Select
 
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.support.waiting import eventually
 
 FLAGS = (
@@ -106,10 +106,8 @@ class Page:
 
 @contextmanager
 def chromium():
-    if not (shutil.which("chromium") and shutil.which("chromedriver")):
-        absent("Chromium and chromedriver")
     options = webdriver.ChromeOptions()
-    options.binary_location = shutil.which("chromium")
+    options.binary_location = outside.CHROMIUM.need()
     for flag in FLAGS.split() + ["--no-sandbox"] * (os.geteuid() == 0):
         options.add_argument(flag)
     options.set_capability("goog:loggingPrefs", {"browser": "SEVERE"})

@@ -18,7 +18,8 @@ from barnabas.streams import KafkaStreams, StreamsBuilder
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
 from tests.console.running import OPENER, PROGRAM, Console, console
-from tests.interop.fixtures import KEEP_OLD, home_of_kafka
+from tests.interop import outside
+from tests.interop.fixtures import KEEP_OLD
 from tests.interop.kafka import KafkaProcess
 from tests.interop.security.secured import login, make_stores, secure
 from tests.support.ports import free_port
@@ -49,7 +50,7 @@ class Kafka(KafkaProcess):
 
 @pytest.fixture(scope="module")
 def stores(tmp_path_factory):
-    home_of_kafka()
+    outside.JAVA_CLASSES.need()
     folder = tmp_path_factory.mktemp("stores")
     make_stores(folder)
     return folder

@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import itertools
-import os
-import shutil
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient
 
+from tests.interop import outside
 from tests.interop.kafka import (
-    JAVA_CLASSES,
     BarnabasProcess,
     KafkaProcess,
     Node,
-    ToolError,
     kafka_home,
     target_class,
 )
@@ -28,40 +25,17 @@ KEEP_OLD = {"log.initial.task.delay.ms": "3600000"}
 MakeTopic = Callable[..., str]
 
 
-def absent(what: str) -> None:
-    """Name an absent tool: a skip on a developer's machine, a failure with CI=true."""
-    message = f"absent here: {what} (tests/interop/setup.sh installs it)"
-    if os.environ.get("CI") == "true":
-        pytest.fail(message)
-    pytest.skip(message)
-
-
 @pytest.fixture(scope="session")
 def kcat() -> str:
     """The path of kcat."""
-    found = shutil.which("kcat")
-    if found is None:
-        absent("kcat")
-    return str(found)
+    return outside.KCAT.need()
 
 
 @pytest.fixture(scope="session")
 def java() -> Path:
     """The home of Apache Kafka's jars, with Java and the compiled helpers at hand."""
-    if not (JAVA_CLASSES / ".made").exists():
-        absent("the compiled Java helpers")
-    return home_of_kafka()
-
-
-def home_of_kafka() -> Path:
-    """The home of Apache Kafka's jars, with Java at hand."""
-    if shutil.which("java") is None:
-        absent("a Java runtime")
-    try:
-        return kafka_home()
-    except ToolError as missing:
-        absent(str(missing))
-        raise
+    outside.JAVA_CLASSES.need()
+    return kafka_home()
 
 
 @pytest.fixture(scope="module")
@@ -76,8 +50,6 @@ def node(
 ) -> Iterator[Node]:
     """A running node, shared by the tests of one file."""
     target = target_class()
-    if target.name == "kafka" and shutil.which("java") is None:
-        absent("a Java runtime")
     settings = {**KEEP_OLD, **node_settings}
     with target(tmp_path_factory.mktemp("node"), settings) as running:
         yield running

@@ -10,7 +10,6 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import signal
 import socket
 import struct
@@ -24,17 +23,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
+from tests.interop import outside
+from tests.interop.installs import Cached
 from tests.interop.tool_host import ToolHost
-from tests.support.paths import REPOSITORY
 from tests.support.ports import free_port
 from tests.support.waiting import attempts
 
-KAFKA_HOME = Path(os.environ.get("KAFKA_HOME") or REPOSITORY / ".cache" / "kafka-4.4.0")
-PREVIOUS_LIBS = REPOSITORY / ".cache" / "kafka-4.3.1" / "libs"
-JAVA_CLASSES = REPOSITORY / ".cache" / f"java-classes-{KAFKA_HOME.name}"
-"""The helpers of tests/interop/java, compiled against that Kafka."""
 HOST = "127.0.0.1"
-CLASS_ARCHIVE = JAVA_CLASSES / "kafka.jsa"
+CLASS_ARCHIVE = outside.JAVA_CLASSES.folder / "kafka.jsa"
 """Of tests/interop/class_archive.py. A JVM that it does not fit goes on without."""
 QUICK_JVM = (
     "-XX:+UseSerialGC",
@@ -64,10 +60,10 @@ class ToolError(RuntimeError):
 
 
 def kafka_home() -> Path:
-    """The directory with libs/*.jar of Apache Kafka: KAFKA_HOME, or what `make interop` fetched."""
-    if not (KAFKA_HOME / "libs").is_dir():
-        raise ToolError(f"no Apache Kafka in {KAFKA_HOME} (libs/*.jar); `make interop` fetches it")
-    return KAFKA_HOME
+    """The directory with libs/*.jar of Apache Kafka: KAFKA_HOME, or the pinned release."""
+    outside.JAVA.need()
+    outside.KAFKA.need()
+    return outside.KAFKA_HOME
 
 
 def java_command(
@@ -78,27 +74,26 @@ def java_command(
     jvm: tuple[str, ...] = QUICK_JVM,
 ) -> list[str]:
     """The command line that runs a class of Kafka's jars or of tests/interop/java."""
-    java = shutil.which("java")
-    if java is None:
-        raise ToolError("no java on the PATH")
+    classes = outside.JAVA_CLASSES.need()
     return [
-        java,
+        outside.JAVA.need(),
         *jvm,
         f"-Djava.io.tmpdir={tempfile.gettempdir()}",  # Java ignores TMPDIR
         f"-Dorg.slf4j.simpleLogger.defaultLogLevel={log_level}",
         *options,
         "-cp",
-        f"{JAVA_CLASSES}/*:{kafka_home() / 'libs'}/*",
+        f"{classes}/*:{outside.KAFKA_HOME}/libs/*",
         main_class,
         *arguments,
     ]
 
 
-def connect_command(properties: Path, jars: Path | None = None, **options: Any) -> list[str]:
+def connect_command(properties: Path, jars: Cached | None = None, **options: Any) -> list[str]:
     """Java's distributed Connect worker, of 4.3.1: the last release whose file connectors we can fetch."""
     main = "org.apache.kafka.connect.cli.ConnectDistributed"
     command = java_command(main, str(properties), **options)
-    command[command.index("-cp") + 1] = f"{PREVIOUS_LIBS}/*" + (f":{jars}/*" if jars else "")
+    folders = [each.need() for each in (outside.KAFKA_4_3, jars) if each]
+    command[command.index("-cp") + 1] = ":".join(f"{each}/libs/*" for each in folders)
     return command
 
 

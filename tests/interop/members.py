@@ -36,8 +36,9 @@ from barnabas.testing.checkers.events import (
     Revoked,
 )
 from tests.interop.clients.member import now
+from tests.interop.installs import CACHE
 from tests.interop.kafka import Node
-from tests.interop.programs import CACHE, Program
+from tests.interop.programs import Program
 from tests.support.paths import REPOSITORY
 from tests.support.topics import create_topic
 from tests.support.waiting import PATIENCE_S, attempts

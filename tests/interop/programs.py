@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import json
-import shutil
 import sys
 from typing import Any, NamedTuple, Protocol
 
-from tests.interop.fixtures import absent
-from tests.interop.kafka import JAVA_CLASSES, java_command, run
+from tests.interop import outside
+from tests.interop.kafka import java_command, run
 from tests.support.paths import REPOSITORY
 
-CACHE = REPOSITORY / ".cache"
-PYTHON = CACHE / "python-clients"
-GO = CACHE / "go-clients"
-NODE_JS = REPOSITORY / "tests" / "interop" / "node"
 RECORDS = ("cluster", "topics", "configs", "acks", "idempotent", "large", "offsets", "deleted")
 STOPS = (*RECORDS, "directories", "operated")
 SMALL_HEAP = ("-Xmx96m",)
@@ -37,26 +32,19 @@ class Program(NamedTuple):
     stops: tuple[str, ...] = STOPS
 
     def command(self) -> list[str]:
-        """The start of the command line; skips or fails when the client is not installed."""
+        """The start of the command line. This installs the client."""
         if self.language == "python":
-            if not (PYTHON / ".made").exists():
-                absent("the clients for Python")
+            python = outside.PYTHON_CLIENTS.need() / "bin" / "python"
             module = self.name.replace("-", "_")
-            return [str(PYTHON / "bin" / "python"), "-m", f"tests.interop.clients.{module}_client"]
+            return [str(python), "-m", f"tests.interop.clients.{module}_client"]
         if self.language == "ours":
             module = self.name.replace("-", "_")
             return [sys.executable, "-m", f"tests.interop.clients.{module}_client"]
         if self.language == "java":
-            if shutil.which("java") is None or not (JAVA_CLASSES / ".made").exists():
-                absent("Java and the compiled helpers")
             return java_command("GroupMember", options=SMALL_HEAP)
         if self.language == "go":
-            if not GO.exists():
-                absent("the clients for Go")
-            return [str(GO), self.name]
-        if shutil.which("node") is None or not (NODE_JS / "node_modules" / ".made").exists():
-            absent("the clients for Node.js")
-        return ["node", str(NODE_JS / f"{self.name}.js")]
+            return [str(outside.GO_CLIENTS.need() / "clients"), self.name]
+        return ["node", str(outside.NODE_CLIENTS.need().with_name(f"{self.name}.js"))]
 
     def tour(self, node: Addressed, stops: tuple[str, ...]) -> list[str]:
         """What the program prints on its way through the node."""

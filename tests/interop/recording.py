@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 import msgspec
 import pytest
 
-from tests.interop.kafka import KAFKA_HOME
+from tests.interop.outside import KAFKA_HOME
 
 T = TypeVar("T")
 HERE = Path(__file__).parent

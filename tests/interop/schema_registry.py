@@ -9,12 +9,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.interop import outside
 from tests.interop.kafka import HOST, ToolError, free_port
-from tests.support.paths import REPOSITORY
 from tests.support.waiting import attempts
-
-HOME = REPOSITORY / ".cache" / "apicurio-registry"
-"""It takes 10 s on an idle machine."""
 
 
 @contextmanager
@@ -29,7 +26,7 @@ def apicurio(directory: Path) -> Iterator[str]:
         f"-Dquarkus.http.host={HOST}",
         f"-Dquarkus.http.port={port}",
         "-jar",
-        str(next(HOME.glob("*-runner.jar"))),
+        str(next(outside.APICURIO.need().glob("*-runner.jar"))),
     ]
     url = f"http://{HOST}:{port}/apis/ccompat/v6"
     with log.open("wb") as output:

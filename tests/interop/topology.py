@@ -10,6 +10,8 @@ import sys
 from collections.abc import Sequence
 from types import TracebackType
 
+from tests.interop import outside
+
 _numbers = itertools.count()
 
 PORT_MAP = """
@@ -37,6 +39,7 @@ asyncio.run(main(int(sys.argv[1]), sys.argv[2], int(sys.argv[3])))
 
 def can_make_namespaces() -> bool:
     """Whether this user may make network namespaces: root, or CAP_SYS_ADMIN and CAP_NET_ADMIN."""
+    outside.IP.need()
     try:
         with Topology() as net:
             net.machine("probe")

@@ -16,14 +16,13 @@ import pytest
 
 from barnabas.sync import Admin
 from barnabas.testing import Broker
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.support.node import Shell
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.processes]
 
-HOME = REPOSITORY / ".cache" / "frameworks"
 PAGE = (REPOSITORY / "docs" / "guides" / "frameworks.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"(?ms)^```python\n(.*?)^```", PAGE)
 SITE = {
@@ -58,8 +57,6 @@ if __name__ == "__main__":
 @pytest.fixture(scope="module")
 def address():
     """By name, and with a delay before a group's first rebalance, as a real node has."""
-    if not (HOME / ".made").exists():
-        absent("the frameworks")
     with Broker({"group.initial.rebalance.delay.ms": 500}) as broker:
         yield f"localhost:{broker.port}"
 
@@ -72,7 +69,9 @@ def project(address, tmp_path, monkeypatch):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text.replace("localhost:9092", address))
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PYTHONPATH", os.pathsep.join([str(HOME), str(tmp_path)]))
+    monkeypatch.setenv(
+        "PYTHONPATH", os.pathsep.join([str(outside.FRAMEWORKS.need()), str(tmp_path)])
+    )
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "mysite.settings")
     monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
     for name in ("HOME", "JUPYTER_RUNTIME_DIR", "XDG_RUNTIME_DIR"):

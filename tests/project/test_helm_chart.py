@@ -20,12 +20,11 @@ from barnabas.host.credentials.certificates import issue, make_authority
 from barnabas.launch.brokers.layout import broker_count, broker_properties
 from barnabas.server.config import support
 from barnabas.server.config.broker import BrokerConfig
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.helm.chart import (
     CHART,
     DOMAIN,
     EXTERNAL,
-    HOME,
     NAME,
     PARTS,
     REQUIRED,
@@ -83,13 +82,11 @@ def settings(release: Release, node_id: int) -> dict[str, str]:
 
 
 def validate(manifests: list[Manifest], version: str, folder: Path) -> subprocess.CompletedProcess:
-    if not (HOME / "validate" / ".made").exists():
-        absent("kubernetes-validate")
     file = folder / "manifests.yaml"
     file.write_text(yaml.safe_dump_all(manifests))
     return subprocess.run(
         [sys.executable, "-m", "kubernetes_validate", "--strict", "-k", version, str(file)],
-        env={"PYTHONPATH": str(HOME / "validate")},
+        env={"PYTHONPATH": str(outside.KUBERNETES_VALIDATE.need())},
         capture_output=True,
         text=True,
         check=False,

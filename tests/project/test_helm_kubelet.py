@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.interop import outside
 from tests.interop.containers.engine import IMAGE, built_image
 from tests.interop.helm import kubelet
 from tests.interop.helm.control_plane import programs
-from tests.interop.installs import install_debian
 from tests.support.paths import REPOSITORY
 
 pytestmark = [pytest.mark.interop, pytest.mark.release, pytest.mark.usefixtures("kcat")]
@@ -21,9 +21,8 @@ def test_the_pods_become_ready_and_keep_their_records_through_an_upgrade():
         built_image(on_debian=False) as podman,
         tempfile.TemporaryDirectory(dir="/var/tmp") as name,
     ):
-        install_debian("containerd")
-        install_debian("iptables")
-        install_debian("containernetworking-plugins", "/usr/lib/cni/loopback")
+        for each in (outside.CONTAINERD, outside.CNI, outside.HELM):
+            each.need()
         programs()
         folder = Path(name)
         (folder / "Dockerfile").write_text(f'FROM {IMAGE}\nENTRYPOINT ["sleep", "infinity"]\n')

@@ -11,7 +11,7 @@ from barnabas.host.credentials.certificates import issue, make_authority
 from tests.interop.containers import scenarios
 from tests.interop.containers.engine import OUTSIDE, built_image
 from tests.interop.containers.posted import POSTED, environments
-from tests.interop.zookeeper.servers import CLASS_PATH, JAVA
+from tests.interop.zookeeper.servers import JAVA, class_path
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.release, pytest.mark.usefixtures("kcat")]
@@ -50,7 +50,7 @@ def start_zookeeper(network, folder):
     """It is not waited for: Compose does not wait either."""
     main = "org.apache.zookeeper.server.ZooKeeperServerMain"
     options = ["-Dzookeeper.admin.enableServer=false", "-Dzookeeper.preAllocSize=1024"]
-    network.serve(*JAVA, *options, *CLASS_PATH, main, 2181, folder / "zk", log=folder / "zk.log")
+    network.serve(*JAVA, *options, *class_path(), main, 2181, folder / "zk", log=folder / "zk.log")
 
 
 def mounted(folder, path, text, mode=0o644):

@@ -5,24 +5,22 @@ are in a network namespace that leads nowhere else.
 
 On a busy machine, Java's module can run its start script before the engine has finished copying it.
 The container then exits with code 126 (testcontainers-java issue 11682), whatever its image.
+Only such a start is repeated.
 """
 
 import re
-import shutil
 import sys
 from contextlib import ExitStack
 
 import pytest
 
+from tests.interop import outside
 from tests.interop.containers.engine import IMAGE, Network, Podman, built_image
-from tests.interop.fixtures import absent
-from tests.interop.installs import set_up
-from tests.interop.zookeeper.servers import CLASS_PATH, JAVA
+from tests.interop.zookeeper.servers import JAVA, class_path
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import PATIENCE_S, eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.release, pytest.mark.usefixtures("kcat")]
-HOME = REPOSITORY / ".cache/testcontainers"
 SECTION = (REPOSITORY / "docs/testing.md").read_text("utf-8").split("## With Testcontainers")[1]
 MANUAL = dict(re.findall(r"```(\w+)\n(.*?)```", SECTION.split("\n## ")[0], re.DOTALL))
 TAG = re.search(r"-t (\S+)", MANUAL["sh"])[1]
@@ -49,10 +47,8 @@ ON_A_NETWORK = ".withNetwork(org.testcontainers.containers.Network.newNetwork())
 
 @pytest.fixture(scope="module")
 def storage():
-    if not shutil.which("mvn"):
-        absent("Maven")
     with built_image(on_debian=True) as podman:
-        set_up("containers/modules")
+        outside.CNI.need()
         podman("tag", IMAGE, f"docker.io/library/{TAG}")
         yield podman.folder
 
@@ -89,7 +85,9 @@ def network(storage, tmp_path, monkeypatch):
 
 
 def run_python(network, program):
-    return network("env", f"PYTHONPATH={HOME}/python", sys.executable, "-c", program)
+    return network(
+        "env", f"PYTHONPATH={outside.TESTCONTAINERS_PYTHON.need()}", sys.executable, "-c", program
+    )
 
 
 def run_java(network, folder, kind, calls):
@@ -102,8 +100,12 @@ def run_java(network, folder, kind, calls):
     body = body.replace("\n}", f"new ProcessBuilder({probe}).inheritIO().start().waitFor(); }}")
     main = f"public static void main(String[] words) throws Exception {{ {body} }}"
     (folder / "Main.java").write_text(f"{imports} class Main {{ {main} }}")
-    options = (f"-Duser.home={folder}", "-cp", f"{HOME}/libs/*")
-    return network.attempt(*JAVA, *options, folder / "Main.java")
+    options = (f"-Duser.home={folder}", "-cp", f"{outside.TESTCONTAINERS_JAVA.need()}/libs/*")
+    for _ in range(5):
+        done = network.attempt(*JAVA, *options, folder / "Main.java")
+        if "exited with code 126" not in done.stderr:
+            break
+    return done
 
 
 @pytest.mark.parametrize(
@@ -149,7 +151,7 @@ except RuntimeError as error:
 def test_javas_module_starts_a_node(kind, calls, network, tmp_path):
     if GATEWAY in calls:
         main = "org.apache.zookeeper.server.ZooKeeperServerMain"
-        options = ("-Dzookeeper.admin.enableServer=false", *CLASS_PATH)
+        options = ("-Dzookeeper.admin.enableServer=false", *class_path())
         network.serve(*JAVA, *options, main, 2181, tmp_path / "zk", log=tmp_path / "zk.log")
     done = run_java(network, tmp_path, kind, calls)
     assert (done.returncode, "read hello" in done.stdout) == (0, True), done.stdout + done.stderr

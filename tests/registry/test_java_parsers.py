@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
@@ -16,8 +15,7 @@ import avro.schema
 import pytest
 
 from barnabas.registry import formats
-from tests.interop.fixtures import absent
-from tests.interop.installs import set_up
+from tests.interop import outside
 from tests.interop.recording import Recording
 from tests.registry import avro_pairs, json_pairs
 from tests.registry.calls import Calls
@@ -30,7 +28,6 @@ pytestmark = [pytest.mark.interop, pytest.mark.parametrize("seed", SEEDS)]
 SOURCE = Path(__file__).with_name("Parsers.java")
 RECORDING = Recording("schema-parsers", SOURCE, REPOSITORY / "tests/interop/registry/pom.xml")
 live = RECORDING.fixture()
-JARS = REPOSITORY / ".cache" / "registry" / "libs"
 Java = Callable[..., Any]
 
 
@@ -41,10 +38,8 @@ def java() -> Iterator[Java]:
 
         @cache
         def process() -> subprocess.Popen[bytes]:
-            set_up("registry")
-            if shutil.which("javac") is None or not any(JARS.glob("wire-schema*")):
-                absent("a JDK and the jars of Avro, Wire and Everit")
-            command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*", SOURCE]
+            jars = outside.SCHEMA_PARSERS.need() / "libs"
+            command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*", SOURCE]
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
             return stack.enter_context(subprocess.Popen(command, **pipes))
 

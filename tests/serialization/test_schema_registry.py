@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 from collections.abc import Iterator
 from typing import Any
 
@@ -20,9 +19,9 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from barnabas import Consumer, Producer
 from barnabas.serialization import Avro, Context, JsonSchema, Protobuf, Reference, RegistryClient
 from barnabas.serialization.registry.schemas import RegistryError, Schema, SchemaNotFound
-from tests.interop.fixtures import MakeTopic, absent
+from tests.interop.fixtures import MakeTopic
 from tests.interop.kafka import Node
-from tests.interop.schema_registry import HOME, apicurio
+from tests.interop.schema_registry import apicurio
 from tests.serialization.proto_samples import classes
 from tests.support.waiting import PATIENCE_S
 
@@ -42,10 +41,6 @@ ORDER = {"number": 5, "note": "tea"}
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    if shutil.which("java") is None:
-        absent("a Java runtime")
-    if not (HOME / ".made").exists():
-        absent("Apicurio Registry")
     with apicurio(tmp_path_factory.mktemp("registry")) as running:
         yield running
 

@@ -10,8 +10,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 from barnabas.admin import ElectionType
 from barnabas.sync import Admin
-from tests.interop.fixtures import absent
-from tests.interop.kafka import CLUSTER_ID, PREVIOUS_LIBS, java_command, run
+from tests.interop import outside
+from tests.interop.kafka import CLUSTER_ID, java_command, run
 from tests.support.clusters import Load, Member, barnabas, partitions_of, quorum_of
 from tests.support.topics import create_topic
 from tests.support.waiting import eventually
@@ -45,10 +45,8 @@ class PreviousKafka(Kafka):
     """A node of Apache Kafka 4.3.1."""
 
     def java(self, *arguments: str) -> list[str]:
-        if not PREVIOUS_LIBS.is_dir():
-            absent("Apache Kafka 4.3.1")
         command = super().java(*arguments)
-        command[command.index("-cp") + 1] = f"{PREVIOUS_LIBS}/*"
+        command[command.index("-cp") + 1] = f"{outside.KAFKA_4_3.need()}/libs/*"
         return command
 
 

@@ -14,7 +14,7 @@ import pytest
 
 from barnabas.sync import Admin, Producer
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic
-from tests.interop.fixtures import absent
+from tests.interop.installs import absent
 from tests.server.raw_requests import request
 from tests.support.node import Node, Shell
 from tests.support.waiting import PATIENCE_S, eventually

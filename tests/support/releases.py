@@ -5,7 +5,7 @@ import tarfile
 from io import BytesIO
 from pathlib import Path
 
-from tests.interop.fixtures import absent
+from tests.interop.installs import absent
 from tests.stored.archives import extract
 from tests.support.paths import REPOSITORY
 

@@ -8,7 +8,8 @@ from typing import Protocol
 
 import pytest
 
-from tests.interop.fixtures import KEEP_OLD, home_of_kafka
+from tests.interop import outside
+from tests.interop.fixtures import KEEP_OLD
 from tests.interop.kafka import KafkaProcess
 from tests.support.topics import create_topic
 
@@ -72,7 +73,7 @@ EITHER = ["barnabas", pytest.param("kafka", marks=pytest.mark.interop)]
 
 def kafka_alone(directory: Path) -> ApacheKafka:
     """A real Kafka that is not started yet; skips the test where there is none."""
-    home_of_kafka()
+    outside.JAVA_CLASSES.need()
     return ApacheKafka(directory, FAST)
 
 

@@ -12,10 +12,11 @@ from barnabas.connect.plugins import Plugins
 from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from tests.connect.workers import LocalWorker, distributed, read_topic, unique
+from tests.interop import outside
 from tests.interop.connect.capturing import JSON, Database, topics
 from tests.interop.connect.column_types import PRELUDE, history
 from tests.interop.connect.databases import Postgres
-from tests.interop.connect.processes import JAVA_CONNECTORS, WorkerProcess
+from tests.interop.connect.processes import WorkerProcess
 from tests.support.sets import in_release
 from tests.support.waiting import eventually
 
@@ -71,7 +72,7 @@ def debezium(java, local_address, tmp_path_factory):  # noqa: ARG001
 
 
 def java_worker(address, group, folder):
-    return WorkerProcess("java", address, group, folder, jars=JAVA_CONNECTORS)
+    return WorkerProcess("java", address, group, folder, jars=outside.JAVA_CONNECTORS)
 
 
 def comparable(event, prefix):

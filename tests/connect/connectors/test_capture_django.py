@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
+from tests.interop import outside
 from tests.interop.connect.capturing import topics
 from tests.interop.connect.databases import Postgres
-from tests.interop.installs import set_up
 from tests.interop.kafka import HOST
 from tests.interop.mysql.servers import MariaDb
 from tests.support.paths import REPOSITORY
@@ -46,14 +46,13 @@ COLUMNS = sorted(name for names in MASKS.values() for name in names)
 
 
 def migrate(server, database):
-    set_up("migrations")
     engine, user = ("postgresql", "postgres") if isinstance(server, Postgres) else ("mysql", "root")
     login = {"HOST": HOST, "PORT": server.port, "USER": user, "NAME": database}
     job = {"database": {"ENGINE": f"django.db.backends.{engine}", **login}, "secret": SECRET}
     program = REPOSITORY / "tests/interop/migrations/migrate.py"
     done = subprocess.run(
         [sys.executable, program, json.dumps(job | {"masked": "|".join(COLUMNS)})],
-        env=os.environ | {"PYTHONPATH": str(REPOSITORY / ".cache/migrations")},
+        env=os.environ | {"PYTHONPATH": str(outside.DJANGO_APPLICATIONS.need())},
         capture_output=True,
         text=True,
     )

@@ -10,10 +10,11 @@ from barnabas.connect.plugins import Plugins
 from barnabas.connect.runtime.connector_config import load
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from tests.connect.workers import LocalWorker, distributed, unique
+from tests.interop import outside
 from tests.interop.connect.capturing import JSON, topics
 from tests.interop.connect.processes import WorkerProcess
 from tests.interop.mysql.column_types import MYSQL, history
-from tests.interop.mysql.servers import IN_MEMORY, Database, MariaDb, MySql, debeziums_jars
+from tests.interop.mysql.servers import IN_MEMORY, Database, MariaDb, MySql
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.release]
@@ -40,7 +41,7 @@ def server(request):
 
 def java_worker(address, group, folder):
     jvm = ("-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
-    return WorkerProcess("java", address, group, folder, jvm=jvm, jars=debeziums_jars())
+    return WorkerProcess("java", address, group, folder, jvm=jvm, jars=outside.DEBEZIUM_FOR_MYSQL)
 
 
 @pytest.fixture(scope="module")

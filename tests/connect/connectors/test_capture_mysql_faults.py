@@ -14,10 +14,10 @@ import pytest
 from barnabas.connect.errors import Unavailable
 from tests.connect.connectors.sql_checks import AUTO, UPSERT
 from tests.connect.workers import unique
+from tests.interop import outside
 from tests.interop.connect import capturing
 from tests.interop.connect.databases import Postgres
 from tests.interop.connect.processes import WorkerProcess
-from tests.interop.installs import install_debian
 from tests.interop.kafka import HOST
 from tests.interop.mysql.servers import Database, MariaDb, MySql
 from tests.support.waiting import eventually
@@ -53,7 +53,7 @@ def write(db, chance, done):
 
 
 def change_online(db, alteration):
-    install_debian("percona-toolkit", "pt-online-schema-change")
+    outside.PERCONA_TOOLKIT.need()
     options = "--no-version-check", "--recursion-method=none", "--chunk-size=20", "--execute"
     table = f"h={HOST},P={db.server.port},u=root,D={db.name},t=t"
     command = ["pt-online-schema-change", *options, "--alter", alteration, table]

@@ -26,8 +26,8 @@ from tests.connect.connectors.targets import (
     put_in_random_cuts,
 )
 from tests.connect.round_trips import PLAIN, through_kafka
+from tests.interop import outside
 from tests.interop.connect.databases import MariaDb, Postgres
-from tests.interop.connectors.installed import installed
 from tests.interop.kafka import HOST
 from tests.support.sets import in_release
 from tests.support.waiting import eventually
@@ -121,7 +121,7 @@ def target_of(request, tmp_path, monkeypatch):
             server = request.getfixturevalue(kind)
             return SqlTarget(server.url(server.database()))
         if kind in ("iceberg", "dlt"):
-            monkeypatch.setattr(sys, "path", [*sys.path, str(installed("libraries"))])
+            monkeypatch.setattr(sys, "path", [*sys.path, str(outside.HEAVY_EXTRAS.need())])
             monkeypatch.setenv("DLT_DATA_DIR", str(tmp_path / "dlt"))
         if kind == "sqlite":
             return SqlTarget(f"jdbc:sqlite:{tmp_path}/copy.db")

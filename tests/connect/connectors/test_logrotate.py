@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tests.connect.connectors.rotating import check_rotations
-from tests.interop.connectors.installed import installed
+from tests.interop import outside
 
 pytestmark = pytest.mark.interop
 
@@ -24,7 +24,7 @@ PACKING = [[], ["compress"], ["compress", "delaycompress"]]
 
 def logrotate(folder, directives):
     """A function that rotates a log."""
-    home, dates = installed("logrotate"), iter(range(101, 1000))
+    home, dates = outside.LOGROTATE.need(), iter(range(101, 1000))
     libraries = ":".join(map(str, home.glob("**/lib/*-linux-*")))
 
     def rotate(log):

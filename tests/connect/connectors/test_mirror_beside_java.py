@@ -13,7 +13,7 @@ from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
 from tests.connect.connectors.mirroring import own_configs, shown
 from tests.connect.workers import read_topic
-from tests.interop.connect.processes import JAVA_CONNECTORS
+from tests.interop import outside
 from tests.interop.kafka import connect_command
 from tests.support.topics import create_topics
 from tests.support.waiting import eventually
@@ -57,7 +57,7 @@ def mirror(kind, path, text):
     path.write_text(text)
     command = [Path(sys.executable).with_name("barnabas"), "connect", "run", path]
     if kind == "java":
-        command = connect_command(path, JAVA_CONNECTORS, options=("-Xmx200m",))
+        command = connect_command(path, outside.JAVA_CONNECTORS, options=("-Xmx200m",))
         command[-2] = "org.apache.kafka.connect.mirror.MirrorMaker"
     with subprocess.Popen(command, cwd=path.parent) as process:
         try:

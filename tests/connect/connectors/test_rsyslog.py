@@ -6,7 +6,8 @@ import socket
 import pytest
 
 from barnabas.connect.testing import SourceHarness
-from tests.interop.connectors.installed import installed, running
+from tests.interop import outside
+from tests.interop.connectors.installed import running
 from tests.interop.kafka import free_port
 from tests.support.waiting import eventually
 
@@ -22,7 +23,7 @@ ACTIONS = {
 
 
 def test_every_message_arrives_parsed(tmp_path):
-    home, port, inlet = installed("rsyslog"), free_port(), free_port()
+    home, port, inlet = outside.RSYSLOG.need(), free_port(), free_port()
     [modules] = home.glob("usr/lib/*/rsyslog")
     lines = ['module(load="imtcp")', f'input(type="imtcp" address="127.0.0.1" port="{inlet}")']
     lines += [

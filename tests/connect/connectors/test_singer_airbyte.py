@@ -8,7 +8,9 @@ import pytest
 
 from barnabas.connect.testing import SinkHarness, SourceHarness
 from tests.connect.connectors.programs import run_once
+from tests.interop import outside
 from tests.interop.connectors.installed import command
+from tests.interop.installs import absent
 
 pytestmark = pytest.mark.interop
 
@@ -23,8 +25,8 @@ def bookmarked(tap):
 def test_from_tap_jsonl_to_target_csv(tmp_path):
     (tmp_path / "a.jsonl").write_text('{"id": 1, "code": "007"}\n{"id": 2, "code": "Köln, DE"}\n')
     worker = {
-        "commands.tap": command("tap", "tap-jsonl"),
-        "commands.csv": command("target", "target-csv"),
+        "commands.tap": command(outside.SINGER_TAP, "tap-jsonl"),
+        "commands.csv": command(outside.SINGER_TARGET, "target-csv"),
     }
     own = {"path": f"{tmp_path}/*.jsonl", "stream_name": "users", "primary_keys": ["id"]}
     with SourceHarness(
@@ -52,7 +54,9 @@ def test_from_tap_jsonl_to_target_csv(tmp_path):
 def test_source_faker_resumes_from_its_state():
     own = {"count": 20, "seed": 1, "parallelism": 1, "always_updated": False}
     config = {"command": "faker", "command.config": json.dumps(own), "streams": "users"}
-    worker = {"commands.faker": command("airbyte", "source-faker")}
+    if outside.AIRBYTE not in outside.AHEAD:
+        absent("Python 3.12 or older, which Airbyte's source-faker needs")
+    worker = {"commands.faker": command(outside.AIRBYTE, "source-faker")}
     with SourceHarness("AirbyteSource", config, worker=worker) as source:
         records = run_once(source)
         assert [(r.topic, r.key) for r in records] == [("users", {"id": n}) for n in range(1, 21)]

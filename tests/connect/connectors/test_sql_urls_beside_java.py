@@ -1,7 +1,6 @@
 """Generated URLs and logins, against pgjdbc, Connector/J and MariaDB's driver."""
 
 import re
-import shutil
 import subprocess
 from random import Random
 from urllib.parse import quote, quote_plus
@@ -9,13 +8,12 @@ from urllib.parse import quote, quote_plus
 import pytest
 
 from barnabas.connect.connectors.sql.urls import parse_url
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.recording import Recording
 from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.interop
 SOURCE = REPOSITORY / "tests/interop/sinks/JdbcUrls.java"
-JARS = REPOSITORY / ".cache" / "sinks" / "libs"
 RECORDING = Recording("jdbc-urls", SOURCE, SOURCE.with_name("pom.xml"))
 live = RECORDING.fixture()
 MODES = {
@@ -63,10 +61,9 @@ def case(chance, scheme):
 
 
 def ask_java(cases):
-    if shutil.which("javac") is None or not any(JARS.glob("mysql-connector-j*")):
-        absent("a JDK and the JDBC drivers")
+    jars = outside.JAVA_SINKS.need() / "libs"
     lines = [" ".join("-" if x is None else x.encode().hex() for x in each) for each in cases]
-    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{JARS}/*", SOURCE]
+    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{jars}/*", SOURCE]
     done = subprocess.run(
         command, input="\n".join(lines), text=True, capture_output=True, check=True
     )

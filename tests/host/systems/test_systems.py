@@ -17,6 +17,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.host.systems.terminal import Terminal
+from tests.interop import outside
 from tests.support.paths import REPOSITORY
 from tests.support.ports import free_port
 from tests.support.waiting import PATIENCE_S, attempts, eventually
@@ -250,6 +251,7 @@ def test_a_cluster_with_its_registry_fails_over_and_stops(terminal):
 @pytest.mark.skipif(sys.platform != "linux", reason="needs strace")
 def test_each_acknowledgement_has_its_flush(terminal):
     trace = terminal.folder / "trace"
+    outside.STRACE.need()
     strace = ("strace", "-f", "--seccomp-bpf", "-y", "-e", "trace=fsync,fdatasync", "-o", trace)
     node = terminal.start_node(before=strace)
     create(terminal, "flushed")

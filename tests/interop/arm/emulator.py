@@ -17,8 +17,7 @@ from pathlib import Path
 
 from packaging.requirements import Requirement
 
-from tests.interop.fixtures import absent
-from tests.interop.installs import one_at_a_time
+from tests.interop.installs import absent, one_at_a_time
 from tests.support.paths import REPOSITORY
 
 VERSION = f"python3.{sys.version_info.minor}"

@@ -12,7 +12,7 @@ import sqlalchemy as sa
 
 from tests.connect.connectors.sql_checks import sql
 from tests.connect.workers import unique
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import HOST, _family, free_port
 from tests.support.waiting import eventually
 
@@ -65,10 +65,7 @@ class Postgres(Server):
     first = "postgres"
 
     def initialise(self):
-        found = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
-        if not found:
-            absent("PostgreSQL")
-        self.bin, self.data = found[-1], self.folder / "data"
+        self.bin, self.data = Path(outside.POSTGRES.need()).parent, self.folder / "data"
         options = ("-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync")
         return [self.bin / "initdb", *options, self.data]
 
@@ -111,8 +108,7 @@ class MariaDb(Server):
     first = "information_schema"
 
     def initialise(self):
-        if not Path("/usr/sbin/mariadbd").exists():
-            absent("MariaDB")
+        outside.MARIADB.need()
         return ["mkdir", self.folder / "data"]
 
     def command(self):

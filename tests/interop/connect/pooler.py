@@ -2,16 +2,13 @@
 
 import contextlib
 import subprocess
-from pathlib import Path
 
 import psycopg2
 
+from tests.interop import outside
 from tests.interop.connect.databases import USER
-from tests.interop.fixtures import absent
 from tests.interop.kafka import HOST, free_port
 from tests.support.waiting import eventually
-
-PROGRAM = Path("/usr/sbin/pgbouncer")
 
 
 @contextlib.contextmanager
@@ -20,8 +17,7 @@ def pooled(server, database, *, keeps_sessions=True):
 
     Without `keeps_sessions` it is reset after each transaction, as if each got another session.
     """
-    if not PROGRAM.exists():
-        absent("PgBouncer")
+    program = outside.PGBOUNCER.need()
     port, users, config = free_port(), server.folder / "users", server.folder / "pool.ini"
     users.write_text('"postgres" ""\n')
     config.write_text(
@@ -36,7 +32,7 @@ def pooled(server, database, *, keeps_sessions=True):
             psycopg2.connect(host=HOST, port=port, user="postgres", dbname="pool").close()
             return True
 
-    with subprocess.Popen([PROGRAM, "-q", config], user=USER, cwd="/") as process:
+    with subprocess.Popen([program, "-q", config], user=USER, cwd="/") as process:
         try:
             eventually(answers)
             yield port

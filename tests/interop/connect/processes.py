@@ -7,10 +7,8 @@ from pathlib import Path
 from barnabas.connect.rest.client import Unreachable
 from tests.connect.workers import RestApi, distributed
 from tests.interop.kafka import HOST, connect_command, free_port
-from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
 
-JAVA_CONNECTORS = REPOSITORY / ".cache" / "connect" / "libs"
 STRING = "org.apache.kafka.connect.storage.StringConverter"
 
 

@@ -1,8 +1,7 @@
 """Other versions of PostgreSQL than Debian's, from conda-forge. Only release tests use them."""
 
+from tests.interop import outside
 from tests.interop.connect.databases import Postgres
-from tests.interop.installs import install_conda
-from tests.support.paths import REPOSITORY
 
 
 class PostgresOfVersion(Postgres):
@@ -13,6 +12,6 @@ class PostgresOfVersion(Postgres):
 
     def initialise(self):
         _, *arguments = super().initialise()
-        home = (REPOSITORY / ".cache").resolve() / f"postgresql-{self.version}"
-        self.bin = install_conda(home, f"postgresql={self.version}")
+        version = outside.conda(f"postgresql-{self.version}", f"postgresql={self.version}")
+        self.bin = version.need() / "bin"
         return [self.bin / "initdb", *arguments]

@@ -1,25 +1,14 @@
-"""What setup.sh has installed."""
+"""Runs the programs that connectors are tested against."""
 
 import contextlib
 import shlex
 import subprocess
 import sys
 
-from tests.interop.fixtures import absent
-from tests.support.paths import REPOSITORY
-
-HOME = REPOSITORY / ".cache" / "connectors"
-
-
-def installed(name):
-    if not (HOME / name / ".made").exists():
-        absent(f"{name} in {HOME}")
-    return HOME / name
-
 
 def command(folder, script):
     """A script of a folder of packages, which sees no other packages."""
-    home = installed(folder)
+    home = folder.need()
     return shlex.join(
         [
             "env",

@@ -3,7 +3,8 @@
 import contextlib
 import json
 
-from tests.interop.connectors.installed import installed, running
+from tests.interop import outside
+from tests.interop.connectors.installed import running
 from tests.interop.kafka import free_port
 from tests.support.waiting import eventually
 
@@ -27,7 +28,7 @@ def seaweedfs(tmp_path):
         "actions": ["Admin"],
     }
     (tmp_path / "s3.json").write_text(json.dumps({"identities": [user]}))
-    arguments = [installed("seaweedfs") / "bin/weed", "server", "-s3", f"-dir={tmp_path}"]
+    arguments = [outside.SEAWEEDFS.need() / "bin/weed", "server", "-s3", f"-dir={tmp_path}"]
     arguments += [
         "-ip=127.0.0.1",
         "-ip.bind=127.0.0.1",

@@ -9,8 +9,8 @@ import sys
 import sysconfig
 from pathlib import Path
 
-from tests.interop.fixtures import absent
-from tests.interop.installs import install_debian
+from tests.interop import outside
+from tests.interop.installs import absent
 
 CERTIFICATES = "etc/ssl/certs/ca-certificates.crt"
 #: Of Debian's smallest system.
@@ -106,9 +106,8 @@ def _copy_libraries(root: Path, binaries: list) -> None:
 
 def debian_base(root: Path) -> None:
     """Debian's smallest system, as in the published base, with conda-forge's Python 3.13."""
-    install_debian("debootstrap")
-    if not shutil.which("micromamba"):
-        absent("micromamba")
+    outside.DEBOOTSTRAP.need()
+    outside.MICROMAMBA.need()
     quiet = {"check": True, "stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
     subprocess.run(["debootstrap", "--variant=minbase", "bookworm", root], **quiet)
     shutil.rmtree(root / "usr/local")

@@ -16,9 +16,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from tests.interop import outside
 from tests.interop.containers import bases
-from tests.interop.fixtures import absent
-from tests.interop.installs import one_at_a_time
+from tests.interop.installs import absent, one_at_a_time
 from tests.support import cleanup
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import PATIENCE_S, eventually
@@ -100,8 +100,10 @@ class Podman:
 @contextmanager
 def built_image(*, on_debian: bool) -> Iterator[Podman]:
     """An engine that has the image."""
-    if os.geteuid() != 0 or not all(map(shutil.which, ("podman", "runc", "unshare", "ip"))):
-        absent("root, with podman and runc")
+    if os.geteuid() != 0:
+        absent("the right to run containers (root)")
+    outside.PODMAN.need()
+    outside.IP.need()
     # podman takes only short paths, which pytest's are not.
     with tempfile.TemporaryDirectory(prefix="podman-", dir="/var/tmp") as folder:
         podman = Podman(Path(folder))

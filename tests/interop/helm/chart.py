@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 from collections.abc import Mapping
 from typing import Any
 
 import yaml
 
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.support.paths import REPOSITORY
 
 CHART = REPOSITORY / "packaging" / "helm" / "barnabas"
-HOME = REPOSITORY / ".cache" / "helm"
 NAME = "shop-barnabas"
 DOMAIN = "kafka.svc.cluster.local"
 REQUIRED = {
@@ -45,15 +43,13 @@ def helm(
     *arguments: object, values: Mapping[str, object], kubeconfig: str = os.devnull
 ) -> subprocess.CompletedProcess[str]:
     """One command, with `values` over the required ones."""
-    program = shutil.which("helm", path=HOME / "helm" / "bin") or shutil.which("helm")
-    if program is None:
-        absent("Helm")
+    home = outside.HELM.need()
     return subprocess.run(
-        [str(program), *map(str, arguments), "--namespace=kafka", "--values=-"],
+        [home / "bin" / "helm", *map(str, arguments), "--namespace=kafka", "--values=-"],
         input=json.dumps({**REQUIRED, **values}),
         capture_output=True,
         text=True,
-        env={"KUBECONFIG": kubeconfig, "HOME": str(HOME), "KUBECACHEDIR": f"{kubeconfig}.cache"},
+        env={"KUBECONFIG": kubeconfig, "HOME": str(home), "KUBECACHEDIR": f"{kubeconfig}.cache"},
         check=False,
     )
 

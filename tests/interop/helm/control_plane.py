@@ -15,19 +15,18 @@ from http.client import HTTPSConnection
 from pathlib import Path
 
 from barnabas.host.credentials.certificates import issue, make_authority
-from tests.interop.helm.chart import HOME, Manifest
+from tests.interop import outside
+from tests.interop.helm.chart import Manifest
 from tests.interop.helm.pod_network import API_SERVER
-from tests.interop.installs import install_conda
 from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
 HOST = "127.0.0.1"
-PACKAGES = ("kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "etcd=3.4.16")
 
 
 def programs() -> Path:
-    """Their folder. They are installed on first use, because only `make release-test` needs them."""
-    return install_conda(HOME / "-".join(PACKAGES).replace("=", "-"), *PACKAGES)
+    """The folder with the programs of Kubernetes and etcd."""
+    return outside.KUBERNETES.need() / "bin"
 
 
 class ControlPlane:

@@ -1,45 +1,19 @@
 """MySQL and MariaDB with a binary log, as processes on loopback, and a database to capture."""
 
 import os
-import shutil
 import signal
-import subprocess
-from pathlib import Path
 
 import pymysql
 
 from barnabas.connect.testing import SourceHarness
+from tests.interop import outside
 from tests.interop.connect.databases import Server
-from tests.interop.fixtures import absent
-from tests.interop.installs import one_at_a_time
 from tests.interop.kafka import HOST
-from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
 
-HOME = REPOSITORY / ".cache" / "mysql"
 IN_MEMORY = {"schema.history.internal": "io.debezium.relational.history.MemorySchemaHistory"}
 """For Debezium, which needs a history."""
 LOG = ("--log-bin=log", "--binlog-format=ROW", "--binlog-row-metadata=FULL", "--server-id=1")
-
-
-@one_at_a_time()
-def debeziums_jars():
-    """The folder with Debezium's connectors, which are fetched at their first use."""
-    jars, pom = HOME / "libs", Path(__file__).with_name("pom.xml")
-    if not (jars / "pom.xml").exists() or (jars / "pom.xml").read_text() != pom.read_text():
-        if not shutil.which("mvn"):
-            absent("Maven")
-        shutil.rmtree(jars, ignore_errors=True)
-        goal = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
-        options = (
-            "-DincludeScope=runtime",
-            "-DexcludeGroupIds=org.slf4j",
-            f"-DoutputDirectory={jars}",
-        )
-        options += ("-DexcludeArtifactIds=kafka-clients,connect-api",)
-        subprocess.run(["mvn", "-B", "-q", "-C", "-f", pom, goal, *options], check=True)
-        shutil.copy(pom, jars)
-    return jars
 
 
 class _Logging(Server):
@@ -107,7 +81,6 @@ class MySql(_Logging):
     """conda-forge's, or the program that BARNABAS_MYSQLD names."""
 
     connector = "io.debezium.connector.mysql.MySqlConnector"
-    program = Path(os.environ.get("BARNABAS_MYSQLD", HOME / "server" / "bin" / "mysqld"))
     small = (
         "--loose-innodb-redo-log-capacity=32M",
         "--innodb-doublewrite=OFF",
@@ -115,8 +88,7 @@ class MySql(_Logging):
     )
 
     def initialise(self):
-        if not self.program.exists():
-            absent("MySQL")
+        self.program = os.environ.get("BARNABAS_MYSQLD") or outside.MYSQL.need() / "bin/mysqld"
         data = f"--datadir={self.folder}/data"
         return [self.program, "--no-defaults", "--initialize-insecure", data, *self.small]
 
@@ -136,8 +108,7 @@ class MariaDb(_Logging):
     small = ("--innodb-log-file-size=8M",)
 
     def initialise(self):
-        if not Path("/usr/sbin/mariadbd").exists():
-            absent("MariaDB")
+        outside.MARIADB.need()
         options = ("--auth-root-authentication-method=normal", "--skip-test-db", *self.small)
         options += (f"--tmpdir={self.folder}",)
         return ["mariadb-install-db", "--no-defaults", f"--datadir={self.folder}/data", *options]

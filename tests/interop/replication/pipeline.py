@@ -25,12 +25,12 @@ from barnabas.testing.checkers.events import (
     Lost,
     Produced,
 )
+from tests.interop import outside
 from tests.interop.clients.member import now
 from tests.interop.kafka import java_command
 from tests.interop.members import HEARTBEAT_MS, Member, keep_history
 from tests.interop.programs import NAMED, SMALL_HEAP
 from tests.interop.replication.load import WITH_KAFKA
-from tests.support.paths import REPOSITORY
 from tests.support.topics import create_topics
 from tests.support.waiting import PATIENCE_S, attempts
 
@@ -94,7 +94,7 @@ class Pipeline:
         if client != "java":
             return [sys.executable, "-m", "tests.interop.replication.load", client, *arguments]
         command = java_command("Load", *arguments, options=SMALL_HEAP)
-        command[command.index("-cp") + 1] += f":{REPOSITORY / '.cache' / 'replication'}"
+        command[command.index("-cp") + 1] += f":{outside.JAVA_LOAD.need()}"
         return command
 
     def keep_running(self):

@@ -9,12 +9,11 @@ from pathlib import Path
 
 import urllib3
 
-from tests.interop.fixtures import absent
-from tests.support.paths import REPOSITORY
+from tests.interop import outside
 from tests.support.ports import free_port
 from tests.support.waiting import PATIENCE_S, eventually
 
-INSTALLED = REPOSITORY / ".cache" / "opensearch-3.5.0"
+INSTALLED = outside.OPENSEARCH.folder
 PROGRAM = INSTALLED / "libexec" / "opensearch"
 MAX_REQUEST_BYTES = 2 << 20
 LOGGING = """
@@ -30,8 +29,7 @@ class OpenSearch:
 
     def __init__(self, *modules):
         self._modules = ("transport-netty4", *modules)
-        if not (INSTALLED / ".made").exists():
-            absent(f"OpenSearch in {INSTALLED}")
+        outside.OPENSEARCH.need()
         self._port = free_port()
         self.url = f"http://127.0.0.1:{self._port}"
         self._pool = urllib3.PoolManager(retries=False, timeout=PATIENCE_S)

@@ -9,6 +9,7 @@ from cryptography.hazmat.primitives.serialization import pkcs12
 
 from barnabas.host.credentials.certificates import issue
 from barnabas.server.config.listener_security import STANDARD_AUTHORIZER
+from tests.interop import outside
 from tests.interop.kafka import HOST, KafkaProcess, free_port, run
 from tests.server.security.secured import CA, NODE, SIGNER, token
 
@@ -27,6 +28,7 @@ def make_stores(folder):
             pkcs12.serialize_key_and_certificates(b"k", key, own, None, locked)
         )
     (folder / "ca.pem").write_text(CA.certificate)
+    outside.JAVA.need()
     for words in (
         "-importkeystore -srckeystore node.p12 -srcstorepass changeit -srcalias k -destkeystore node.jks "
         "-deststoretype JKS -deststorepass changeit -destkeypass keysecret",

@@ -9,20 +9,17 @@ from uuid import UUID
 from barnabas.connect import Schema
 from barnabas.connect.config import parsed
 from barnabas.connect.converters.json_ import JsonConverter
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import java_command
-from tests.support.paths import REPOSITORY
 
-HOME = REPOSITORY / ".cache" / "sinks"
 _JSON = JsonConverter(parsed(JsonConverter.settings, {}))
 
 
 def in_java(jobs):
     """Each job is a kind of SinkPeers.java, its input, and a config."""
-    if not (HOME / "SinkPeers.class").exists():
-        absent(f"Java's sinks in {HOME}")
+    classes, sinks = outside.SINK_PEERS.need(), outside.JAVA_SINKS.need()
     command = java_command("SinkPeers", log_level="error")
-    command[command.index("-cp") + 1] += f":{HOME}:{HOME}/libs/*"
+    command[command.index("-cp") + 1] += f":{classes}:{sinks}/libs/*"
     text = json.dumps([dict(zip(("kind", "input", "config"), job, strict=True)) for job in jobs])
     done = subprocess.run(command, input=text.encode(), capture_output=True, check=False)
     assert done.returncode == 0, done.stderr.decode()[-4000:]

@@ -1,21 +1,23 @@
-"""Python for Windows under Wine, as setup.sh installs it."""
+"""Python for Windows under Wine."""
 
 import os
 import subprocess
 from contextlib import contextmanager
 
-from tests.interop.fixtures import absent
+from tests.interop import outside
+from tests.interop.installs import absent
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import attempts
 
-HOME = (REPOSITORY / ".cache" / "windows").resolve()
+HOME = outside.WINDOWS.folder
 PYTHON = ("wine", str(HOME / "python" / "python.exe"))
 
 
 def environment():
     """What `PYTHON` needs to run this checkout."""
-    if not (HOME / ".made").exists():
-        absent("Wine with a Python for Windows")
+    if outside.WINDOWS not in outside.AHEAD:
+        absent("an x86-64 processor, which Wine needs")
+    outside.WINDOWS.need()
     kept = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
     return kept | {
         "WINEPREFIX": str(HOME / "prefix"),

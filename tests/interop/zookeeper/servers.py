@@ -12,16 +12,17 @@ import socket
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
 
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import HOST, START_SECONDS, Node, free_port
 from tests.interop.replication.processes import BARNABAS, REPLICATED, ClusterNode, ProcessCluster
-from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
 
-HOME = REPOSITORY / ".cache" / "zookeeper"
 JAVA = ["java", "-Xmx300m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"]
-CLASS_PATH = ["-cp", f"{HOME}/libs/*"]
 _chroots = itertools.count()
+
+
+def class_path():
+    return ["-cp", f"{outside.ZOOKEEPER.need()}/libs/*"]
 
 
 class Server(Node):
@@ -52,7 +53,7 @@ class Server(Node):
         path = self.directory / "zoo.cfg"
         path.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-        return [*JAVA, "-Dzookeeper.preAllocSize=1024", *self._jvm, *CLASS_PATH, main, str(path)]
+        return [*JAVA, "-Dzookeeper.preAllocSize=1024", *self._jvm, *class_path(), main, str(path)]
 
     @property
     def mode(self):
@@ -75,8 +76,7 @@ class Ensemble:
     """A context manager."""
 
     def __init__(self, directory, size=1, settings=None, jvm=()):
-        if not (HOME / "pom.xml").exists():
-            absent("the jars of ZooKeeper and Kafka 3.9")
+        outside.ZOOKEEPER.need()
         self.servers = [Server(directory, number, jvm) for number in range(1, size + 1)]
         peers = {}
         for server in self.servers if size > 1 else ():
@@ -177,7 +177,7 @@ class ZooKeeperNode(ClusterNode):
     def command(self):
         if self.name == "barnabas":
             return [BARNABAS, "start", "--config", str(self.properties)]
-        return [*JAVA, *CLASS_PATH, "kafka.Kafka", str(self.properties)]
+        return [*JAVA, *class_path(), "kafka.Kafka", str(self.properties)]
 
 
 class ZooKeeperCluster(ProcessCluster):

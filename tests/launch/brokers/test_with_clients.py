@@ -16,11 +16,12 @@ from barnabas.admin import NewTopic
 from barnabas.sync import Admin
 from tests.interop.containers.engine import OUTSIDE, built_image
 from tests.interop.containers.scenarios import containers
-from tests.interop.kafka import HOST, REPOSITORY, java_tool, run
+from tests.interop.kafka import HOST, java_tool, run
 from tests.interop.programs import PROGRAMS
 from tests.interop.replication.processes import ProcessCluster
 from tests.launch.brokers.supervised import ORDERS, Supervised, broker_pids, get, runs
 from tests.stored.clients import barnabas, read
+from tests.support.paths import REPOSITORY
 from tests.support.ports import free_port
 from tests.support.waiting import PATIENCE_S, attempts, eventually
 

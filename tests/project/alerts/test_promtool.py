@@ -7,8 +7,8 @@ import subprocess
 import pytest
 import yaml
 
-from tests.interop.fixtures import absent
-from tests.project.alerts.files import DASHBOARD, PROMETHEUS, REPOSITORY, RULES, TARGETS
+from tests.interop import outside
+from tests.project.alerts.files import DASHBOARD, PROMETHEUS, RULES, TARGETS
 from tests.project.alerts.node import busy_node
 
 pytestmark = pytest.mark.interop
@@ -23,10 +23,7 @@ KAFKAS_NAMES = re.compile(
 
 @pytest.fixture(scope="module")
 def promtool():
-    program = shutil.which("promtool", path=REPOSITORY / ".cache" / "alerts")
-    program = program or shutil.which("promtool")
-    if program is None:
-        absent("promtool")
+    program = shutil.which("promtool") or outside.PROMTOOL.need() / "usr/bin/promtool"
 
     def run(*arguments, text="", codes=(0,)):
         command = [program, *map(str, arguments)]

@@ -16,8 +16,9 @@ import pytest
 
 from barnabas.wire.messages.describe_groups_request import DescribeGroupsRequest
 from barnabas.wire.messages.describe_groups_response import DescribedGroup, DescribeGroupsResponse
-from tests.interop.fixtures import MakeTopic, absent
-from tests.interop.kafka import HOST, PREVIOUS_LIBS, Node, connect_command, free_port
+from tests.interop import outside
+from tests.interop.fixtures import MakeTopic
+from tests.interop.kafka import HOST, Node, connect_command, free_port
 from tests.interop.members import QUICK_GROUPS
 from tests.interop.programs import SMALL_HEAP
 from tests.interop.seen import ask
@@ -41,8 +42,7 @@ def node_settings() -> dict[str, str]:
 def _connectors(request: pytest.FixtureRequest) -> None:
     """Those that read and write files: a jar of its own since Kafka 3.1."""
     request.getfixturevalue("java")
-    if not list(PREVIOUS_LIBS.glob("connect-file-*.jar")):
-        absent("the file connectors of Kafka Connect")
+    outside.KAFKA_4_3.need()
 
 
 class Worker:

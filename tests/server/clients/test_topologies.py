@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.interop.fixtures import absent
+from tests.interop.installs import absent
 from tests.interop.topology import Topology, can_make_namespaces
 from tests.support.node import BARNABAS
 from tests.support.node import Node as E2eNode
@@ -29,8 +28,6 @@ Start = Callable[..., E2eNode]
 
 @pytest.fixture(scope="module", autouse=True)
 def _namespaces() -> None:
-    if shutil.which("ip") is None:
-        absent("iproute2 (ip)")
     if not can_make_namespaces():
         absent("the right to make network namespaces (root, or CAP_SYS_ADMIN and CAP_NET_ADMIN)")
 

@@ -20,10 +20,10 @@ from barnabas.server.config.keys import ConfigKey
 from barnabas.server.config.topics import effective, validate_topic_configs
 from barnabas.server.config.values import ConfigError, read, to_text
 from barnabas.wire.errors import KafkaError
-from tests.interop.kafka import REPOSITORY as ROOT
 from tests.interop.kafka import java_tool
 from tests.interop.kafka_configs import Json
 from tests.interop.recording import Recording
+from tests.support.paths import REPOSITORY as ROOT
 
 pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 RECORDING = Recording("configs", ROOT / "tools/java/ConfigDump.java")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.fixtures import absent
+from tests.interop.installs import absent
 
 SMALL_DISK = 3 * 1024 * 1024
 

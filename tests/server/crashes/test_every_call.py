@@ -8,7 +8,6 @@ of a disk would take most of the time."""
 from __future__ import annotations
 
 import itertools
-import shutil
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
@@ -16,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import ToolError, run
 from tests.server.crashes.script import SETTINGS
 from tests.server.crashes.traced import crash
@@ -61,10 +60,7 @@ class CountedNode(Target):
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """`nth_call.c`, compiled."""
-    compiler = shutil.which("cc")
-    if compiler is None:
-        absent("a C compiler")
-    assert compiler is not None
+    compiler = outside.CC.need()
     path = tmp_path_factory.mktemp("library") / "nth_call.so"
     run([compiler, "-O1", "-Wall", "-Wextra", "-shared", "-fPIC", "-o", str(path), str(SOURCE)])
     return path

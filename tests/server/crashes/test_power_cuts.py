@@ -5,13 +5,15 @@ The volume has a volatile cache, and librdkafka says what was acknowledged.
 
 from __future__ import annotations
 
+import sys
 from itertools import count
 from random import Random
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from tests.interop.fixtures import absent
+from tests.interop import outside
+from tests.interop.installs import absent
 from tests.interop.kafka import BarnabasProcess
 from tests.support import volumes
 from tests.support.waiting import attempts
@@ -23,13 +25,37 @@ CUTS = 3
 ROUTES = {
     # The volume, the size of a record, the records in flight, and the bytes before a cut.
     "journal": (volumes.SMALL, 1_000, 1_000, 80 << 20),
-    # This volume is so slow that its bytes are the limit even while other tests take the cores.
+    # This volume is so slow that its bytes are the limit.
     "segments": (volumes.DEFAULT._replace(bytes_per_second=12 << 20), 15_000, 800, 100 << 20),
 }
+WITHOUT_JOURNAL = """from barnabas.cli.main import main
+from barnabas.server.log.disk_costs import DiskCosts
+DiskCosts.file_bytes = property(lambda _: -1 << 20, lambda *_: None)
+main()"""
+"""A node for which each further file in a sync is a gain, so that it writes to the segments."""
+
+
+class SteeredNode(BarnabasProcess):
+    """A node chooses its route by measured times, and on busy cores it may never leave the journal.
+
+    So the route is given for the first cut. Before the others the node chooses, and may change over.
+    """
+
+    avoids_journal = False
+
+    def command(self) -> list[str]:
+        program, *words = super().command()
+        return (
+            [sys.executable, "-c", WITHOUT_JOURNAL, *words]
+            if self.avoids_journal
+            else [program, *words]
+        )
 
 
 @pytest.fixture(autouse=True)
 def _volumes_can_be_made():
+    outside.CC.need()
+    outside.MKFS.need()
     if lacking := volumes.lacking():
         absent(lacking)
 
@@ -82,21 +108,25 @@ def read_back(node, size: int) -> dict[tuple[int, int], int]:
     return found
 
 
-def lose_power(folder, file_system: str, route: str, mode: str, cuts: int) -> tuple[int, int]:
-    """The acknowledged records that were lost, and the cuts that found the node on its journal."""
+def lose_power(
+    folder, file_system: str, route: str, mode: str, cuts: int
+) -> tuple[int, list[bool]]:
+    """The acknowledged records that were lost, and whether each cut found the node on its journal."""
     limits, size, *_ = ROUTES[route]
     settings = {"num.partitions": str(PARTITIONS), "barnabas.ack.mode": mode}
-    acknowledged, numbers, draw, journaled = set(), count(), Random(file_system), 0
+    acknowledged, numbers, draw, journaled = set(), count(), Random(file_system), []
     with volumes.mounted(folder, limits, file_system, 1500, cached=True) as volume:
-        node = BarnabasProcess(folder, settings | {"log.segment.bytes": str(4 << 20)})
+        node = SteeredNode(folder, settings | {"log.segment.bytes": str(4 << 20)})
         node.data = volume.path / "data"
+        node.avoids_journal = route == "segments"
         with node:
+            node.avoids_journal = False
             for _ in range(cuts):
                 written = write_until_the_cut(node, volume, route, numbers, draw)
                 acknowledged.update(written.items())
                 last = [value(each, 20) for each in list(written.values())[-3:]]
                 files = [each.read_bytes() for each in node.data.glob("*.journal")]
-                journaled += any(each in file for each in last for file in files)
+                journaled.append(any(each in file for each in last for file in files))
                 node.start()
             return len(acknowledged - read_back(node, size).items()), journaled
 
@@ -106,7 +136,7 @@ def lose_power(folder, file_system: str, route: str, mode: str, cuts: int) -> tu
 def test_nothing_acknowledged_is_lost(tmp_path, file_system, route) -> None:
     lost, journaled = lose_power(tmp_path, file_system, route, "synced", CUTS)
     assert not lost
-    assert journaled > 0 if route == "journal" else journaled < CUTS
+    assert any(journaled) if route == "journal" else not journaled[0]
 
 
 @pytest.mark.parametrize("file_system", volumes.FORMAT)

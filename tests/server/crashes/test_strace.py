@@ -13,7 +13,7 @@ from tests.server.crashes.traced import KINDS, MODES, TracedNode, crash
 
 
 @pytest.mark.release
-@pytest.mark.interop  # needs strace, which `make interop` brings
+@pytest.mark.interop  # needs strace
 @pytest.mark.parametrize("points", [6, pytest.param(24, marks=pytest.mark.release)])
 def test_killed_at_a_sample_of_the_calls(tmp_path: Path, seed: int, points: int) -> None:
     random = Random(f"strace {seed}")

@@ -9,6 +9,7 @@ import signal
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests.interop import outside
 from tests.interop.kafka import ToolError
 from tests.server.crashes.script import ROUNDS, Journal, Script
 from tests.server.crashes.verdict import check_files, check_node
@@ -36,9 +37,7 @@ class TracedNode(Target):
 
     def command(self) -> list[str]:
         """The node's command behind strace."""
-        strace = shutil.which("strace")
-        if strace is None:
-            raise ToolError("no strace on the PATH; apt-get install strace")
+        strace = outside.STRACE.need()
         calls = KINDS[self._kind]
         inject = f"inject={calls}:{self._injection}"
         options = ["-f", "-o", os.devnull, "-e", f"trace={calls}", "-e", inject]

@@ -5,7 +5,6 @@ The rule is for batches above `COPIED_BYTES`. Smaller ones are copied into each 
 """
 
 import os
-import shutil
 import struct
 import sys
 from pathlib import Path
@@ -16,7 +15,7 @@ from barnabas.admin import NewTopic
 from barnabas.server.datapath import COMPILED
 from barnabas.server.datapath.log.held import COPIED_BYTES
 from barnabas.sync import Admin, Consumer, Producer
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import run
 from tests.interop.replication.processes import ProcessCluster
 from tests.support.waiting import PATIENCE_S, eventually
@@ -49,7 +48,7 @@ SHAPES = {
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
-    compiler, library = shutil.which("cc") or absent("a C compiler"), tmp_path / "count.so"
+    compiler, library = outside.CC.need(), tmp_path / "count.so"
     source = Path(__file__).with_name("count_copies.c")
     run([compiler, "-O1", "-fno-builtin", "-shared", "-fPIC", "-o", str(library), str(source)])
     (tmp_path / "sitecustomize.py").write_text(COUNT_CHECKSUMS)

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.replication import network
 from tests.interop.replication.faults import FAULTS, NETWORK_FAULTS
 from tests.support.paths import REPOSITORY
@@ -23,8 +23,9 @@ LONG_ROUNDS = 2
 
 def survive(directory, nodes, faults, seed):
     """Where the system allows no network namespaces, a frozen node stands in for a cut link."""
-    if not (REPOSITORY / ".cache" / "replication" / "Load.class").exists():
-        absent("the compiled Java producer")
+    # Nothing can be fetched from inside the namespaces.
+    outside.JAVA_CLASSES.need()
+    outside.JAVA_LOAD.need()
     isolated = network.ISOLATED if network.available() else ()
     if not isolated:
         print("no network namespaces here: no link is cut")

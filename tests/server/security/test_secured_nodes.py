@@ -2,7 +2,6 @@
 
 import os
 import random
-import shutil
 import subprocess
 import sys
 import time
@@ -23,7 +22,7 @@ from barnabas.admin import (
     Permission,
     ScramMechanism,
 )
-from tests.interop.fixtures import absent
+from tests.interop import outside
 from tests.interop.kafka import (
     HOST,
     BarnabasProcess,
@@ -33,7 +32,6 @@ from tests.interop.kafka import (
     java_tool,
     run,
 )
-from tests.interop.programs import GO
 from tests.interop.replication.processes import ProcessCluster
 from tests.interop.security.secured import (
     MECHANISMS,
@@ -45,7 +43,6 @@ from tests.interop.security.secured import (
     secure,
     store_settings,
 )
-from tests.support.paths import REPOSITORY
 from tests.support.topics import create_topics
 from tests.support.waiting import eventually
 
@@ -53,7 +50,6 @@ pytestmark = [pytest.mark.interop, pytest.mark.usefixtures("java")]
 TOPICS = ["a", "ab", "abc", "b", "ba"]
 RANGES = ["127.0.0.0/8", "127.0.0.2/31", "127.0.0.9/24", "127.0.0.1/32", "0.0.0.0/0", "::/0"]
 NOT_A_RENEWER = "DELEGATION_TOKEN_OWNER_MISMATCH"
-GSSAPI = REPOSITORY / ".cache" / "security"
 
 
 @pytest.fixture(scope="module")
@@ -121,12 +117,10 @@ def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 @pytest.mark.parametrize("client", ["franz-go", "kafkajs"])
 def test_franz_go_and_kafkajs_log_in(ours, folder, client, mechanism):
-    if not (GO.exists() and shutil.which("node")):
-        absent("the clients for Go and Node.js")
     program = (
-        [str(GO), client, "login"]
+        [str(outside.GO_CLIENTS.need() / "clients"), client, "login"]
         if client == "franz-go"
-        else ["node", str(REPOSITORY / "tests/interop/node/login.js")]
+        else ["node", str(outside.NODE_CLIENTS.need().with_name("login.js"))]
     )
     secret = (folder / "token").read_text() if mechanism == "OAUTHBEARER" else PASSWORD
     words = [f"{HOST}:{ours.sasl_port}", str(folder / "ca.pem"), mechanism, "admin", secret]
@@ -354,8 +348,7 @@ def start_kdc(folder):
 
 
 def test_our_client_logs_in_to_kafka_with_kerberos(folder, tmp_path):
-    if not (GSSAPI / ".made").exists():
-        absent("a Kerberos KDC")
+    gssapi = outside.GSSAPI.need()
     kdc, env = start_kdc(tmp_path)
     module = "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true"
     kerberos = {
@@ -382,7 +375,7 @@ def test_our_client_logs_in_to_kafka_with_kerberos(folder, tmp_path):
         with node:
             done = subprocess.run(
                 command,
-                env=env | {"PYTHONPATH": os.environ.get("LOWER_BOUNDS", str(GSSAPI))},
+                env=env | {"PYTHONPATH": os.environ.get("LOWER_BOUNDS", str(gssapi))},
                 capture_output=True,
                 text=True,
                 check=False,

@@ -28,15 +28,13 @@ from barnabas.wire.messages.incremental_alter_configs_response import (
 )
 from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
 from barnabas.wire.messages.produce_response import ProduceResponse
-from tests.interop.fixtures import home_of_kafka
+from tests.interop import outside
 from tests.interop.kafka import HOST, BarnabasProcess, KafkaProcess
-from tests.support.paths import REPOSITORY
 from tests.support.topics import create_topic
 from tests.support.waiting import eventually_async
 
 pytestmark = pytest.mark.interop
 
-JARS = REPOSITORY / ".cache" / "tiers"
 BOTH = {
     "remote.log.storage.system.enable": "true",
     "remote.log.manager.task.interval.ms": "200",
@@ -63,7 +61,7 @@ CONFIGS = [
 class TieringKafka(KafkaProcess):
     def command(self) -> list[str]:
         command = super().command()
-        command[command.index("-cp") + 1] += f":{JARS}/*"
+        command[command.index("-cp") + 1] += f":{outside.LOCAL_TIERS.need()}/*"
         return command
 
 
@@ -174,8 +172,7 @@ def answers_of(node, now_ms: int) -> dict[str, object]:
 
 
 def test_offsets_and_errors_are_kafkas(tmp_path):
-    home_of_kafka()
-    assert list(JARS.glob("kafka-storage-*.jar")), "run tests/interop/tiers/setup.sh"
+    outside.LOCAL_TIERS.need()
     plugin = {
         "remote.log.storage.manager.class.name": (
             "org.apache.kafka.server.log.remote.storage.LocalTieredStorage"

@@ -1,4 +1,4 @@
-"""Tiered storage in SeaweedFS's S3, which this folder's setup.sh installs."""
+"""Tiered storage in SeaweedFS's S3."""
 
 import pytest
 

@@ -9,20 +9,15 @@ from itertools import accumulate, zip_longest
 
 import pytest
 
-from tests.interop.fixtures import absent, home_of_kafka
-from tests.interop.installs import set_up
+from tests.interop import outside
 from tests.interop.recording import Recording
 from tests.streams.topology import scripts
 from tests.support.paths import REPOSITORY
 
 pytestmark = pytest.mark.interop
-RECORDING = Recording(
-    "streams-scripts",
-    *(REPOSITORY / "tests/interop/streams" / name for name in ("RunScripts.java", "setup.sh")),
-)
+RECORDING = Recording("streams-scripts", REPOSITORY / "tests/interop/streams/RunScripts.java")
 live = RECORDING.fixture()
 
-HOME = REPOSITORY / ".cache" / "streams"
 SEEDS = range(int(os.environ.get("STREAMS_SEEDS", "400")))
 VARIANTS = ("how", "fold", "kind", "emit")
 JOIN_STORE = re.compile(r"(THIS-|OTHER-|this-join|other-join)\d*-store")
@@ -30,11 +25,8 @@ BUFFER = re.compile("SHARED|shared|SUPPRESS|-Buffer-")
 
 
 def run_java(text, state):
-    kafka = home_of_kafka()
-    set_up("streams")
-    if not (HOME / "compiled.java").exists():
-        absent("the runner of Streams scripts")
-    classpath = f"{kafka}/libs/*:{HOME}/*:{HOME}/classes"
+    classes, driver = outside.STREAMS_SCRIPTS.need(), outside.STREAMS_DRIVER.need()
+    classpath = f"{outside.KAFKA_HOME}/libs/*:{driver}/*:{classes}"
     options = ["-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=off"]
     done = subprocess.run(
         ["java", *options, "-cp", classpath, "RunScripts", str(state)],
