@@ -38,6 +38,13 @@ def session(broker):
         yield opened
 
 
+def test_the_greatest_text_is_whole(broker, session):
+    """DuckDB 1.5.1 and 1.5.2 cut it to 8 bytes."""
+    for number in range(3):
+        send(broker, "greatest", [{"n": number}], key=b"customer-%d" % number)
+    assert rows(session, "select max(_key) k from greatest") == [{"k": "customer-2"}]
+
+
 def test_fields_and_metadata_are_columns(broker):
     send(
         broker,
