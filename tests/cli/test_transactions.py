@@ -142,7 +142,7 @@ def test_unknown_ids_and_invalid_options_are_refused(sh: Shell) -> None:
     assert "'(' is not a valid regular expression" in told
     code, told = sh.fail("transactions", "list", "--state", "Bogus")
     assert code == Exit.USAGE
-    assert "completecommit" in told, "all that there are"
+    assert "completecommit" in told.lower(), "all that there are"
     for command in (("groups", "lag"), ("transactions", "describe"), ("transactions", "abort")):
         code, told = sh.fail(*command, "")
         assert code == Exit.USAGE

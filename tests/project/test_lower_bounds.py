@@ -15,19 +15,8 @@ from tests.support.paths import REPOSITORY
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text("utf-8"))["project"]
 EXTRAS = PROJECT["optional-dependencies"]
 LIBRARIES = [
-    "automata",
-    "backup",
-    "client",
-    "connect",
-    "console",
-    "metrics",
-    "records",
-    "registry",
-    "security",
-    "serialization",
-    "sql",
-    "streams",
-    "cli/test_output.py",
+    *("automata", "backup", "cli", "client", "connect", "console", "metrics", "records"),
+    *("registry", "security", "serialization", "sql", "streams"),
 ]
 """All their quick tests run."""
 CONNECTORS = "connect/connectors/"
@@ -82,14 +71,8 @@ def test_the_libraries_work_with_all_extras_at_their_lowest_versions():
     env = os.environ | dict.fromkeys(("PYTHONPATH", "LOWER_BOUNDS"), str(folder))
 
     def run(marks, paths):
-        command = [
-            sys.executable,
-            "-m",
-            "pytest",
-            "-q",
-            "--tb=short",
-            f"-m={marks} and not release",
-        ]
+        command = [sys.executable, "-m", "pytest", "-q", "--tb=short"]
+        command += ["-m", f"{marks} and not release"]
         command += ["-W", "ignore::DeprecationWarning", *(f"tests/{each}" for each in paths)]
         command += [f"--deselect=tests/{each}" for each in NEED_DUCKDB_2]
         return subprocess.call(command, cwd=REPOSITORY, env=env)

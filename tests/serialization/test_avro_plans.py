@@ -42,8 +42,6 @@ def is_corrected(old, new):
     if " damaged " in new and re.search(r"-> \w+Error", new):
         return limits_plan(AvroSchema(json.dumps(case.schema))) is not None
     has_crashed = "-> TypeError" in old
-    # fastavro 1.10 refuses a union's record if the reader's schema refers to it by name.
-    has_crashed |= fastavro.__version__.startswith("1.10.") and "schema mismatch: [" in old
     return " resolved " in new and (
         has_crashed or AvroSchema(json.dumps(case.reader)).has_branch_defaults
     )
