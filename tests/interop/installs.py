@@ -53,7 +53,8 @@ def one_at_a_time(name: str) -> Iterator[None]:
             fcntl.flock(lock, fcntl.LOCK_EX)
             yield
     finally:
-        signal.setitimer(signal.ITIMER_REAL, *timer)
+        if any(timer):
+            signal.setitimer(signal.ITIMER_REAL, *timer)
 
 
 def _run(what: str, script: str, **variables: str) -> None:
@@ -116,15 +117,14 @@ class Cached:
         self._inputs, self._uses, self._tools = inputs, uses, tools
         self._failure: RuntimeError | None = None
 
-    def _recipe(self) -> str:
+    def _stamp(self) -> Path:
         digest = hashlib.sha256(f"{sys.version_info[:2]} {self._script}".encode())
         for path in sorted(path for each in self._inputs for path in REPOSITORY.glob(each)):
             digest.update(path.read_bytes())
-        return digest.hexdigest()
+        return self.folder / f".made-{digest.hexdigest()[:16]}"
 
     def is_installed(self) -> bool:
-        stamp = self.folder / ".made"
-        return stamp.exists() and stamp.read_text() == self._recipe()
+        return self._stamp().exists()
 
     def lacking(self) -> list[System]:
         needed = [*self._uses, *(() if self.is_installed() else self._tools)]
@@ -153,7 +153,7 @@ class Cached:
         except RuntimeError as error:
             self._failure = error
             raise
-        (self.folder / ".made").write_text(self._recipe())
+        self._stamp().touch()
 
 
 def _lacking(programs: list[System | Cached]) -> list[System]:

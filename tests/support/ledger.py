@@ -172,24 +172,27 @@ class Ledger:
         if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
             session.exitstatus = pytest.ExitCode.OK
         entries, selected = read(self._path), json.loads(_selection_file().read_text())
-        outcomes = {test: entries.get(test, Entry(test)).outcome for test in sorted(selected)}
         terminal = session.config.get_terminal_writer()
         terminal.sep("=", f"all runs in {os.path.relpath(self._path)}")
-        for line in _report(outcomes):
+        for line in _report([entries.get(test, Entry(test)) for test in sorted(selected)]):
             terminal.line(line)
 
 
-def _report(outcomes: dict[str, str]) -> list[str]:
+def _report(entries: list[Entry]) -> list[str]:
+    """Tests run side by side, so the parts' minutes add up to more than the run took."""
+    minutes: Counter[str] = Counter()
     parts: dict[str, Counter[str]] = {}
-    for test, outcome in outcomes.items():
+    for test, outcome, seconds, _ in entries:
         folder = test.partition("::")[0].rpartition("/")[0].removeprefix("tests/")
         parts.setdefault(folder, Counter())[outcome] += 1
-    lines = ["".join(f"{each:>8}" for each in OUTCOMES) + "  PART"]
+        minutes[folder] += seconds / 60
+    lines = ["".join(f"{each:>8}" for each in OUTCOMES) + " minutes  PART"]
     for part, counts in sorted(parts.items()):
-        lines.append("".join(f"{counts[each] or '':>8}" for each in OUTCOMES) + f"  {part}")
+        cells = "".join(f"{counts[each] or '':>8}" for each in OUTCOMES)
+        lines.append(f"{cells}{minutes[part]:8.1f}  {part}")
     for shown in (SKIPPED, FAILED):
-        lines += [f"{shown}: {test}" for test, outcome in outcomes.items() if outcome == shown]
-    total = Counter(outcomes.values())
+        lines += [f"{shown}: {each.test}" for each in entries if each.outcome == shown]
+    total = Counter(each.outcome for each in entries)
     lines.append(", ".join(f"{total[each]} {each}" for each in OUTCOMES) + ".")
     if total[FAILED] or total[LEFT]:
         lines.append("Run the same command again for the tests that have not passed.")
