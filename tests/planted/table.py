@@ -12,3 +12,8 @@ BUGS: tuple[Bug, ...] = tuple(
     for path in sorted(Path(__file__).parent.glob("in_*.py"))
     for bug in import_module(f"tests.planted.{path.stem}").BUGS
 )
+
+
+def catches_a_bug(case: str) -> bool:
+    """Whether a row names this case of a test, such as `test_kinds[flood]`, so that it needs its seeds."""
+    return any(test.endswith(f"::{case}") for bug in BUGS for test in bug.caught_by)

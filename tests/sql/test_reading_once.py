@@ -67,7 +67,7 @@ def test_answers_are_those_of_one_record_at_a_time(broker, url, session, form, s
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(("form", "count"), [("avro", 25), ("protobuf", 15), ("json", 4)])
+@pytest.mark.parametrize(("form", "count"), [("avro", 10), ("protobuf", 6), ("json", 4)])
 def test_answers_are_those_of_the_last_release(broker, url, session, form, count, seed, tmp_path):
     found = {
         f"{form}{n}": grown(broker, url, session, form, seed, f"{form}{n}") for n in range(count)

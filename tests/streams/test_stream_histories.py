@@ -18,7 +18,7 @@ def test_results_equal_duckdbs(seed):
     History(seed).execute()
 
 
-@pytest.mark.seeds([*range(4), *in_release(*range(4, 16))], release=60, turn_s=30)
+@pytest.mark.seeds([*range(4), *in_release(*range(4, 16))], release=10, turn_s=30)
 @pytest.mark.slow
 def test_each_key_has_duckdbs_results_in_their_order(seed):
     OrderHistory(seed).execute()

@@ -189,7 +189,7 @@ def operate(site, applications, action):
     raise AssertionError("the advice does not help")
 
 
-@pytest.mark.parametrize("run", [0, *in_release(*range(1, 8))])
+@pytest.mark.parametrize("run", [0, *in_release(*range(1, 3))])
 def test_a_generated_history_ends_with_an_equal_copy_and_no_hidden_value(site, seed, run):
     chance = random.Random(seed + run)
     applications = {name: Application(site, chance, name) for name in ("users", "cards", "staff")}

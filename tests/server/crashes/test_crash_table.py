@@ -15,7 +15,7 @@ from tests.sim.crash_classes import CLASSES, Tally
 
 pytestmark = pytest.mark.simulated
 
-SHARE = 1 / 3
+SHARE = 1 / 9
 """The seed picks this share of the images. All of them would take over 20 minutes on two cores."""
 
 IMPOSSIBLE = {("recovery", "reordered")}

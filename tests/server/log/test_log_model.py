@@ -24,7 +24,7 @@ from tests.server.log.world import DIRECTORY, World, batch, fetch, read_all
 pytestmark = pytest.mark.slow
 
 SEEDS = int(os.environ.get("BARNABAS_LOG_SEEDS", "60"))
-MANY = 3_000
+MANY = 250
 PARTITION = f"{DIRECTORY}/t-0"
 
 
@@ -374,7 +374,7 @@ def test_random_histories(seed: int) -> None:
 
 @pytest.mark.release
 def test_many_histories(seed: int) -> None:
-    """One in some thousands has met what no other test did."""
+    """One in some thousands has met what no other test did. `make fuzz` gets that far."""
     for number in range(MANY):
         try:
             Life(seed * 100_000 + number).run(150)

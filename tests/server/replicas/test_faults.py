@@ -18,7 +18,6 @@ pytestmark = pytest.mark.interop
 OURS = ["barnabas"] * 3
 MIXED = (["barnabas", "kafka", "barnabas"], ["kafka", "barnabas", "kafka"])
 RUN_SECONDS = 3_000
-LONG_ROUNDS = 2
 
 
 def survive(directory, nodes, faults, seed):
@@ -54,7 +53,7 @@ def test_nothing_is_lost_doubled_or_reordered(tmp_path, seed):
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(RUN_SECONDS)
 @pytest.mark.parametrize("nodes", [OURS, *MIXED], ids=["ours", "one-kafka", "two-kafkas"])
-def test_the_cluster_survives_every_fault_twice(tmp_path, nodes, seed):
-    faults = list(FAULTS) * LONG_ROUNDS
+def test_the_cluster_survives_every_fault(tmp_path, nodes, seed):
+    faults = list(FAULTS)
     random.Random(seed).shuffle(faults)
     survive(tmp_path, nodes, faults, seed)

@@ -40,9 +40,8 @@ def node_settings() -> Mapping[str, str]:
 @pytest.mark.parametrize(
     ("broker", "size", "seconds"),
     [
-        ("barnabas", 5, 12),
-        pytest.param("barnabas", len(CREW), 90, marks=pytest.mark.release),
-        pytest.param("kafka", len(CREW), 30, marks=pytest.mark.release),
+        ("barnabas", len(CREW), 30),
+        ("kafka", len(CREW), 30),
     ],
     indirect=["broker"],
 )
