@@ -24,16 +24,18 @@ IMPOSSIBLE = {("recovery", "reordered")}
 
 def tallies(name: str, seed: int) -> Iterator[Tally]:
     """An operation on a log alone, and the one of the same name on a node."""
+    # Reordered writes are so rare in a metadata commit that a smaller share misses them.
+    share = 1 / 3 if name == "metadata commit" else SHARE
     if name == "metadata":
-        yield metadata.crash_everywhere(metadata.FULL, seed, SHARE)
+        yield metadata.crash_everywhere(metadata.FULL, seed, share)
     if name == "recovery":
-        yield node.crash_recovery(node.QUICK, seed, 0.2, 1)
-        yield log.crash_recovery(log.QUICK, seed, 0.3)
+        yield node.crash_recovery(node.QUICK, seed, 0.1, 1)
+        yield log.crash_recovery(log.QUICK, seed, 0.1)
     for images in (log, node, groups):
         if name in images.OPERATIONS:
-            yield images.crash_everywhere(name, images.FULL, seed, SHARE)
+            yield images.crash_everywhere(name, images.FULL, seed, share)
     if name in log.OPERATIONS and name != "compaction":
-        yield log.crash_everywhere(name, log.FULL, seed, SHARE, second_log=True)
+        yield log.crash_everywhere(name, log.FULL, seed, share, second_log=True)
 
 
 @pytest.mark.release
