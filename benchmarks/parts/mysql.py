@@ -73,9 +73,8 @@ def measure(run: Run) -> None:
     jars = outside.DEBEZIUM_FOR_MYSQL
     unsynced = ("--sync-binlog=0", "--innodb-flush-log-at-trx-commit=0")
     with MySql(*unsynced) as server, both_workers(run, jars) as (target, workers):
-        debezium = next(jars.need().glob("libs/debezium-connector-mysql-*.jar")).stem.rpartition(
-            "-"
-        )[2]
+        jar = next(jars.need().glob("libs/debezium-connector-mysql-*.jar"))
+        debezium = jar.stem.rpartition("-")[2]
         run.result.conditions.peer += f", Debezium {debezium}"
         phases = ("snapshot", "one transaction", "a transaction for each row")
         figures = [Figure(phase, UNIT, phase) for phase in phases]

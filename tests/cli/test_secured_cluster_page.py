@@ -6,8 +6,8 @@ import re
 import pytest
 
 from tests.cli.documented import DOCS
-from tests.interop import outside
 from tests.interop.installs import absent
+from tests.interop.kafka import kafka_home
 from tests.interop.machines.machines import site
 from tests.interop.topology import can_make_namespaces
 from tests.support.paths import REPOSITORY
@@ -76,7 +76,7 @@ def use_the_services(machines):
     run(machines, script)
     out = machines.folder / "kafka1/lib/barnabas-connect/out"
     eventually(lambda: out.read_text() == "hello\n", ignoring=OSError)
-    java = f"java -cp '{outside.KAFKA_HOME}/libs/*' org.apache.kafka.tools.TopicCommand"
+    java = f"java -cp '{kafka_home()}/libs/*' org.apache.kafka.tools.TopicCommand"
     options = "--list --bootstrap-server kafka2:9092 --command-config prod/admin.properties"
     assert "orders" in run(machines, f"{java} {options} 2> java.log")
 

@@ -46,7 +46,9 @@ def session(broker):
 
 def run(broker, module, *arguments):
     given = [*arguments, "-b", broker.bootstrap_servers]
-    return CliRunner().invoke(module.command, given)
+    runner = CliRunner()
+    runner.mix_stderr = False  # Before 8.2, click mixes the two streams by default.
+    return runner.invoke(module.command, given)
 
 
 def stamped(broker, topic, times, partitions=1):
