@@ -39,8 +39,6 @@ class Load:
         """Heavy producers write only to partitions whose index is a multiple of this."""
         self.avoided = -1
         """A broker whose partitions get no writes."""
-        self.idle: set[int] = set()
-        """Further partitions that get no writes."""
         self.host = host
         self.invariants = invariants
         self.pick = pick
@@ -119,10 +117,11 @@ class Writer:
         load = self._load
         topic = load.invariants.newest.topics.by_name[TOPIC]
         stride = 1 if self._patience_s else load.heavy_stride
+        idle = load.invariants.idle
         leaders = {
             index: each.leader
             for index, each in topic.partitions.items()
-            if each.leader != load.avoided and index not in load.idle and index % stride == 0
+            if each.leader != load.avoided and index not in idle and index % stride == 0
         }
         indexes = [load.pick.choice(list(leaders))]
         leader = leaders[indexes[0]]

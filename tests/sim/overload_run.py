@@ -22,14 +22,15 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from itertools import permutations
 from random import Random
 from unittest.mock import patch
 
 from barnabas.server.datapath.state.pace import LEAST_BYTES, QUEUE_MS
+from barnabas.server.replicas.degraded import DegradedFollowers
 from barnabas.testing.checkers import History, Violation
 from barnabas.testing.sim import FaultPlan, SimWorld
 from tests.sim import cluster_clients as clients
@@ -106,6 +107,22 @@ class Progress(Invariants):
         """The brokers that may leave an ISR."""
         self.degraded: set[int] = set()
         """Those that may not join one."""
+        self.idle: set[int] = set()
+        """The partitions without writes. A follower that has only lagged may return to these."""
+        self._judges: set[int] = set()
+        """The leaders that have ever judged a follower to be degraded."""
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        tick = DegradedFollowers.tick
+
+        def ticked(judge, now_ms):
+            tick(judge, now_ms)
+            if judge.slow_ms:
+                self._judges.update(hosted.replica.node_id for hosted in judge._partitions)
+
+        with super().watching(), patch.object(DegradedFollowers, "tick", ticked):
+            yield
 
     def _partition_states(self, old, new) -> None:
         super()._partition_states(old, new)
@@ -113,7 +130,8 @@ class Progress(Invariants):
             for number, state in new.topics.by_name[TOPIC].partitions.items():
                 if left := set(before.partitions[number].isr) - set(state.isr) - self.ailing:
                     self.violated("left", f"healthy {sorted(left)} left the ISR of {number}")
-                if back := self.degraded & set(state.isr) - set(before.partitions[number].isr):
+                back = self.degraded & set(state.isr) - set(before.partitions[number].isr)
+                if back and (number not in self.idle or state.leader in self._judges):
                     self.violated("flapped", f"{sorted(back)} joined the ISR of {number} again")
 
 
@@ -192,7 +210,7 @@ class Overloads:
                 led = [
                     index for index, each in enumerate(self._states()) if each.leader == other.id
                 ]
-                load.idle.update(led[1::2])
+                self._progress.idle.update(led[1::2])
             await asyncio.sleep(TIMEOUT_S)
             load.excused, before = False, load.acknowledged_bytes
             await asyncio.sleep(3 * LAG_S)
