@@ -47,7 +47,8 @@ PARTS = (
         "of AWS's gp3: 131 MB/s and 3,000 operations/s. The small one has 105 MB/s and 500. An operation "
         "takes 1 and 3 ms, and unused allowance keeps for 0.25 s. The C client of the part above runs 16 "
         "producers. *Flat out* is 15 KB batches into 100 partitions for 5 s, and its rate includes the time "
-        "to write the dirty pages afterwards. The other load is 10.7 MB/s of 1 KB batches for 25 s. "
+        "to write the dirty pages afterwards. Before it come 3 s each at 0.5, 10 and 40 MB/s. "
+        "The other load is 10.7 MB/s of 1 KB batches for 25 s. "
         "Its p99 includes the first seconds after a pause. If the machine has reclaimed the page cache by "
         "then, as virtual machines may, the last page of each segment and index must be read again. "
         "Barnabas syncs before it acknowledges, and Kafka does not. The part needs root and 20 GB of memory.",
