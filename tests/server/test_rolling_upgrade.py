@@ -17,6 +17,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.interop
 
 LEVELS = {
+    "8d03ec8f": 33,
     "3c7131c4": 33,
     "73137bb9": 33,
     "f1f78856": 33,

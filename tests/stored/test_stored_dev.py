@@ -1,0 +1,30 @@
+"""`barnabas dev` goes on with the file and the `.barnabas/` of a project that 8d03ec8f ran."""
+
+import json
+import re
+import sys
+
+import pytest
+
+from tests.launch.dev.running import Dev
+from tests.stored.archives import unpack
+from tests.stored.dev_data import FIRST, SCHEMA, add_orders, rows, start
+
+pytestmark = [
+    pytest.mark.processes,
+    pytest.mark.slow,
+    pytest.mark.skipif(sys.platform != "linux", reason="/proc"),
+]
+
+
+def test_every_part_resumes_without_a_gap_or_a_repeat(tmp_path):
+    unpack("dev-8d03ec8f", tmp_path)
+    with Dev(tmp_path) as dev:
+        registry = start(dev)
+        assert json.loads(registry.schema(1).text) == json.loads(SCHEMA)
+        add_orders(dev, [4, 5])
+        assert dev.stop() == 0
+        assert rows(dev) == [*FIRST, 4, 5]
+        for word in ("invoice", "counted"):
+            assert re.findall(rf"(?m){word} (\d+)$", dev.output) == ["4", "5"]
+        assert not dev.count(r"^dev +\| [+~-] "), "the file has been applied already"
