@@ -1,12 +1,12 @@
 """What the public API consists of: names, parameters, commands, options, configs,
 plugins and their settings, routes, metrics, loggers, fixtures, extras, environment variables, Make's
-targets, Kafka's scripts, the image's variables and paths, and every import that its documents
+targets, Kafka's scripts, the image's variables and paths, the keys of barnabas.yaml, and every import that its documents
 show.
 
 `python -m tests.project.public_api` adds the checkout to `public_api.json`, and takes nothing away.
 An entry that ends in `!` must be given, so a new one of those breaks callers too.
 
-Client configs and most routes are probed: the test tries the released ones on the real thing, so it
+Client configs, keys and most routes are probed: the test tries the released ones on the real thing, so it
 does not matter how the code holds them. Only `candidates`, which finds new ones, reads their tables.
 """
 
@@ -29,6 +29,7 @@ from unittest.mock import Mock
 import click
 
 import barnabas
+from tests.project import public_file, public_gateway
 from tests.support.paths import REPOSITORY
 
 MODULES = [
@@ -400,6 +401,8 @@ def public_api(wanted, folder):
         "routes of Connect": connect_routes(),
         **dict(registry(wanted)),
         **dict(console()),
+        **dict(public_gateway.answers()),
+        **dict(public_file.known_keys(wanted, folder)),
         **dict(running_cluster(wanted, folder)),
         "metrics of the libraries": list(DESCRIPTIONS),
         **dict(named_in_the_source()),
@@ -432,6 +435,7 @@ def candidates():
         "routes of the registry": [*routes, "GET /contexts/.*/subjects", "GET /metrics"],
         "routes of a node": [f"GET {path}" for path in re.findall(r'"(/[\w-]+)":', monitor)],
         "routes of Streams": [f"GET {path}" for path in http._PATHS],
+        **public_file.candidates(),
     }
 
 
