@@ -16,6 +16,9 @@ EXAMPLE ?= flights
 PART ?=
 # For how long `make fuzz` runs (default 60), or after how long `make release-test` pauses.
 MINUTES ?=
+# What `make compare` compares: by default the last release, and the working tree.
+OLD ?=
+NEW ?=
 # Accepted for older scripts. There is one build, with compiled kernels.
 COMPILED ?=
 $(if $(COMPILED),$(info COMPILED is not needed: the default build compiles the kernels.))
@@ -39,7 +42,7 @@ SHIPPED := -m "$(if $(SLOW),not (interop or release),$(QUICK))" tests/records te
 # Without cached bytecode, each worker of each run spends half a minute on compiling the tests.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest check format reference docs interop interop-setup record bench release-test fuzz soak demo dist lock clean
+.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest compare check format reference docs interop interop-setup record bench release-test fuzz soak demo dist lock clean
 
 help: ## Show this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -54,9 +57,9 @@ test: $(VENV)/.dev $(if $(PART),,$(VENV)/.bytecode) ## The quick tests, in 3 to 
 	$(PYTEST) $(PARALLEL) $(call select,$(QUICK)) $(ARGS)
 
 test-rest: $(VENV)/.dev ## What `make test` leaves out: slow tests, and those with outside programs
-	$(PYTEST) $(PARALLEL) $(call select,(slow or interop) and not release) -rfEs --durations 30 $(ARGS)
+	$(PYTEST) $(PARALLEL) $(call select,(slow or interop) and not (release or compare)) -rfEs --durations 30 $(ARGS)
 
-test-all: $(VENV)/.dev ## Both of these; with PART=streams, all tests of one part
+test-all: $(VENV)/.dev ## Both of these, and `make compare`; with PART=streams, all tests of one part
 	$(PYTEST) $(PARALLEL) $(call select,not release) -rfEs $(ARGS)
 
 test-plain: $(VENV)/.dev ## Nodes and the client with plain kernels, as installed without a compiler
@@ -65,6 +68,10 @@ test-plain: $(VENV)/.dev ## Nodes and the client with plain kernels, as installe
 test-newest: ## Nodes and the client from a wheel, on the newest Python (pinned in tools/newest_python.sh)
 	@tools/newest_python.sh
 	$(CACHE)/newest/bin/python -m pytest $(PARALLEL) $(SHIPPED) $(ARGS)
+
+compare: $(VENV)/.dev ## The same work on the last release and on this tree (OLD=0.5.0, NEW=0.6.0, ARGS='-k sinks')
+	COMPARE_OLD=$(OLD) COMPARE_NEW=$(NEW) $(PYTEST) $(PARALLEL) -p no:randomly -m "not release" \
+	  tests/compare/test_scenarios.py -rEs $(ARGS)
 
 check: $(VENV)/.dev ## Formatting, lint, strict types, directions of import, tidy rules
 	$(BIN)/ruff format --check .
@@ -186,7 +193,7 @@ $(VENV)/.flights $(VENV)/.examples: $(VENV)/.%: requirements/%.txt $(VENV)/.run
 	@$(PIP) install --require-hashes -r $<
 	@touch $@
 
-setup test test-rest test-all interop record bench release-test fuzz demo: kernels
+setup test test-rest test-all compare interop record bench release-test fuzz demo: kernels
 
 $(CACHE)/uv-$(UV_VERSION)/bin/uv:
 	@$(PYTHON) -m venv $(CACHE)/uv-$(UV_VERSION)

@@ -51,9 +51,9 @@ def is_corrected(old, new):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [120, pytest.param(1_000, marks=pytest.mark.release)])
-def test_generated_schemas_give_what_the_last_release_gave(count, tmp_path):
+def test_generated_schemas_give_what_the_last_release_gave(count):
     # Both sides need the same fastavro, which the test of lowest versions puts on the path.
-    path = [str(source_of("73137bb9", tmp_path)), *filter(None, [os.environ.get("LOWER_BOUNDS")])]
+    path = [str(source_of("73137bb9")), *filter(None, [os.environ.get("LOWER_BOUNDS")])]
     released = subprocess.run(
         [sys.executable, "-P", avro_cases.__file__, "0", str(count)],
         env=os.environ | {"PYTHONPATH": os.pathsep.join(path)},

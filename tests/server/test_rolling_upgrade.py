@@ -53,8 +53,8 @@ def release(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
-def released(release: str, tmp_path: Path) -> Path:
-    return source_of(release, tmp_path)
+def released(release: str) -> Path:
+    return source_of(release)
 
 
 def has_levels(member: Member, metadata_version: int) -> bool:

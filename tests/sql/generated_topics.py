@@ -8,14 +8,15 @@ import io
 import json
 import math
 import sys
+from base64 import b64decode
+from importlib import import_module
 from itertools import count
 from pathlib import Path
 
 import fastavro
-from google.protobuf import json_format, message_factory
+from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 
 from barnabas.serialization import Schema, header
-from barnabas.serialization.registry.any_format import file_descriptor
 from barnabas.sql import Session
 from barnabas.sync import Producer
 
@@ -119,6 +120,19 @@ def avro_writers(draw, registry, as_before=False):
     ]
 
 
+def protobuf_file(registry, number):
+    """The descriptor of a registered schema that imports only Google's own files."""
+    pool, data = (
+        descriptor_pool.DescriptorPool(),
+        b64decode(registry.schema(number, "serialized").text),
+    )
+    file = descriptor_pb2.FileDescriptorProto.FromString(data)
+    for path in file.dependency:
+        module = import_module(path.removesuffix(".proto").replace("/", ".") + "_pb2")
+        pool.AddSerializedFile(module.DESCRIPTOR.serialized_pb)
+    return pool.AddSerializedFile(data)
+
+
 def protobuf_writers(draw, registry, as_before=False, kinds=PROTOBUF):
     """Two messages of one schema, whose fields have some of the types `kinds`."""
     kinds = [each for each in kinds if not (as_before and "Duration" in each[0])]
@@ -134,7 +148,7 @@ def protobuf_writers(draw, registry, as_before=False, kinds=PROTOBUF):
     lines = [f"{s.format(k)} {n} = {9 - at};" for at, (n, (s, k, _)) in enumerate(fields.items())]
     text = f'syntax = "proto3"; {IMPORTS} message A {{ {"".join(lines[:4])} }} message B {{ {"".join(lines)} }} {TYPES}'
     number = registry.register("any", Schema(text, "PROTOBUF"))
-    file = file_descriptor(registry, registry.schema(number, "serialized"))
+    file = protobuf_file(registry, number)
 
     def write(name, path):
         message = message_factory.GetMessageClass(file.message_types_by_name[name])()

@@ -87,7 +87,7 @@ def test_answers_are_those_of_the_last_release(broker, url, session, form, count
             *found,
         ],
         cwd=REPOSITORY,
-        env=os.environ | {"PYTHONPATH": str(source_of("73137bb9", tmp_path))},
+        env=os.environ | {"PYTHONPATH": str(source_of("73137bb9"))},
     )
     for topic, before in json.loads(path.read_text()).items():
         for now, then in zip(found[topic], before, strict=True):

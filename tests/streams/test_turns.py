@@ -22,8 +22,8 @@ pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")
-def before_slices(tmp_path_factory):
-    return source_of("73137bb9", tmp_path_factory.mktemp("release"))
+def before_slices():
+    return source_of("73137bb9")
 
 
 @pytest.mark.seeds([4, 5007, 704103418797], release=3 * len(BEFORE), turn_s=30)

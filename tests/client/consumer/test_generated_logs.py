@@ -40,7 +40,7 @@ def test_records_batches_and_positions_are_those_of_the_last_release(seed, tmp_p
     subprocess.check_call(
         [sys.executable, "-m", generated_logs.__name__, before, *seeds],
         cwd=REPOSITORY,
-        env=os.environ | {"PYTHONPATH": str(source_of("73137bb9", tmp_path))},
+        env=os.environ | {"PYTHONPATH": str(source_of("73137bb9"))},
     )
     cases = [(each, way) for each in seeds for way in WAYS]
     for (each, way), seen in zip(cases, pickle.loads(before.read_bytes()), strict=True):

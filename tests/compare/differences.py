@@ -1,0 +1,112 @@
+"""Which differences between two runs need a decision. Pure.
+
+An error may become an answer, and a count may change as long as it does not double. Every other
+difference needs one: another result, a new or reworded error, a warning that comes or goes.
+"""
+
+import json
+import re
+from typing import NamedTuple
+
+NOTHING = "(nothing)"
+LOAD_DEPENDENT = ("warnings", "count")
+"""The kinds of observation that a stalled machine can change."""
+
+
+class Difference(NamedTuple):
+    name: str
+    kind: str
+    old: str
+    new: str
+
+    def __str__(self):
+        return f"{self.name}: {self.kind}\n  old: {self.old}\n  new: {self.new}"
+
+
+class Decision(NamedTuple):
+    """Differences that we mean. They first show against the release `since`.
+
+    `row` is the first cell of their row in the changelog's table for that release. In `names`, a `*`
+    stands for any text. `shows` is a regular expression that must be found in the printed difference.
+    """
+
+    since: str
+    row: str
+    names: tuple[str, ...]
+    shows: str = ""
+
+    def covers(self, difference):
+        patterns = (".*".join(map(re.escape, each.split("*"))) for each in self.names)
+        is_named = any(re.fullmatch(each, difference.name) for each in patterns)
+        return is_named and bool(re.search(self.shows, str(difference)))
+
+
+def _text(value):
+    return json.dumps(value, ensure_ascii=False, sort_keys=True)
+
+
+def _is_under(name, others):
+    parts = name.split("/")
+    return any("/".join(parts[:end]) in others for end in range(1, len(parts) + 1))
+
+
+def _answer(run, name):
+    """The results under a name, to be shown beside the other side's error."""
+    found = {key: value for key, value in run["result"].items() if _is_under(key, {name})}
+    return _text(found.get(name, found)) if found else NOTHING
+
+
+def mended(old, new):
+    """The errors that have become answers. Nothing says that those are right, so read them."""
+    found = (
+        Difference(name, "an error became an answer", text, _answer(new, name))
+        for name, text in old["error"].items()
+        if not _is_under(name, new["error"])
+    )
+    return [each for each in found if each.new != NOTHING]
+
+
+def _errors(old, new, answered):
+    for name in sorted({*old["error"], *new["error"]}):
+        before, after = (run["error"].get(name) for run in (old, new))
+        if before != after and not _is_under(name, answered):
+            yield Difference(
+                name, "error", before or _answer(old, name), after or _answer(new, name)
+            )
+
+
+def _changes(name, kind, before, after):
+    if kind == "warnings":
+        before, after = set(before.get(name, ())), set(after.get(name, ()))
+        yield from (Difference(name, kind, each, NOTHING) for each in sorted(before - after))
+        yield from (Difference(name, kind, NOTHING, each) for each in sorted(after - before))
+    elif kind == "count" and name in before and name in after:
+        (was, noise), (now, _) = before[name], after[name]
+        if now >= 2 * was and now > was + noise:
+            yield Difference(name, kind, str(was), str(now))
+    else:
+        was, now = (_text(each[name]) if name in each else NOTHING for each in (before, after))
+        if was != now:
+            yield Difference(name, kind, was, now)
+
+
+def differences(old, new):
+    """Those that need a decision. `old` and `new` are what `Seen` has found."""
+    found = list(_errors(old, new, {each.name for each in mended(old, new)}))
+    # Under an error of only one side, the two sides have not done the same work.
+    apart = old["error"].keys() ^ new["error"].keys()
+    for kind in ("result", "warnings", "count"):
+        for name in {**old[kind], **new[kind]}:
+            if not _is_under(name, apart):
+                found += _changes(name, kind, old[kind], new[kind])
+    return found
+
+
+def confirmed(first, second):
+    """The differences of a first comparison, without the load-dependent ones that a second lacks."""
+
+    def subject(each):
+        return each[:2] if each.kind == "count" else each
+
+    again = set(map(subject, second))
+    return [e for e in first if e.kind not in LOAD_DEPENDENT or subject(e) in again]

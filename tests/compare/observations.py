@@ -1,0 +1,97 @@
+"""What a scenario records, and the program that runs one: observations SCENARIO JOB FILE
+
+This runs on the code of either side, in an empty folder of its own.
+
+An observation has a name whose parts are joined by `/`, from the general to the particular. Both
+sides must arrive at the same names, so a name comes from the generated work and never from a result.
+"""
+
+import json
+import logging
+import re
+import sys
+from contextlib import contextmanager
+from importlib import import_module
+from pathlib import Path
+from random import Random
+
+import barnabas
+
+_CHANGING = [
+    (r"\b(localhost|127\.0\.0\.1):\d+", "HOST:PORT"),
+    (r"\bdb_[0-9a-z_]+", "DATABASE"),
+    (r"\b[0-9a-f]{32}\b|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|0x[0-9a-f]{8,}", "ID"),
+    (r"(?<![\w-])(?=[\w-]*[A-Z])(?=[\w-]*[a-z])[\w-]{21}[AQgw](?![\w-])", "ID"),
+    (r"\b20\d\d-\d\d-\d\d[T ]\d\d:\d\d(:[\d.]+)?(Z|[+-]\d\d:?\d\d)?", "TIME"),
+    (r"\b\d[\d,.]* ?(ms|s|seconds?|bytes|B|[kKMG]i?B)\b", "AMOUNT"),
+    (rf"\b{re.escape(barnabas.__version__)}\b", "VERSION"),
+]
+
+
+def steady(text):
+    """A message without what changes from run to run: addresses, ids, times, sizes and line ends."""
+    text = text.replace(str(Path.cwd()), ".")
+    for pattern, word in _CHANGING:
+        text = re.sub(pattern, word, text)
+    return " ".join(text.split())
+
+
+class Seen:
+    """The observations of one run, as `{kind: {name: value}}`."""
+
+    def __init__(self):
+        self.found = {"result": {}, "error": {}, "warnings": {}, "count": {}}
+
+    def _add(self, kind, name, value):
+        assert name not in self.found[kind], f"the {kind} {name} is recorded twice"
+        self.found[kind][name] = value
+
+    def result(self, name, value):
+        """An answer, which must be the same on both sides. What JSON lacks becomes its `repr`."""
+        self._add("result", name, json.loads(json.dumps(value, default=repr)))
+
+    def error(self, name, text):
+        """A failure. It stands in place of everything under this name."""
+        self._add("error", name, steady(text))
+
+    def warnings(self, name, texts):
+        """Which warnings came. Their order, repeats and numbers depend on timing, and are left out."""
+        found = {re.sub(r"\b\d[\d,.]*\b", "N", steady(each)) for each in texts}
+        self._add("warnings", name, sorted(found))
+
+    def count(self, name, number, *, noise=0):
+        """A cost, which must not double. Timing alone may add up to `noise`."""
+        self._add("count", name, [number, noise])
+
+    @contextmanager
+    def attempt(self, name, errors=Exception):
+        """Record the block's exception as an error. Any exception outside of one fails the run."""
+        try:
+            yield
+        except errors as error:
+            self.error(name, f"{type(error).__name__}: {error}")
+
+    @contextmanager
+    def logged(self, name):
+        """Record the warnings that Barnabas logs in this process during the block."""
+        texts, handler = [], logging.Handler(logging.WARNING)
+        handler.emit = lambda record: texts.append(record.getMessage())
+        logging.getLogger("barnabas").addHandler(handler)
+        try:
+            yield
+        finally:
+            logging.getLogger("barnabas").removeHandler(handler)
+            self.warnings(name, texts)
+
+
+def main(scenario, job, file):
+    given, seen = json.loads(job), Seen()
+    assert Path(barnabas.__file__).is_relative_to(given["source"]), barnabas.__file__
+    module, _, function = scenario.partition(".")
+    run = getattr(import_module(f"tests.compare.scenarios.{module}"), function)
+    run(seen, Random(f"{module} {given['seed']}"), *given["arguments"])
+    Path(file).write_text(json.dumps(seen.found, indent=1, ensure_ascii=False), "utf-8")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,96 @@
+"""How small programs end: what they print, their exit code, and what they have sent or committed."""
+
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import takewhile
+from pathlib import Path
+
+from barnabas.sync import Admin, Producer
+from tests.compare.observations import steady
+from tests.compare.processes import Node
+
+EXIT_S = 20
+"""A program that has not ended this long after its last line counts as hung."""
+HEAD = """
+import asyncio, atexit, multiprocessing, os, signal, sys, threading
+import barnabas
+from barnabas.sync import Admin, Consumer, Producer, ShareConsumer
+KAFKA, NAME = {"bootstrap.servers": sys.argv[1]}, sys.argv[2]
+GROUP = KAFKA | {"group.id": NAME, "auto.offset.reset": "earliest"}
+def producing():
+    producer = Producer(KAFKA, linger_ms=60_000)
+    producer.send(NAME, b"new")
+    return producer
+def consuming():
+    consumer = Consumer(NAME, GROUP)
+    for event in consumer:
+        if event.offset == 2:
+            return consumer
+class Owner:
+    def __init__(self, client, method):
+        self.client, self.method = client, method
+    def __del__(self):
+        getattr(self.client, self.method)()
+"""
+PROGRAMS = {
+    "producer/closed": "producing().close()",
+    "producer/left open": "producer = producing()",
+    "producer/dropped": "producing()",
+    "producer/closed by atexit": "atexit.register(producing().close)",
+    "producer/flushed in __del__": "owner = Owner(producing(), 'flush')",
+    "producer/closed in __del__": "owner = Owner(producing(), 'close')",
+    "producer/left open by an exception": "producer = producing()\nsys.exit('failed')",
+    "producer/in a child": "child = multiprocessing.Process(target=producing)\nchild.start()\nchild.join()",
+    "producer/asyncio, closed": (
+        "async def main():\n async with barnabas.Producer(KAFKA) as producer:\n"
+        "  producer.send(NAME, b'new')\nasyncio.run(main())"
+    ),
+    "consumer/closed": "consuming().close()",
+    "consumer/left open": "consumer = consuming()",
+    "consumer/closed by atexit": "atexit.register(consuming().close)",
+    "consumer/closed in __del__": "owner = Owner(consuming(), 'close')",
+    "consumer/stopped by SIGTERM": (
+        "def handle(event):\n if event.offset == 2: os.kill(os.getpid(), signal.SIGTERM)\n"
+        "with Consumer(NAME, GROUP) as consumer: consumer.process(handle, concurrency=1)"
+    ),
+    "consumer/with defaults": (
+        "with Consumer(NAME, KAFKA, group_id=NAME) as consumer: print(list(consumer.events(until_end=True)))"
+    ),
+    "admin/closed in __del__": "owner = Owner(Admin(KAFKA), 'close')\nowner.client.list_topics()",
+}  # fmt: skip
+
+
+def run(address, name, text):
+    """The exit code, or None for a hang, and the lines that the program has printed."""
+    Path(f"{name}.py").write_text(f"{HEAD}{text}\nprint('the end', flush=True)\n")
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen([sys.executable, f"{name}.py", address, name], **pipes) as process:
+        lines = list(takewhile(lambda line: line != "the end\n", process.stdout))
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(EXIT_S)
+        code = process.returncode
+        process.kill()
+        lines += process.stdout
+    return code, [steady(each).replace(name, "NAME") for each in lines if not each.startswith(" ")]
+
+
+def endings(seen, _chance):
+    names = {label: f"program{n:02}" for n, label in enumerate(PROGRAMS)}
+    with Node() as node, ThreadPoolExecutor(6) as pool, Admin(**node.client) as admin:
+        node.create(*names.values())
+        with Producer(**node.client) as producer:
+            for name in names.values():
+                producer.send_many(name, [b"old"] * 3)
+        runs = {k: pool.submit(run, node.address, names[k], text) for k, text in PROGRAMS.items()}
+        for label, name in names.items():
+            code, lines = runs[label].result()
+            if code is None:
+                seen.error(label, "It hangs at its exit.")
+                continue
+            offsets = admin.list_consumer_group_offsets([name])[name]
+            seen.result(f"{label}/exit code", code)
+            seen.result(f"{label}/records", node.ends([name])[name])
+            seen.result(f"{label}/committed", [each.offset for each in offsets.values()])
+            seen.warnings(label, lines)

@@ -1,0 +1,248 @@
+"""The SQL sink: what it leaves in tables and what that costs, also through pauses and restarts."""
+
+import json
+import re
+from collections import Counter
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from itertools import count, product
+
+from barnabas.sync import Producer
+from tests.compare.databases import Database, Tap
+from tests.compare.processes import Node, Worker
+from tests.compare.scenarios.tables import TABLES, text_key
+from tests.support.waiting import eventually
+
+BACKLOG, KEYS = 240, 60
+UPSERT = {
+    "insert.mode": "upsert",
+    "pk.mode": "record_key",
+    "pk.fields": "id",
+    "delete.enabled": True,
+}
+PLAIN_JSON = {
+    f"{part}.converter{name}": value
+    for part in ("key", "value")
+    for name, value in (("", "JsonConverter"), (".schemas.enable", False))
+}
+TOLERANT = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}
+
+
+def cell(column, value):
+    """A time of the present becomes its distance from UTC, and a random value its presence."""
+    if column.endswith("_at") and value is not None:
+        moment = value if isinstance(value, datetime) else datetime.fromisoformat(value)
+        moment = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+        return f"UTC{round((moment - datetime.now(UTC)).total_seconds() / 3600):+}"
+    return value is not None if column == "token" else value
+
+
+class Sink:
+    """One connector, with a topic and a table of its own name."""
+
+    def __init__(self, run, label, name, key):
+        self.run, self.label, self.name, self.key = run, label, name, key
+        self.tap = None if run.db.kind == "sqlite" else Tap(run.db)
+        self.sent, self._numbers = 0, count()
+        run.node.create(name)
+
+    def send(self, key, value):
+        self.run.producer.send(self.name, value, key=key)
+        self.sent += 1
+
+    def send_changes(self, number, *, deletes=True):
+        for n in (next(self._numbers) for _ in range(number)):
+            key = json.dumps({"id": self.key(self.run.chance.randrange(1, KEYS))}).encode()
+            is_delete = deletes and self.run.chance.random() < 0.03
+            self.send(key, None if is_delete else json.dumps({"n": n, "note": f"é{n}"}).encode())
+
+    def start(self, config):
+        url = self.run.db.jdbc_url(self.tap and self.tap.port)
+        own = {"connector.class": "SqlSink", "connection.url": url, "topics": self.name}
+        self.run.producer.flush()
+        self.run.worker.create(self.name, own | config)
+
+    def committed(self):
+        offsets = self.run.worker.ask("GET", f"{self.name}/offsets")["offsets"]
+        return sum(each["offset"]["kafka_offset"] for each in offsets)
+
+    def finish(self):
+        """Wait until the sink has committed every record, or has failed. Return the failure."""
+        self.run.producer.flush()
+        worker = self.run.worker
+        eventually(
+            lambda: self.committed() >= self.sent or worker.failure(self.name),
+            lambda: (
+                self.name,
+                self.sent,
+                self.committed(),
+                worker.ask("GET", f"{self.name}/status"),
+            ),
+            pause=0.2,
+        )
+        return worker.failure(self.name)
+
+    def columns(self, table=""):
+        """The table's content, by column."""
+        with self.run.db.engine.connect() as connection:
+            result = connection.exec_driver_sql(f"SELECT * FROM {self.name}{table}")
+            names, rows = list(result.keys()), sorted(map(tuple, result), key=str)
+        return {name: [cell(name, row[at]) for row in rows] for at, name in enumerate(names)}
+
+    def record_table(self, name):
+        for column, values in self.columns().items():
+            is_constant = len(set(values)) == 1 < len(values)
+            self.run.seen.result(f"{name}/{column}", f"all {values[0]}" if is_constant else values)
+
+
+class Run:
+    def __init__(self, seen, chance, db, node, worker, producer):
+        self.seen, self.chance, self.db = seen, chance, db
+        self.node, self.worker, self.producer = node, worker, producer
+        self._names = (f"t{n}" for n in count())
+
+    def sink(self, label, table):
+        sink = Sink(self, label, next(self._names), table.key)
+        table.create(self.db, sink.name)
+        return sink
+
+    def record_warnings(self, sinks):
+        texts = self.worker.warnings()
+        for sink in sinks:
+            own = [each for each in texts if re.search(rf"\b{sink.name}\b", each)]
+            self.seen.warnings(sink.label, (re.sub(rf"\b{sink.name}\b", "T", each) for each in own))
+
+
+@contextmanager
+def running(seen, chance, url):
+    db = Database(url or "sqlite:///shop.db")
+    db.set_up_django()
+    # Records go out at a flush, so that a backlog is one batch on both sides.
+    with (
+        Node() as node,
+        Worker(node) as worker,
+        Producer(**node.client, linger_ms=60_000) as producer,
+    ):
+        yield Run(seen, chance, db, node, worker, producer)
+
+
+def disturb(run, sink):
+    """One of the things that an operator does to a running connector."""
+    ask, name = run.worker.ask, sink.name
+    match run.chance.choice(["pause", "stop", "restart", "change"]):
+        case "pause" | "stop" as action:
+            ask("PUT", f"{name}/{action}")
+            # Up to 0.6.0, a resume that overtakes a stop leaves the connector without tasks.
+            eventually(lambda: ask("GET", f"{name}/status")["connector"]["state"] != "RUNNING")
+            ask("PUT", f"{name}/resume")
+        case "restart":
+            ask("POST", f"{name}/restart?includeTasks=true")
+        case "change":
+            ask("PATCH", f"{name}/config", {"batch.size": str(run.chance.randrange(1000, 3000))})
+
+
+def application_tables(seen, chance, url=""):
+    with running(seen, chance, url) as run:
+        sinks = [run.sink(k, table) for k, table in TABLES.items() if run.db.kind in table.kinds]
+        for sink in sinks:
+            sink.send_changes(BACKLOG)
+            sink.start(UPSERT | PLAIN_JSON)
+        for sink in sinks:
+            if failure := sink.finish():
+                seen.error(sink.label, failure)
+            sink.record_table(f"{sink.label}/backlog")
+            for what, noise in (
+                (("statements", 40), ("commits", 10), ("connections", 1)) if sink.tap else ()
+            ):
+                seen.count(f"{sink.label}/{what}", sink.tap.counts[what], noise=noise)
+        (audited,) = (each for each in sinks if each.label == "audit trigger")
+        seen.result("audit trigger/history", audited.columns("_audit"))
+        run.record_warnings(sinks)
+        disturbed(run, [audited, *chance.sample([e for e in sinks if e is not audited], 3)])
+
+
+def disturbed(run, sinks):
+    """Live traffic, while the tasks are paused and restarted. A table of inserts shows repeats."""
+    log = Sink(run, "inserts", "log", int)
+    run.db.run("CREATE TABLE log (n int, note varchar(40))")
+    log.start(PLAIN_JSON)
+    for _ in range(4):
+        for sink in (*sinks, log):
+            sink.send_changes(20, deletes=sink is not log)
+            run.producer.flush()
+            disturb(run, sink)
+    for sink in (*sinks, log):
+        if failure := sink.finish():
+            run.seen.error(f"{sink.label}/disturbed", failure)
+    for sink in sinks:
+        sink.record_table(f"{sink.label}/disturbed")
+    written = Counter(log.columns()["n"])
+    run.seen.result("inserts/disturbed", sorted(written))
+    run.seen.count("inserts/repeated rows", written.total() - len(written))
+
+
+def _envelope(kind, payload):
+    return json.dumps({"schema": kind, "payload": payload}).encode()
+
+
+_ROW = {"type": "struct", "fields": [{"field": "n", "type": "int32"}]}
+KEY_FORMS = {
+    "text": str.encode,
+    "JSON text": lambda key: json.dumps(key).encode(),
+    "JSON object": lambda key: json.dumps({"id": key}).encode(),
+    "envelope": lambda key: _envelope({"type": "string"}, key),
+}
+CONVERTERS = {
+    "no converter": {},
+    "plain JSON": PLAIN_JSON,
+    "text keys": {"key.converter": "StringConverter"}
+    | {k: v for k, v in PLAIN_JSON.items() if "value" in k},
+}
+BAD_VALUES = {
+    "too long": b'{"n": 1000, "note": "%b"}' % (b"x" * 50),
+    "refused by a check": b'{"n": -1}',
+    "not JSON": b"oops",
+    "unknown column": b'{"n": 1000, "other": 1}',
+}
+
+
+def _record_end(run, sink):
+    """A failure does not replace the table, since what a failed task leaves behind matters too."""
+    if failure := sink.finish():
+        run.seen.error(f"{sink.label}/task", failure.replace(sink.name, "T"))
+        run.worker.ask("PUT", f"{sink.name}/stop")
+        eventually(lambda: not run.worker.states(sink.name))
+    else:
+        run.seen.result(f"{sink.label}/task", "RUNNING")
+    run.seen.result(f"{sink.label}/task/committed", sink.committed())
+    run.seen.result(f"{sink.label}/task/rows", sink.columns())
+    if failure:
+        run.seen.result(f"{sink.label}/left behind", [sink.committed(), sink.columns()["n"]])
+
+
+def records_as_they_come(seen, chance, url):
+    """Keys in each form under each converter, and bad records with and without dead letters."""
+    with running(seen, chance, url) as run:
+        sinks = []
+        for (form, encode), (converter, config) in product(KEY_FORMS.items(), CONVERTERS.items()):
+            sinks.append(sink := run.sink(f"keys/{form}/{converter}", TABLES["text key"]))
+            run.db.run(f"INSERT INTO {sink.name} (id, n) VALUES ('sku-1', 0), ('sku-2', 0)")
+            value = _envelope(_ROW, {"n": 1}) if form == "envelope" else b'{"n": 1}'
+            for number, each in ((1, value), (2, None), (3, value)):
+                sink.send(encode(text_key(number)), each)
+            sink.start(UPSERT | config)
+        for (fault, value), handling in product(BAD_VALUES.items(), ("stop", "skip")):
+            sinks.append(sink := run.sink(f"bad records/{fault}/{handling}", TABLES["check"]))
+            sink.send_changes(chance.randrange(3, 9), deletes=False)
+            sink.send(b'{"id": 99}', value)
+            sink.send_changes(3, deletes=False)
+            sink.start(UPSERT | PLAIN_JSON | (TOLERANT if handling == "skip" else {}))
+        for sink in sinks:
+            _record_end(run, sink)
+        letters = [
+            (dict(e.headers)["__connect.errors.topic"], e.value) for e in run.node.records("dead")
+        ]
+        for sink in sinks[len(KEY_FORMS) * len(CONVERTERS) :]:
+            seen.result(
+                f"{sink.label}/dead letters", [v for t, v in letters if t.decode() == sink.name]
+            )

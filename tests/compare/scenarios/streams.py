@@ -1,0 +1,172 @@
+"""Streams' joins and windows on live input, at the default commit intervals, and in the test driver."""
+
+import json
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+from itertools import product
+from random import Random
+from types import SimpleNamespace
+
+from barnabas.streams import KafkaStreams, StreamsBuilder, Suppressed, TimeWindows, log_and_continue
+from barnabas.streams.testing import TopologyTestDriver
+from barnabas.sync import Consumer, Producer
+from barnabas.testing import Broker
+from tests.compare.processes import SMALL, Node
+from tests.sim.stream_queries import ENDINGS, KEYS, MINUTE, SERDES, Query
+from tests.support.waiting import eventually
+
+BEGIN_MS, PARTITIONS, ROUNDS = 1_767_225_600_000, 2, 12
+GUARANTEES = ("at_least_once", "exactly_once_v2")
+
+
+def joined_windows(join, final, rekeyed):
+    """Two windowed sums, joined by key and window."""
+    builder, sides = StreamsBuilder(), []
+    for topic, is_rekeyed in zip(("in0", "in1"), rekeyed, strict=True):
+        stream = builder.stream(topic, **SERDES).filter(lambda _, value: value >= 0)
+        grouped = stream.group_by(lambda key, _: key) if is_rekeyed else stream.group_by_key()
+        emit = "on_window_close" if final == "on close" else "on_window_update"
+        sums = grouped.windowed_by(TimeWindows(timedelta(minutes=2)), emit=emit).sum()
+        sides.append(
+            sums if final == "on close" else sums.suppress(Suppressed.until_window_closes())
+        )
+    joined = getattr(sides[0], join)(sides[1], lambda left, right: [left, right]).to_stream()
+    joined.select_key(lambda window, _: f"{window.key}@{window.start_ms}").to("out", **SERDES)
+    return SimpleNamespace(topology=builder.build(), topics=["in0", "in1"], is_table=True)
+
+
+def rounds_of(chance, topics):
+    """Records as topic, partition, key, value and time. Each round ends by moving every clock on."""
+    for number in range(ROUNDS):
+        start, records = BEGIN_MS + number * MINUTE, []
+        for second in sorted(chance.sample(range(59), 3 * len(topics))):
+            key = chance.choice(KEYS)
+            place = chance.choice(topics), None
+            records.append((*place, key, chance.randrange(1000), start + second * 1000))
+        end = start + MINUTE * (500 if number == ROUNDS - 1 else 1) - 1
+        yield records + [(*place, "clock", -1, end) for place in product(topics, range(PARTITIONS))]
+
+
+def live(name, query, rounds, guarantee):
+    """Feed a running application, and then let a second start finish. Return all its results."""
+    with Broker(SMALL) as broker:
+        client = {"bootstrap_servers": broker.bootstrap_servers}
+        for topic in (*query.topics, "out"):
+            broker.create_topic(topic, PARTITIONS)
+        # On a busy machine, a partition that counts as idle would make its next records late.
+        settings = client | {"source_idle_ms": 600_000, "processing_guarantee": guarantee}
+        settings |= {
+            "application_id": "app",
+            "state_dir": f"state/{name}",
+            "transaction_timeout_ms": 120_000,
+        }
+        with KafkaStreams(query.topology, **settings) as app, Producer(**client) as producer:
+            eventually(lambda: app.state.name in ("RUNNING", "ERROR"))
+            for records in rounds:
+                for topic, partition, key, value, at_ms in records:
+                    producer.send(
+                        topic,
+                        b"%d" % value,
+                        key=key.encode(),
+                        partition=partition,
+                        timestamp_ms=at_ms,
+                    )
+                producer.flush()
+                time.sleep(0.3)
+        KafkaStreams(
+            query.topology, **settings | {"source_idle_ms": 200}, stop_when_drained=True
+        ).run()
+        with Consumer(**client, isolation_level="read_committed") as consumer:
+            consumer.assign({("out", each): 0 for each in range(PARTITIONS)})
+            events = list(consumer.events(until_end=True))
+    return [(each.key.decode(), json.loads(each.value or "null")) for each in events]
+
+
+def driven(query, rounds):
+    with TopologyTestDriver(query.topology) as driver:
+        for topic, _, key, value, at_ms in (each for records in rounds for each in records):
+            driver.input_topic(topic, **SERDES).pipe(key, value, at_ms)
+        return driver.output_topic("out", **SERDES).read()
+
+
+def record(seen, name, query, results, *, noise):
+    if query.is_table:
+        seen.result(name, {k: v for k, v in sorted(dict(results).items()) if v is not None})
+        # If a release repeats results at all, timing decides how often.
+        repeats = len(results) - len(dict(results))
+        seen.count(
+            f"{name}/repeats",
+            repeats,
+            noise=noise if repeats or name.startswith("generated") else 0,
+        )
+    else:
+        seen.result(name, sorted(map(json.dumps, results)))
+
+
+def joins_and_windows(seen, chance):
+    # That ending needs records out of order.
+    numbers = [
+        n + len(ENDINGS) * chance.randrange(10**6) for n, e in enumerate(ENDINGS) if e != "late"
+    ]
+    queries = {f"generated/{each.ending}": each for each in map(Query, numbers)}
+    for join, final in product(("join", "left_join", "outer_join"), ("on close", "suppressed")):
+        rekeyed = chance.choice([(False, False), (True, False), (False, True), (True, True)])
+        queries[f"final windows/{join}/{final}"] = joined_windows(join, final, rekeyed)
+    runs = {}
+    with seen.logged("applications"), ThreadPoolExecutor(5) as pool:
+        for number, (name, query) in enumerate(queries.items()):
+            rounds = list(rounds_of(Random(chance.random()), query.topics))
+            record(seen, f"{name}/driver", query, driven(query, rounds), noise=0)
+            runs[name] = pool.submit(live, number, query, rounds, chance.choice(GUARANTEES))
+    for name, run in runs.items():
+        with seen.attempt(f"{name}/live"):
+            record(seen, f"{name}/live", queries[name], run.result(), noise=6 * ROUNDS)
+
+
+FAULTS = {
+    "not JSON": (b"{oops", lambda value: value),
+    "a step raises": (b"0", lambda value: 1 // value),
+    "a result that is no JSON": (b"0", lambda value: value or object()),
+    "a result that is too large": (b"0", lambda value: value or "x" * 2_000_000),
+}
+HANDLERS = dict.fromkeys(
+    (f"{each}_exception_handler" for each in ("deserialization", "processing", "production")),
+    log_and_continue,
+)
+HANDLING = {
+    "stop": {},
+    "skip": HANDLERS,
+    "dead letters": HANDLERS | {"errors_dead_letter_queue_topic_name": "dead"},
+}
+
+
+def bad_records(seen, chance):
+    """Each fault under each way to handle it, and the requests that all of that takes."""
+    with Node() as node:
+        node.create("dead")
+        for n, (fault, handling) in enumerate(product(FAULTS, HANDLING)):
+            name, (bad, step) = f"{fault}/{handling}", FAULTS[fault]
+            node.create(f"in{n}", f"out{n}")
+            with Producer(**node.client, linger_ms=1000) as producer:
+                producer.send_many(f"in{n}", [*[b"1"] * chance.randrange(1, 4), bad, b"1"])
+            builder = StreamsBuilder()
+            builder.stream(f"in{n}", **SERDES).map_values(step).to(f"out{n}")
+            settings = {
+                "application_id": f"app{n}",
+                "stop_when_drained": True,
+                **HANDLING[handling],
+            }
+            before = len(node.records("dead"))
+            with seen.logged(name), seen.attempt(name):
+                KafkaStreams(
+                    builder.build(), **node.client, **settings, commit_interval_ms=50
+                ).run()
+                seen.result(f"{name}/results", [each.value for each in node.records(f"out{n}")])
+                letters = node.records("dead")[before:]
+                seen.result(
+                    f"{name}/dead letters", [[e.value, sorted(dict(e.headers))] for e in letters]
+                )
+        for what, number in Counter(node.traffic()).items():
+            seen.count(f"node/{what}", number, noise=100)

@@ -1,0 +1,48 @@
+"""The working tree does what the last release does, apart from the listed differences.
+
+`make compare` runs this file. Its `OLD` and `NEW` choose other versions.
+"""
+
+import os
+
+import pytest
+
+from tests.compare.running import TREE, VERSIONS, Scenario, compare
+from tests.support.sets import in_release
+
+pytestmark = [pytest.mark.interop, pytest.mark.compare, pytest.mark.timeout(1200)]
+
+OLD, NEW = os.environ.get("COMPARE_OLD") or VERSIONS[-2], os.environ.get("COMPARE_NEW") or TREE
+SCENARIOS = [
+    Scenario("handlers.pools", "postgres"),
+    Scenario("capture.altered_tables", "postgres"),
+    Scenario("queries.binary"),
+    Scenario("queries.text"),
+    Scenario("sinks.application_tables", "postgres"),
+    Scenario("sinks.application_tables", "mariadb"),
+    Scenario("sinks.records_as_they_come", "postgres"),
+    Scenario("streams.joins_and_windows"),
+    Scenario("streams.bad_records"),
+    Scenario("programs.endings"),
+    Scenario("operating.one_node"),
+    Scenario("operating.three_nodes"),
+    *in_release(
+        Scenario("capture.altered_tables", "mariadb"),
+        Scenario("sinks.application_tables", "mysql"),
+        Scenario("sinks.application_tables"),
+        Scenario("sinks.records_as_they_come", "mariadb"),
+        Scenario("operating.old_directories"),
+    ),
+]
+SHOWN = 25
+
+
+@pytest.mark.seeds([1], release=2, turn_s=1)
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=str)
+def test_only_listed_differences(scenario, seed):
+    found, report = compare(scenario, seed, OLD, NEW)
+    if found:
+        lines = [line[:300] for each in found[:SHOWN] for line in str(each).splitlines()]
+        advice = "Fix each, or list it in tests/compare/decisions.py with its row in CHANGELOG.md."
+        summary = f"{len(found)} differences between {OLD} and {NEW}, all of them in {report}"
+        pytest.fail("\n".join([summary, advice, *lines]), pytrace=False)
