@@ -6,9 +6,11 @@ import socket
 import sys
 import threading
 from collections import Counter
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import sqlalchemy as sa
+
+from tests.support.waiting import eventually
 
 _SSL_REQUEST = (80877103).to_bytes(4)
 
@@ -71,14 +73,32 @@ def _mysql_statements(stream):
 
 
 class Tap:
-    """Stands between a client and a server. `counts` has its connections, statements and commits."""
+    """Stands between a client and a server. `counts` has its connections, statements and commits.
+
+    It also counts the plans that were compiled, if PostgreSQL's auto_explain sends them as notices.
+    """
 
     def __init__(self, database):
         self._target, self.counts = (database.url.host, database.url.port), Counter()
         self._split = _postgres_statements if database.kind == "postgres" else _mysql_statements
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
+        self._trigger, self._is_open = None, threading.Event()
+        self._is_open.set()
         threading.Thread(target=self._accept, daemon=True).start()
+
+    @contextmanager
+    def silent_from(self, word):
+        """From the next statement with this word on, nothing passes until the end of the block.
+
+        The block gets a function that waits for that statement.
+        """
+        self._trigger = word.encode()
+        try:
+            yield lambda: eventually(lambda: not self._is_open.is_set(), f"a statement with {word}")
+        finally:
+            self._trigger = None
+            self._is_open.set()
 
     def _accept(self):
         while True:
@@ -96,12 +116,15 @@ class Tap:
     def _pass(self, work, source, target):
         with suppress(OSError):
             for data in work(source):
+                self._is_open.wait()
                 target.sendall(data)
         with suppress(OSError):
             target.shutdown(socket.SHUT_RDWR)
 
     def _answers(self, server):
-        return iter(lambda: server.recv(65_536), b"")
+        while data := server.recv(65_536):
+            self.counts["compiled plans"] += data.count(b"\nJIT:")
+            yield data
 
     def _requests(self, client):
         for data, text in self._split(client.makefile("rb")):
@@ -109,4 +132,6 @@ class Tap:
                 # The scenarios' values hold no semicolon, so each one separates two statements.
                 self.counts["statements"] += 1 + len(re.findall(rb";\s*\w", text))
                 self.counts["commits"] += len(re.findall(rb"(?i)(?<!\w)COMMIT\b", text))
+            if self._trigger and self._trigger in text:
+                self._is_open.clear()
             yield data

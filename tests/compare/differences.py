@@ -1,7 +1,8 @@
 """Which differences between two runs need a decision. Pure.
 
-An error may become an answer, and a count may change as long as it does not double. Every other
-difference needs one: another result, a new or reworded error, a warning that comes or goes.
+An error may become an answer, unless the scenario knows that answer to be wrong. A count may change
+as long as it does not double. Every other difference needs one: another result, a new or reworded
+error, a warning that comes or goes.
 """
 
 import json
@@ -57,7 +58,7 @@ def _answer(run, name):
 
 
 def mended(old, new):
-    """The errors that have become answers. Nothing says that those are right, so read them."""
+    """The errors that have become answers. Few are `checked`, so read them."""
     found = (
         Difference(name, "an error became an answer", text, _answer(new, name))
         for name, text in old["error"].items()
@@ -92,7 +93,13 @@ def _changes(name, kind, before, after):
 
 def differences(old, new):
     """Those that need a decision. `old` and `new` are what `Seen` has found."""
-    found = list(_errors(old, new, {each.name for each in mended(old, new)}))
+    answered = {each.name for each in mended(old, new)}
+    found = list(_errors(old, new, answered))
+    found += (
+        Difference(name, "wrong answer", "an error", f"{_text(new['result'][name])}, not {right}")
+        for name, right in new["wrong"].items()
+        if _is_under(name, answered)
+    )
     # Under an error of only one side, the two sides have not done the same work.
     apart = old["error"].keys() ^ new["error"].keys()
     for kind in ("result", "warnings", "count"):

@@ -16,6 +16,7 @@ from pathlib import Path
 from random import Random
 
 import barnabas
+from tests.support.seed import FIXED
 
 _CHANGING = [
     (r"\b(localhost|127\.0\.0\.1):\d+", "HOST:PORT"),
@@ -36,11 +37,22 @@ def steady(text):
     return " ".join(text.split())
 
 
+class Chance(Random):
+    """The seed's generator. A `thorough` run does all the work, of which CI has time for a part."""
+
+    thorough = False
+
+    def some(self, items, number):
+        """So many of the items, or all of them in a thorough run."""
+        items = list(items)
+        return items if self.thorough else self.sample(items, number)
+
+
 class Seen:
     """The observations of one run, as `{kind: {name: value}}`."""
 
     def __init__(self):
-        self.found = {"result": {}, "error": {}, "warnings": {}, "count": {}}
+        self.found = {"result": {}, "error": {}, "warnings": {}, "count": {}, "wrong": {}}
 
     def _add(self, kind, name, value):
         assert name not in self.found[kind], f"the {kind} {name} is recorded twice"
@@ -49,6 +61,12 @@ class Seen:
     def result(self, name, value):
         """An answer, which must be the same on both sides. What JSON lacks becomes its `repr`."""
         self._add("result", name, json.loads(json.dumps(value, default=repr)))
+
+    def checked(self, name, value, *, right):
+        """A result that the scenario can judge. An error must not become a wrong answer."""
+        self.result(name, value)
+        if value != right:
+            self._add("wrong", name, repr(right))
 
     def error(self, name, text):
         """A failure. It stands in place of everything under this name."""
@@ -89,7 +107,9 @@ def main(scenario, job, file):
     assert Path(barnabas.__file__).is_relative_to(given["source"]), barnabas.__file__
     module, _, function = scenario.partition(".")
     run = getattr(import_module(f"tests.compare.scenarios.{module}"), function)
-    run(seen, Random(f"{module} {given['seed']}"), *given["arguments"])
+    chance = Chance(f"{module} {given['seed']}")
+    chance.thorough = given["seed"] != FIXED
+    run(seen, chance, *given["arguments"])
     Path(file).write_text(json.dumps(seen.found, indent=1, ensure_ascii=False), "utf-8")
 
 

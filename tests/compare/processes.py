@@ -28,12 +28,12 @@ SMALL = {
 _OPENER = build_opener(ProxyHandler({}))
 
 
-def http(method, url, body=None):
+def http(method, url, body=None, seconds=PATIENCE_S):
     """The status and the text of a response."""
     headers = {"Content-Type": "application/json", "X-Requested-With": "barnabas"}
     data = None if body is None else json.dumps(body).encode()
     try:
-        response = _OPENER.open(Request(url, data, headers, method=method), timeout=PATIENCE_S)
+        response = _OPENER.open(Request(url, data, headers, method=method), timeout=seconds)
     except HTTPError as error:
         response = error
     with response:

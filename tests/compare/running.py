@@ -5,7 +5,9 @@ import os
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -24,7 +26,7 @@ _DRIVERS["mysql"] = _DRIVERS["mariadb"]
 
 
 class Scenario(NamedTuple):
-    """A function in `scenarios/`, as `module.function`. It gets a `Seen` and a `Random`.
+    """A function in `scenarios/`, as `module.function`. It gets a `Seen` and a `Chance`.
 
     With a `server`, it also gets SQLAlchemy's URL of a new database there.
     """
@@ -36,7 +38,17 @@ class Scenario(NamedTuple):
         return "-".join(filter(None, self))
 
 
-def observe(scenario, seed, version, server):
+def _share_of_ports(side):
+    """Both sides run at once, so each gets half of the ports that `free_port` gives this worker."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+    return {
+        "PYTEST_XDIST_WORKER": f"gw{worker + side * workers}",
+        "PYTEST_XDIST_WORKER_COUNT": str(2 * workers),
+    }
+
+
+def _observe(scenario, seed, server, side, version):
     """Run one side, and return what it has seen."""
     source = REPOSITORY / "src" if version == TREE else source_of(COMMITS[version])
     arguments = []
@@ -50,6 +62,7 @@ def observe(scenario, seed, version, server):
         "TZ": "America/Sao_Paulo",
         "COLUMNS": "200",
     }
+    environment |= _share_of_ports(side)
     if version != TREE:
         # Compiling a release would take minutes, and the plain form gives the same results.
         environment["BARNABAS_KERNELS"] = "plain"
@@ -62,6 +75,15 @@ def observe(scenario, seed, version, server):
         said = output.read().decode(errors="replace")[-6000:]
         assert done.returncode == 0, f"{scenario} has crashed on {version}:\n{said}"
         return json.loads(Path(folder, "seen.json").read_text("utf-8"))
+
+
+def observe(scenario, seed, server, versions):
+    """What each of the two versions sees. They run at once, so they bear the same load."""
+    outside.FRAMEWORKS.need()
+    for each in set(versions) - {TREE}:
+        source_of(COMMITS[each])  # Installing pauses the test's timer, which takes the main thread.
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(partial(_observe, scenario, seed, server), range(2), versions))
 
 
 def decisions_between(old, new):
@@ -87,11 +109,11 @@ def compare(scenario, seed, old, new):
 
     with ExitStack() as stack:
         server = scenario.server and stack.enter_context(SERVERS[scenario.server]())
-        before, after = (observe(scenario, seed, each, server) for each in (old, new))
+        before, after = observe(scenario, seed, server, (old, new))
         found = differences(before, after)
         unlisted = [each for each in found if not is_listed(each)]
         if unlisted and all(each.kind in LOAD_DEPENDENT for each in unlisted):
-            again = differences(*(observe(scenario, seed, each, server) for each in (old, new)))
+            again = differences(*observe(scenario, seed, server, (old, new)))
             unlisted = confirmed(unlisted, again)
     report = REPORTS / f"{old}-{new}" / f"{scenario}-{seed}.txt"
     report.parent.mkdir(parents=True, exist_ok=True)
@@ -105,7 +127,5 @@ def compare(scenario, seed, old, new):
         "Not seen in a second run": [e for e in found if not is_listed(e) and e not in unlisted],
     }
     report.write_text("".join(_section(*each) for each in sections.items()), "utf-8")
-    assert len(before["result"]) > len(before["error"]), (
-        f"most of the work fails on {old}: {report}"
-    )
+    assert len(after["result"]) > len(after["error"]), f"most of the work fails on {new}: {report}"
     return unlisted, report

@@ -1,5 +1,6 @@
 """SQL and the console's filter, on what our change capture writes while its tables are altered."""
 
+import os
 from typing import NamedTuple
 
 from tests.compare.databases import Database
@@ -75,7 +76,10 @@ def config_of(db, number, converter, registry_url):
     own |= {"snapshot.on.schema.change": "false"}
     if db.kind == "mysql":
         own = {"connector.class": "MySqlConnector", "database.include.list": db.url.database}
-        own |= {"database.server.id": 100 + number, "snapshot.on.schema.change": "false"}
+        own |= {
+            "database.server.id": os.getpid() * 10 + number,
+            "snapshot.on.schema.change": "false",
+        }
     if "confluent" in converter:
         own["value.converter.schema.registry.url"] = registry_url
     return own | {

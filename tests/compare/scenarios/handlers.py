@@ -7,6 +7,7 @@ or commits. Unless its holder's name says otherwise, it does not clean up after 
 import asyncio
 import threading
 import time
+from collections import deque
 from contextlib import contextmanager
 from contextvars import ContextVar, copy_context
 from itertools import count
@@ -38,7 +39,8 @@ class Holders:
         self._engine = sa.create_engine(
             url, pool_size=CONCURRENCY + 1, max_overflow=0, pool_timeout=0.1
         )
-        self._pool = ThreadedConnectionPool(1, CONCURRENCY + 1, self._dsn)
+        self._pool = ThreadedConnectionPool(0, CONCURRENCY + 1, self._dsn)
+        self._idle, self._lent, self._lock = deque(), set(), threading.Lock()
         self._sessions = orm.scoped_session(orm.sessionmaker(self._engine))
 
     def _lasting(self, make):
@@ -78,6 +80,21 @@ class Holders:
         yield lambda text: session.execute(sa.text(text))
         session.commit()
 
+    def variable_set_by_each_call(self):
+        """It is never reset. Like psycopg's, this pool lends the connection that has waited longest."""
+        with self._lock:
+            is_new = len(self._idle) + len(self._lent) <= CONCURRENCY
+            connection = psycopg2.connect(self._dsn) if is_new else self._idle.popleft()
+            self._lent.add(connection)
+        self._variable.set(connection)
+        try:
+            with connection:
+                yield connection.cursor().execute
+        finally:
+            with self._lock:
+                self._lent.remove(connection)
+                self._idle.append(connection)
+
     def variable_set_at_the_start(self):
         """All calls share this connection."""
         yield from self._on(self._variable.get())
@@ -110,7 +127,7 @@ def consumer(node, name, call, concurrency):
             "until_end": True,
         }
         reader.process(
-            lambda_of(call, lambda event: event.value), concurrency=concurrency, **options
+            handler_of(call, lambda event: event.value), concurrency=concurrency, **options
         )
 
 
@@ -120,7 +137,7 @@ def queue(node, name, call, concurrency):
     ).check_returncode()
     with ShareConsumer(name, **node.client, group_id=name, fetch_max_wait_ms=50) as reader:
         reader.process(
-            lambda_of(call, lambda job: job.value), concurrency=concurrency, until_empty=True
+            handler_of(call, lambda job: job.value), concurrency=concurrency, until_empty=True
         )
 
 
@@ -133,7 +150,7 @@ def step(node, name, call, concurrency):
     KafkaStreams(builder.build(), **node.client, application_id=name, **settings).run()
 
 
-def lambda_of(call, value_of):
+def handler_of(call, value_of):
     """A handler of the same kind as `call`, which takes a record."""
 
     async def later(record):
@@ -154,32 +171,45 @@ RUNNERS = {
 
 
 class Jobs:
-    """A failing job is quick, so it ends while its neighbours have written but not committed."""
+    """The calls of one case. Each yields its pauses, so that threads and coroutines share the code."""
 
-    def __init__(self, name, hold, failing):
-        self._name, self._hold, self._failing = name, hold, failing
-        self.done, self.errors = set(), set()
+    def __init__(self, name, holders, holder, failing):
+        self._name, self._holders, self._holder, self._failing = name, holders, holder, failing
+        self.done, self.errors, self._writing = set(), set(), set()
 
-    @contextmanager
-    def _job(self, value):
-        number = int(value)
+    def _write(self, number):
+        """A failing job is quick, so it ends while its neighbours have written but not committed."""
+        with contextmanager(getattr(self._holders, self._holder))() as execute:
+            execute(f"INSERT INTO done VALUES ('{self._name}', {number})")
+            self._writing.add(connection := self._holders._variable.get())
+            yield 0.002 if number in self._failing else 0.02
+            self._writing.discard(connection)
+            if number in self._failing:
+                raise Reject("declined") if number % 2 else ValueError("declined")
+
+    def _refuse(self):
+        """Fail without a write, if possible while another job uses what the variable still holds."""
+        for _ in range(100):
+            if self._holders._variable.get() in self._writing:
+                break
+            yield 0.001
+        raise Reject("invalid")
+
+    def _pauses(self, number):
+        is_refused = number in self._failing and self._holder == "variable_set_by_each_call"
         try:
-            with self._hold() as execute:
-                execute(f"INSERT INTO done VALUES ('{self._name}', {number})")
-                yield 0.002 if number in self._failing else 0.01
-                if number in self._failing:
-                    raise Reject("declined") if number % 2 else ValueError("declined")
+            yield from self._refuse() if is_refused else self._write(number)
         except Exception as error:
             self.errors.add(type(error).__name__)
             raise
         self.done.add(number)
 
     def blocking(self, value):
-        with self._job(value) as seconds:
+        for seconds in self._pauses(int(value)):
             time.sleep(seconds)
 
     async def awaiting(self, value):
-        with self._job(value) as seconds:
+        for seconds in self._pauses(int(value)):
             await asyncio.sleep(seconds)
 
 
@@ -187,7 +217,7 @@ def run_case(seen, chance, db, node, name, holder, runner):
     label, (run, is_async, concurrency) = f"{holder.replace('_', ' ')}/{runner}", RUNNERS[runner]
     failing = {first + chance.randrange(1, 3) for first in range(0, JOBS - 4, 4)}
     holders = Holders(db, name)
-    jobs = Jobs(name, contextmanager(getattr(holders, holder)), failing)
+    jobs = Jobs(name, holders, holder, failing)
     node.create(name)
     with Producer(**node.client) as producer:
         producer.send_many(name, [b"%d" % n for n in range(JOBS)])
@@ -201,10 +231,8 @@ def run_case(seen, chance, db, node, name, holder, runner):
     seen.result(f"{label}/a failed job has left a row", bool(rows - jobs.done))
     seen.result(f"{label}/errors", sorted(jobs.errors))
     seen.count(f"{label}/connections", holders._tap.counts["connections"], noise=concurrency)
-    ended = (
-        f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{name}'"
-    )
-    db.run(ended)
+    own = f"application_name = '{name}' AND datname = current_database()"
+    db.run(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {own}")
 
 
 def pools(seen, chance, url):
@@ -214,7 +242,7 @@ def pools(seen, chance, url):
     with Node() as node:
         node.create("dead")
         for holder in HOLDERS:
-            for runner, (_, is_async, _) in RUNNERS.items():
-                if not (is_async and holder in FOR_THREADS_ONLY):
-                    case = seen, chance, db, node, f"jobs{next(numbers)}", holder, runner
-                    copy_context().run(run_case, *case)
+            usable = [k for k, v in RUNNERS.items() if not (v[1] and holder in FOR_THREADS_ONLY)]
+            for runner in dict.fromkeys(["consumer, threads", *chance.some(usable, 2)]):
+                case = seen, chance, db, node, f"jobs{next(numbers)}", holder, runner
+                copy_context().run(run_case, *case)

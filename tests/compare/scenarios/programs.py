@@ -1,15 +1,18 @@
-"""How small programs end: what they print, their exit code, and what they have sent or committed."""
+"""How small programs start and end: what they print, and what they have sent or committed."""
 
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from itertools import takewhile
+from itertools import product, takewhile
 from pathlib import Path
 
+from barnabas.admin import NewTopic
 from barnabas.sync import Admin, Producer
+from barnabas.testing import Broker
 from tests.compare.observations import steady
-from tests.compare.processes import Node
+from tests.compare.processes import SMALL, Node
 
 EXIT_S = 20
 """A program that has not ended this long after its last line counts as hung."""
@@ -94,3 +97,29 @@ def endings(seen, _chance):
             seen.result(f"{label}/records", node.ends([name])[name])
             seen.result(f"{label}/committed", [each.offset for each in offsets.values()])
             seen.warnings(label, lines)
+
+
+SET_UPS = {
+    "create_topics": lambda admin, name: admin.create_topics([NewTopic(name)], if_not_exists=True),
+    "create_queue": lambda admin, name: admin.create_queue(name),
+}
+
+
+def set_ups(seen, _chance):
+    """Calls that may be repeated. A second copy of the program overtakes the first at one request."""
+    with Broker(SMALL) as broker, ThreadPoolExecutor() as pool:
+        client = {"bootstrap_servers": broker.bootstrap_servers}
+        for (label, call), api in product(
+            SET_UPS.items(),
+            ("Metadata", "DescribeTopicPartitions", "DescribeConfigs", "CreateTopics"),
+        ):
+            name = f"{label}/overtaken at {api}"
+            with Admin(**client) as first, Admin(**client) as second, seen.attempt(name):
+                call(second, f"{label}-earlier")
+                first.list_topics()
+                broker.faults.delay(api, 1.5)
+                slow = pool.submit(call, first, f"{label}-{api}")
+                time.sleep(0.3)
+                broker.faults.clear()
+                call(second, f"{label}-{api}")
+                seen.checked(name, type(slow.exception()).__name__, right="NoneType")

@@ -43,7 +43,10 @@ def avro(registry, topic, fields):
 
 def protobuf(registry, topic, fields):
     lines = [
-        named(form, at).replace("= 2;", f"= {at + 12};").replace("= 1;", f"= {at + 2};")
+        named(form, at)
+        .replace("= 2;", f"= {at + 12};")
+        .replace("= 1;", f"= {at + 2};")
+        .replace("= 1 [", f"= {at + 2} [")
         for at, form in fields.items()
     ]
     text = f'syntax = "proto3"; {generated_topics.IMPORTS} message Row {{ {" ".join(lines)} }}'
@@ -54,7 +57,7 @@ def protobuf(registry, topic, fields):
     def encode(value):
         return header(number) + b"\0" + json_format.ParseDict(value, kind()).SerializeToString()
 
-    return [each.name for each in row.fields], encode
+    return [each.name for each in row.fields if not each.GetOptions().deprecated], encode
 
 
 def plain_json(_registry, _topic, fields):
@@ -146,7 +149,10 @@ def conditions(asker, producer):
     for each in generated_filters.objects(asker.chance):
         producer.send("objects", json.dumps(each).encode())
     producer.flush()
-    drawn = dict(generated_filters.condition(asker.chance) for _ in range(40))
+    drawn = dict(
+        generated_filters.condition(asker.chance)
+        for _ in range(60 if asker.chance.thorough else 15)
+    )
     for text, sql in drawn.items():
         name = text.replace("/", "|")
         asker.browse(f"conditions/filter/{name}", "objects", where=text)

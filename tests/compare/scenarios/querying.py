@@ -7,23 +7,22 @@ from barnabas.serialization import RegistryClient
 from barnabas.sql import Session, SqlError
 from tests.compare.processes import Node, http
 
+VALUES = 'select {field} as v from "{topic}" order by _offset'
 QUERIES = {
-    "values": 'select {field} as v from "{topic}" order by _offset',
     "largest": 'select max({field}) as v from "{topic}"',
     "sum": 'select sum({field}) as v from "{topic}"',
     "sorted": 'select _offset from "{topic}" order by {field}, _offset',
     "equal": 'select _offset from "{topic}" where {field} = {literal} order by 1',
     "greater": 'select _offset from "{topic}" where {field} > {literal} order by 1',
-}
-MORE_QUERIES = {
     "groups": 'select {field} as v, count(*) from "{topic}" group by 1 order by min(_offset)',
     "nulls": 'select count(*) - count({field}) from "{topic}"',
     "peek": 'select {field} as v from "{topic}" limit 2',
     "ranks": 'select rank() over (order by {field} desc) from "{topic}" order by _offset',
-    "top": 'select arg_max(_offset, ({field}, _offset)) from "{topic}"',
     "through a subquery": 'select max(v) from (select {field} as v from "{topic}")',
+    "oldest": VALUES,
+    "newest": VALUES,
 }
-"""Each field gets two of these."""
+RANGES = {"oldest": {"until": "2"}, "newest": {"start": "-2"}}
 
 
 def _cell(value):
@@ -57,16 +56,11 @@ class Asker:
 
     def probe(self, name, topic, field, literal):
         """Ask the usual questions about one field."""
-        more = dict(self.chance.sample(sorted(MORE_QUERIES.items()), 2))
-        for kind, text in (QUERIES | more).items():
-            if kind != "sum" or not literal.startswith("'"):
-                self.sql(f"{name}/{kind}", text.format(field=field, topic=topic, literal=literal))
-        text = QUERIES["values"].format(field=field, topic=topic)
-        kind, positions = self.chance.choice(
-            [("oldest", {"until": "2"}), ("newest", {"start": "-2"})]
-        )
-        self.sql(f"{name}/{kind}", text, **positions)
-        for kind, sign in (("equal", "="), ("greater", ">")):
+        kinds = [each for each in QUERIES if each != "sum" or not literal.startswith("'")]
+        for kind in ["values", *self.chance.some(kinds, 1)]:
+            text = QUERIES.get(kind, VALUES).format(field=field, topic=topic, literal=literal)
+            self.sql(f"{name}/{kind}", text, **RANGES.get(kind, {}))
+        for kind, sign in self.chance.some({"equal": "=", "greater": ">"}.items(), 1):
             self.browse(f"{name}/filter {kind}", topic, where=f"{field} {sign} {literal}")
 
 

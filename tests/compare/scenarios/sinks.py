@@ -56,8 +56,8 @@ class Sink:
             is_delete = deletes and self.run.chance.random() < 0.03
             self.send(key, None if is_delete else json.dumps({"n": n, "note": f"é{n}"}).encode())
 
-    def start(self, config):
-        url = self.run.db.jdbc_url(self.tap and self.tap.port)
+    def start(self, config, parameters=""):
+        url = self.run.db.jdbc_url(self.tap and self.tap.port) + parameters
         own = {"connector.class": "SqlSink", "connection.url": url, "topics": self.name}
         self.run.producer.flush()
         self.run.worker.create(self.name, own | config)
@@ -206,18 +206,17 @@ BAD_VALUES = {
 }
 
 
-def _record_end(run, sink):
-    """A failure does not replace the table, since what a failed task leaves behind matters too."""
+def _record_end(run, sink, right=None):
+    """What the table and the offsets hold when the task has finished or failed."""
+    seen, name = run.seen, sink.label
     if failure := sink.finish():
-        run.seen.error(f"{sink.label}/task", failure.replace(sink.name, "T"))
+        seen.error(name, failure.replace(sink.name, "T"))
         run.worker.ask("PUT", f"{sink.name}/stop")
         eventually(lambda: not run.worker.states(sink.name))
-    else:
-        run.seen.result(f"{sink.label}/task", "RUNNING")
-    run.seen.result(f"{sink.label}/task/committed", sink.committed())
-    run.seen.result(f"{sink.label}/task/rows", sink.columns())
-    if failure:
-        run.seen.result(f"{sink.label}/left behind", [sink.committed(), sink.columns()["n"]])
+    columns = sink.columns()
+    rows = list(zip(columns["id"], columns["n"], strict=True))
+    seen.checked(f"{name}/rows", rows, right=right or rows)
+    seen.result(f"{name}/committed", sink.committed())
 
 
 def records_as_they_come(seen, chance, url):
@@ -238,7 +237,10 @@ def records_as_they_come(seen, chance, url):
             sink.send_changes(3, deletes=False)
             sink.start(UPSERT | PLAIN_JSON | (TOLERANT if handling == "skip" else {}))
         for sink in sinks:
-            _record_end(run, sink)
+            is_keyed = sink.label.startswith("keys")
+            # With this converter, the user has asked for the key's text as it is.
+            is_known = is_keyed and not sink.label.endswith("text keys")
+            _record_end(run, sink, [("sku-1", 1), ("sku-3", 1)] if is_known else None)
         letters = [
             (dict(e.headers)["__connect.errors.topic"], e.value) for e in run.node.records("dead")
         ]

@@ -31,7 +31,7 @@ def _plain(key="int", more="", after=""):
     return create
 
 
-def _trigger(db, name, when, body):
+def add_trigger(db, name, when, body):
     head = f"CREATE TRIGGER {name}_{when.replace(' ', '_')} {when} ON {name} FOR EACH ROW"
     if db.kind != "postgres":
         return db.run(f"{head} BEGIN {body}; END")
@@ -51,9 +51,9 @@ def _stamped(key="int"):
         _plain(key, _TIMES)(db, name)
         if db.kind == "sqlite":
             change = f"UPDATE {name} SET updated_at = CURRENT_TIMESTAMP WHERE id = NEW.id"
-            return _trigger(db, name, "AFTER INSERT", change)
+            return add_trigger(db, name, "AFTER INSERT", change)
         for event in ("INSERT", "UPDATE"):
-            _trigger(
+            add_trigger(
                 db,
                 name,
                 f"BEFORE {event}",
@@ -68,7 +68,7 @@ def _audited(db, name):
     db.run(f"CREATE TABLE {name}_audit (what varchar(10), id int, n int)")
     for event, row in (("INSERT", "NEW"), ("UPDATE", "NEW"), ("DELETE", "OLD")):
         entry = f"INSERT INTO {name}_audit VALUES ('{event}', {row}.id, {row}.n)"
-        _trigger(db, name, f"AFTER {event}", entry)
+        add_trigger(db, name, f"AFTER {event}", entry)
 
 
 def _partitioned(db, name):
@@ -153,6 +153,7 @@ TABLES = {
     "random default": Table(_plain(more="token uuid DEFAULT gen_random_uuid()"), kinds=("postgres",)),
     "on update": Table(_plain(more="updated_at timestamp DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP"), kinds=("mysql",)),
     "check": Table(_plain(more="CHECK (n >= 0)")),
+    "check and three keys": Table(_plain(more="CHECK (n >= 0)"), lambda n: n % 3),
     "second unique index": Table(_plain(more="UNIQUE (n)")),
     "foreign key": Table(_with_parent),
     "partitions": Table(_partitioned, kinds=_SERVERS),
