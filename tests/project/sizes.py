@@ -45,10 +45,42 @@ def _assigned_on_self(node: ast.AST) -> set[str]:
     return {name for each in ast.iter_child_nodes(node) for name in _assigned_on_self(each)}
 
 
+def is_record(definition: ast.ClassDef) -> bool:
+    """Whether a class only holds values: it declares them, and no method can change them later."""
+    marks = " ".join(map(ast.unparse, [*definition.decorator_list, *definition.bases]))
+    if not re.search(r"\b(dataclass|NamedTuple|Struct|TypedDict)\b", marks):
+        return False
+    is_frozen = "frozen=True" in marks or "NamedTuple" in marks
+    for each in definition.body:
+        if isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef) and not is_frozen:
+            is_reader = {"property", "classmethod", "staticmethod"} & {
+                *map(ast.unparse, each.decorator_list)
+            }
+            if each.name != "__post_init__" and (not is_reader or _assigned_on_self(each)):
+                return False
+    return True
+
+
+def allowed_fields(text: str) -> dict[str, tuple[int, list[str]]]:
+    """Read large_classes.txt: each class's count, and the fields that were added with a reason."""
+    found: dict[str, tuple[int, list[str]]] = {}
+    for line in text.splitlines():
+        if added := re.fullmatch(r" +\+ (\w+): \S+ \S+ \S.*", line):
+            found[next(reversed(found))][1].append(added[1])
+        elif listed := re.fullmatch(r"(\d+) (\S+)", line):
+            found[listed[2]] = int(listed[1]), []
+        else:
+            assert line.startswith("#"), f"expected `COUNT CLASS` or `  + FIELD: a reason`: {line}"
+    return found
+
+
 def fields(definition: ast.ClassDef) -> set[str]:
-    """What any method assigns on `self`, and what the class declares, except for constants."""
-    if any(each.arg == "total" for each in definition.keywords):
-        return set()  # Such a TypedDict lists keyword arguments, and is no state.
+    """What any method assigns on `self`, and what the class declares, except for constants.
+
+    A record without behaviour has no state to keep in mind, so its fields don't count.
+    """
+    if is_record(definition) or any(each.arg == "total" for each in definition.keywords):
+        return set()  # With `total`, it is a TypedDict that inherits from another.
     found, methods = set(), set()
     for each in definition.body:
         found |= _assigned_on_self(each)
@@ -58,3 +90,17 @@ def fields(definition: ast.ClassDef) -> set[str]:
             names = (node for node in ast.walk(each) if isinstance(node, ast.Name))
             found |= {name.id for name in names if isinstance(name.ctx, ast.Store)}
     return {name for name in found - methods if not (name.isupper() or name.endswith("__"))}
+
+
+def faults(name: str, found: set[str], count: int, added: list[str]) -> list[str]:
+    """Compare a large class's fields with its entry in large_classes.txt."""
+    if not found:
+        return [f"{name} is no large class: remove it from large_classes.txt"]
+    if gone := set(added) - found:
+        return [f"{name} has no field {min(gone)}: remove its reason from large_classes.txt"]
+    if (others := len(found - set(added))) > count:
+        return [
+            f"{name} has {len(found)} fields. Give one of its jobs a class of its own. If the new "
+            f"field belongs here, add `  + FIELD: why` under `{count} {name}` in large_classes.txt"
+        ]
+    return [f"{name} has shrunk: lower it to {others} in large_classes.txt"] * (others < count)

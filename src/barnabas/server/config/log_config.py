@@ -13,7 +13,7 @@ MAX_LONG = 2**63 - 1
 class LogConfig:
     """The effective topic configuration of one log, with Apache Kafka 4.4.0's defaults.
 
-    Field names follow the topic config names, with underscores for dots. Sizes are bytes and times
+    `topics.log_config` fills each field from the topic config of its name. Sizes are bytes and times
     are milliseconds. For `retention_ms` and `retention_bytes`, -1 means no limit.
 
     `ack_mode` exists only in Barnabas. With "synced", the high watermark counts only records that

@@ -9,8 +9,9 @@ default.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import fields
 from functools import partial
-from typing import Final, cast
+from typing import Any, Final, cast
 
 from barnabas.server.config import definitions, own, remote, schema_validation
 from barnabas.server.config.broker import BrokerConfig
@@ -31,6 +32,24 @@ _MERGED: Final = {
     "flush.ms": "log_flush_interval_ms",
 }
 
+# A field of `LogConfig` has its config's name, without `barnabas.` and with underscores for dots.
+# The exceptions are listed. A field that matches no config fails here, at the import.
+_NAMED: Final = {
+    **{n.removeprefix(own.PREFIX).replace(".", "_"): n for n in (*definitions.TOPIC, *own.TOPIC)},
+    "timestamp_type": "message.timestamp.type",
+    "timestamp_before_max_ms": "message.timestamp.before.max.ms",
+    "timestamp_after_max_ms": "message.timestamp.after.max.ms",
+    "leader_throttled_replicas": "leader.replication.throttled.replicas",
+    "follower_throttled_replicas": "follower.replication.throttled.replicas",
+    "unclean_leader_election": "unclean.leader.election.enable",
+    "remote_storage": "remote.storage.enable",
+    "remote_copy_disable": "remote.log.copy.disable",
+    "remote_delete_on_disable": "remote.log.delete.on.disable",
+}
+_CONFIG_OF_FIELD: Final = {
+    each.name: _NAMED[each.name] for each in fields(LogConfig) if each.name != "schema_rules"
+}
+
 
 def key_of(name: str) -> ConfigKey | None:
     """Return the definition of a Kafka or Barnabas topic config, or None if the name is unknown."""
@@ -45,8 +64,8 @@ def node_value(config: BrokerConfig, name: str) -> Value:
     """
     if name == own.ACK_MODE:
         return config.ack_mode
-    if name in schema_validation.KEYS:
-        return default(schema_validation.KEYS[name])
+    if name in own.TOPIC:
+        return default(own.TOPIC[name])
     if name in _MERGED:
         return cast(Value, getattr(config, _MERGED[name]))
     synonyms = definitions.TOPIC_SYNONYMS.get(name)
@@ -139,57 +158,12 @@ def log_config(config: BrokerConfig, overrides: Mapping[str, str]) -> LogConfig:
     some.
     """
     valid = {name: text for name, text in overrides.items() if _is_valid(name, text)}
-
-    def number(name: str) -> int:
-        return cast(int, effective(config, valid, name))
-
-    def text(name: str) -> str:
-        return cast(str, effective(config, valid, name))
-
-    def entries(name: str) -> frozenset[str]:
-        return frozenset(cast("tuple[str, ...]", effective(config, valid, name)))
-
-    policies = cast("tuple[str, ...]", effective(config, valid, "cleanup.policy"))
-    internal_segment_bytes = effective(config, valid, "internal.segment.bytes")
-    return LogConfig(
-        segment_bytes=cast(int, internal_segment_bytes or number("segment.bytes")),
-        segment_ms=number("segment.ms"),
-        segment_jitter_ms=number("segment.jitter.ms"),
-        index_interval_bytes=number("index.interval.bytes"),
-        segment_index_bytes=number("segment.index.bytes"),
-        retention_ms=number("retention.ms"),
-        retention_bytes=number("retention.bytes"),
-        cleanup_policy=frozenset(policy.lower() for policy in policies),
-        file_delete_delay_ms=number("file.delete.delay.ms"),
-        max_message_bytes=number("max.message.bytes"),
-        max_decompressed_message_bytes=number("max.decompressed.message.bytes"),
-        timestamp_type=text("message.timestamp.type"),
-        timestamp_before_max_ms=number("message.timestamp.before.max.ms"),
-        timestamp_after_max_ms=number("message.timestamp.after.max.ms"),
-        compression_type=text("compression.type"),
-        compression_gzip_level=number("compression.gzip.level"),
-        compression_lz4_level=number("compression.lz4.level"),
-        compression_zstd_level=number("compression.zstd.level"),
-        flush_messages=number("flush.messages"),
-        flush_ms=number("flush.ms"),
-        min_cleanable_dirty_ratio=cast(
-            float, effective(config, valid, "min.cleanable.dirty.ratio")
-        ),
-        min_compaction_lag_ms=number("min.compaction.lag.ms"),
-        max_compaction_lag_ms=number("max.compaction.lag.ms"),
-        min_insync_replicas=number("min.insync.replicas"),
-        delete_retention_ms=number("delete.retention.ms"),
-        ack_mode=cast(str, effective(config, valid, own.ACK_MODE)),
-        schema_rules=schema_validation.schema_rules(lambda name: effective(config, valid, name)),
-        leader_throttled_replicas=entries("leader.replication.throttled.replicas"),
-        follower_throttled_replicas=entries("follower.replication.throttled.replicas"),
-        unclean_leader_election=bool(effective(config, valid, "unclean.leader.election.enable")),
-        remote_storage=bool(effective(config, valid, "remote.storage.enable")),
-        remote_copy_disable=bool(effective(config, valid, "remote.log.copy.disable")),
-        remote_delete_on_disable=bool(effective(config, valid, "remote.log.delete.on.disable")),
-        local_retention_ms=number("local.retention.ms"),
-        local_retention_bytes=number("local.retention.bytes"),
-    )
+    value_of = partial(effective, config, valid)
+    values: dict[str, Any] = {field: value_of(name) for field, name in _CONFIG_OF_FIELD.items()}
+    values |= {field: frozenset(each) for field, each in values.items() if isinstance(each, tuple)}
+    values["segment_bytes"] = value_of("internal.segment.bytes") or values["segment_bytes"]
+    values["cleanup_policy"] = frozenset(map(str.lower, values["cleanup_policy"]))
+    return LogConfig(**values, schema_rules=schema_validation.schema_rules(value_of))
 
 
 def _is_valid(name: str, text: str) -> bool:
