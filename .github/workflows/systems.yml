@@ -25,10 +25,10 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { name: Windows, runner: windows-2025, extras: "console,re2,registry,rocksdb,zookeeper" }
-          - { name: macOS, runner: macos-15, extras: "console,re2,registry,rocksdb,zookeeper" }
-          # DuckDB has no wheels for musl, so the steps of the README are left out there.
-          - { name: musl, runner: ubuntu-24.04, extras: "registry,zookeeper", container: "python:3.13-alpine", except: "not readme" }
+          - { name: Windows, runner: windows-2025, extras: "cloud,console,otlp,re2,registry,rocksdb,zookeeper" }
+          - { name: macOS, runner: macos-15, extras: "cloud,console,otlp,re2,registry,rocksdb,zookeeper" }
+          # DuckDB has no wheels for musl, so the tests that need it are left out there.
+          - { name: musl, runner: ubuntu-24.04, extras: "cloud,otlp,registry,zookeeper", container: "python:3.13-alpine", except: "not readme" }
     steps:
       - uses: actions/checkout@v5
         with:
@@ -38,7 +38,12 @@ jobs:
         with:
           python-version: "3.13"
       - if: ${{ matrix.container }}
-        run: apk add build-base librdkafka-dev
+        # confluent-kafka has no wheels for musl, and refuses a librdkafka that is older than itself.
+        run: |
+          apk add build-base librdkafka-dev pkgconf
+          python -m pip install "confluent-kafka<=$(pkg-config --modversion rdkafka)"
       - run: python -m pip install "pip>=25.1"
+      # Warnings fail the tests, so a dependency's newest release could.
+      - run: python -m pip install --require-hashes --no-deps -r requirements/node.txt
       - run: python -m pip install --group systems --editable ".[${{ matrix.extras }}]"
       - run: python -m tests.host.systems.portable -k "${{ matrix.except }}"

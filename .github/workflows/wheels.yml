@@ -28,7 +28,7 @@ jobs:
       - name: Check that the tag names this version
         if: github.ref_type == 'tag'
         run: ls "dist/barnabas-${GITHUB_REF_NAME#v}.tar.gz"
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v6
         with:
           name: source
           path: |
@@ -47,7 +47,7 @@ jobs:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm, macos-15, windows-2025]
     steps:
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v7
         with:
           name: source
           path: dist
@@ -57,7 +57,7 @@ jobs:
       - run: python -m pip install cibuildwheel==4.3.5
       - run: python -m cibuildwheel --output-dir wheelhouse dist/*.tar.gz
         shell: bash
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v6
         with:
           name: wheels-${{ matrix.runner }}
           path: wheelhouse/*.whl

@@ -4,12 +4,14 @@
 
 Simulated tests are left out, since they give the same results everywhere, unless they compare the
 simulator with the real system. Also left out are those that need outside programs, and those that
-use a feature of Linux to provoke or observe something.
+use a feature of Linux to provoke or observe something. Those that import a library without wheels
+for this system are skipped.
 """
 
 import inspect
 import re
 import sys
+from importlib.util import find_spec
 
 import pytest
 
@@ -29,6 +31,8 @@ IMPORTS_POSIX = re.compile(
     r"^(import|from) (fcntl|resource|termios|pty|uvloop|gevent|numpy|sentry_sdk)\b",
     re.MULTILINE,
 )
+LACKING = [name for name in ("duckdb", "pyarrow") if find_spec(name) is None]
+"""The job for musl does not install these."""
 
 NOT_ON_WINDOWS = {
     "The error for a file in place of a folder, or for a name in another case, is POSIX's.": (
@@ -59,17 +63,42 @@ NOT_ON_WINDOWS = {
     "Windows has no time of a file's last change of state.": (
         "in_a_new_container_is_no_copy[inode]",
     ),
-    "It needs the tools for development.": (
+}
+NEED_A_LIBRARY = {
+    "ruff": (
         "test_the_blocking_admin_is_what_the_generator_writes",
         "tests/server/datapath/test_generated_codecs.py",
     ),
+    "re2": (
+        *("test_a_stored_regex_over_the_size_limit", "test_an_expensive_regex_is_matched"),
+        *("test_many_topics_are_matched_in_slices", "test_expensive_expressions_are_refused"),
+    ),
 }
+"""The tests that need a library without importing it themselves."""
 
 
 def pytest_ignore_collect(collection_path):
     if collection_path.name.startswith("test_") and collection_path.is_file():
         return bool(IMPORTS_POSIX.search(collection_path.read_text("utf-8"))) or None
     return None
+
+
+def _skip_if_lacking(report):
+    text = report.longreprtext if report.failed else ""
+    if LACKING and re.search(rf"(?i)(Import|ModuleNotFound)Error: .*({'|'.join(LACKING)})", text):
+        report.outcome = "skipped"
+        report.longrepr = report.fspath, 0, f"It needs {' or '.join(LACKING)}."
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return _skip_if_lacking((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    return _skip_if_lacking((yield))
 
 
 def _reason(item):
@@ -79,6 +108,9 @@ def _reason(item):
     for reason, names in NOT_ON_WINDOWS.items() if ON_WINDOWS else ():
         if any(name in item.nodeid for name in names):
             return reason
+    for library, names in NEED_A_LIBRARY.items():
+        if any(name in item.nodeid for name in names) and find_spec(library) is None:
+            return f"It needs {library}."
     return None
 
 

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from barnabas import KafkaError, load_properties, sql
+from barnabas import KafkaError, load_properties
 from barnabas.cli.main import run
 from barnabas.connect.errors import ConnectError
 from barnabas.operations.exits import Exit
@@ -115,6 +115,8 @@ def test_a_producer_error_names_the_missing_right(site, options, sentence):
 
 
 def test_commands_report_the_denied_operation(site, capsys):
+    from barnabas import sql  # Systems without DuckDB skip only this test.
+
     topic = site.topic(b"1")
     with pytest.raises(sql.SqlError, match="needs Read"):
         sql.query(f'from "{topic}"', site.alice)

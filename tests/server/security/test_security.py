@@ -23,7 +23,6 @@ from barnabas import (
     AuthenticationFailed,
     ClientError,
     KafkaError,
-    sql,
     sync,
 )
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
@@ -228,6 +227,8 @@ def test_acls_deny_by_default_and_denials_are_audited(secured, caplog):
 
 
 def test_sql_and_streams_take_a_token_callback(secured, tmp_path):
+    from barnabas import sql  # Systems without DuckDB skip only this test.
+
     round_trip(client(secured), "tokens", [b"1"])
     options = {
         "bootstrap_servers": secured.bootstrap_servers,
