@@ -70,8 +70,8 @@ test-newest: ## Nodes and the client from a wheel, on the newest Python (pinned 
 	$(CACHE)/newest/bin/python -m pytest $(PARALLEL) $(SHIPPED) $(ARGS)
 
 compare: $(VENV)/.dev ## The same work on the last release and on this tree (OLD=0.5.0, NEW=0.6.0, ARGS='-k sinks')
-	COMPARE_OLD=$(OLD) COMPARE_NEW=$(NEW) $(PYTEST) $(PARALLEL) -p no:randomly -m "not release" \
-	  tests/compare/test_scenarios.py -rEs $(ARGS)
+	COMPARE_OLD=$(OLD) COMPARE_NEW=$(NEW) $(PYTEST) $(PARALLEL) --dist load --maxschedchunk 1 \
+	  -p no:randomly -m "not release" tests/compare/test_scenarios.py -rEs $(ARGS)
 
 check: $(VENV)/.dev ## Formatting, lint, strict types, directions of import, tidy rules
 	$(BIN)/ruff format --check .
@@ -84,7 +84,8 @@ format: $(VENV)/.dev ## Format the sources and mend what ruff can mend
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-reference: $(VENV)/.dev ## Write docs/reference from the docstrings, commands and connectors' settings
+reference: $(VENV)/.dev ## Write docs/reference and docs/configuration.md from the docstrings, commands and settings
+	$(BIN)/python tools/generate_config_docs.py
 	$(BIN)/python -m tools.manual.reference
 
 docs: $(VENV)/.docs ## Build the manual into build/manual; a broken link fails it
@@ -153,7 +154,7 @@ lock: $(CACHE)/uv-$(UV_VERSION)/bin/uv ## Pin all dependencies anew, with hashes
 	done
 
 clean: ## Remove what was built here (not ./data, nor the builds in your cache)
-	rm -rf $(VENV) $(CACHE) src/barnabas/records/kernels/_native src/barnabas/server/datapath/_native src/barnabas/client/_native tests/interop/node/node_modules dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis
+	rm -rf $(VENV) venv.nosync $(CACHE) src/barnabas/records/kernels/_native src/barnabas/server/datapath/_native src/barnabas/client/_native tests/interop/node/node_modules dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis
 
 # --- Stamps: what is set up already is not set up again ----------------------------------------
 

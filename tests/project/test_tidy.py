@@ -21,6 +21,7 @@ CODE_ROOTS = ("src", "tests", "tools", "benchmarks", "examples")
 
 #: Folders of tests that belong to no single package.
 ACROSS_PARTS = (
+    "compare",
     "examples",
     "fuzz",
     "host/systems",
@@ -166,28 +167,25 @@ def test_files_and_functions_stay_within_the_line_limits() -> None:
     report(faults)
 
 
-def test_no_large_class_gains_a_field() -> None:
+def test_a_large_class_gains_a_field_only_with_a_reason() -> None:
     """Each field is state that any method may change, so a reader has to keep them all in mind."""
-    lines = THIS_FILE.with_name("large_classes.txt").read_text(encoding="utf-8").splitlines()
-    listed = {f"barnabas.{name}": int(count) for count, name in map(str.split, lines[1:])}
+    listed = sizes.allowed_fields(THIS_FILE.with_name("large_classes.txt").read_text("utf-8"))
     found = {
-        f"{module_name(path)}.{node.name}": count
+        f"{module_name(path)}.{node.name}".removeprefix("barnabas."): fields
         for path in python_files("src")
         if not sizes.is_generated(path.read_text(encoding="utf-8"))
         for node in nodes(path)
-        if isinstance(node, ast.ClassDef) and (count := len(sizes.fields(node))) >= MANY_FIELDS
+        if isinstance(node, ast.ClassDef) and len(fields := sizes.fields(node)) >= MANY_FIELDS
     }
-    faults = []
-    for name in sorted(found | listed):
-        if name not in found:
-            faults.append(f"{name} is no large class: remove it from large_classes.txt")
-        elif found[name] > listed.get(name, 0):
-            faults.append(
-                f"{name} has {found[name]} fields: give one of its jobs a class of its own"
+    report(
+        [
+            fault
+            for name in sorted(found | listed)
+            for fault in sizes.faults(
+                name, found.get(name, set()), *listed.get(name, (MANY_FIELDS - 1, []))
             )
-        elif found[name] < listed[name]:
-            faults.append(f"{name} has shrunk: lower it to {found[name]} in large_classes.txt")
-    report(faults)
+        ]
+    )
 
 
 def test_io_calls_go_through_ports() -> None:

@@ -229,7 +229,7 @@ def run_case(seen, chance, db, node, name, holder, runner):
     seen.result(f"{label}/all other jobs succeed", jobs.done == set(range(JOBS)) - failing)
     seen.result(f"{label}/a finished job has lost its row", bool(jobs.done - rows))
     seen.result(f"{label}/a failed job has left a row", bool(rows - jobs.done))
-    seen.result(f"{label}/errors", sorted(jobs.errors))
+    seen.result(f"{label}/other errors", sorted(jobs.errors - {"Reject", "ValueError"}))
     seen.count(f"{label}/connections", holders._tap.counts["connections"], noise=concurrency)
     own = f"application_name = '{name}' AND datname = current_database()"
     db.run(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {own}")

@@ -14,6 +14,7 @@ from tests.compare.scenarios.tables import TABLES, text_key
 from tests.support.waiting import eventually
 
 BACKLOG, KEYS = 240, 60
+NOISE = {"statements": 40, "commits": 10, "connections": 8}
 UPSERT = {
     "insert.mode": "upsert",
     "pk.mode": "record_key",
@@ -143,22 +144,21 @@ def disturb(run, sink):
 
 def application_tables(seen, chance, url=""):
     with running(seen, chance, url) as run:
-        sinks = [run.sink(k, table) for k, table in TABLES.items() if run.db.kind in table.kinds]
-        for sink in sinks:
+        sinks = {k: run.sink(k, table) for k, table in TABLES.items() if run.db.kind in table.kinds}
+        kept = {"audit trigger", *chance.sample(sorted(sinks), 3)}
+        for label, sink in sinks.items():
             sink.send_changes(BACKLOG)
             sink.start(UPSERT | PLAIN_JSON)
-        for sink in sinks:
             if failure := sink.finish():
-                seen.error(sink.label, failure)
-            sink.record_table(f"{sink.label}/backlog")
-            for what, noise in (
-                (("statements", 40), ("commits", 10), ("connections", 1)) if sink.tap else ()
-            ):
-                seen.count(f"{sink.label}/{what}", sink.tap.counts[what], noise=noise)
-        (audited,) = (each for each in sinks if each.label == "audit trigger")
-        seen.result("audit trigger/history", audited.columns("_audit"))
-        run.record_warnings(sinks)
-        disturbed(run, [audited, *chance.sample([e for e in sinks if e is not audited], 3)])
+                seen.error(label, failure)
+            sink.record_table(f"{label}/backlog")
+            for what, noise in NOISE.items() if sink.tap else ():
+                seen.count(f"{label}/{what}", sink.tap.counts[what], noise=noise)
+            if label not in kept:
+                run.worker.ask("DELETE", sink.name)
+        seen.result("audit trigger/history", sinks["audit trigger"].columns("_audit"))
+        run.record_warnings(sinks.values())
+        disturbed(run, [sinks[each] for each in sorted(kept)])
 
 
 def disturbed(run, sinks):

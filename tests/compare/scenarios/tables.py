@@ -51,14 +51,11 @@ def _stamped(key="int"):
         _plain(key, _TIMES)(db, name)
         if db.kind == "sqlite":
             change = f"UPDATE {name} SET updated_at = CURRENT_TIMESTAMP WHERE id = NEW.id"
-            return add_trigger(db, name, "AFTER INSERT", change)
+            add_trigger(db, name, "AFTER INSERT", change)
+            return
+        change = "SET " * (db.kind == "mysql") + "NEW.updated_at = now()"
         for event in ("INSERT", "UPDATE"):
-            add_trigger(
-                db,
-                name,
-                f"BEFORE {event}",
-                "SET " * (db.kind == "mysql") + "NEW.updated_at = now()",
-            )
+            add_trigger(db, name, f"BEFORE {event}", change)
 
     return create
 
