@@ -71,7 +71,7 @@ test-newest: ## Nodes and the client from a wheel, on the newest Python (pinned 
 
 compare: $(VENV)/.dev ## The same work on the last release and on this tree (OLD=0.5.0, NEW=0.6.0, ARGS='-k sinks')
 	COMPARE_OLD=$(OLD) COMPARE_NEW=$(NEW) $(PYTEST) $(PARALLEL) --dist load --maxschedchunk 1 \
-	  -p no:randomly -m "not release" tests/compare/test_scenarios.py -rEs $(ARGS)
+	  -p no:randomly -m "not release" tests/compare/test_scenarios.py tests/compare/test_rules.py -rEs $(ARGS)
 
 check: $(VENV)/.dev ## Formatting, lint, strict types, directions of import, tidy rules
 	$(BIN)/ruff format --check .

@@ -81,8 +81,9 @@ def _changes(name, kind, before, after):
         before, after = set(before.get(name, ())), set(after.get(name, ()))
         yield from (Difference(name, kind, each, NOTHING) for each in sorted(before - after))
         yield from (Difference(name, kind, NOTHING, each) for each in sorted(after - before))
-    elif kind == "count" and name in before and name in after:
-        (was, noise), (now, _) = before[name], after[name]
+    elif kind == "count":
+        now, noise = after.get(name, (0, 0))
+        was, noise = before.get(name, (0, noise))
         if now >= 2 * was and now > was + noise:
             yield Difference(name, kind, str(was), str(now))
     else:

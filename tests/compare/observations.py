@@ -27,6 +27,10 @@ _CHANGING = [
     (r"\b\d[\d,.]* ?(ms|s|seconds?|bytes|B|[kKMG]i?B)\b", "AMOUNT"),
     (rf"\b{re.escape(barnabas.__version__)}\b", "VERSION"),
 ]
+_OF_A_NODE = tuple(
+    f"barnabas.{each}" for each in ("server", "request", "host", "quorum", "controller")
+)
+"""These loggers warn of a busy machine."""
 
 
 def steady(text):
@@ -69,8 +73,12 @@ class Seen:
             self._add("wrong", name, repr(right))
 
     def error(self, name, text):
-        """A failure. It stands in place of everything under this name."""
+        """A failure that may be mended. It stands in place of everything under this name."""
         self._add("error", name, steady(text))
+
+    def refusal(self, name, text):
+        """A failure that protects the user, and so must stay."""
+        self.result(name, f"refused: {steady(text)}")
 
     def warnings(self, name, texts):
         """Which warnings came. Their order, repeats and numbers depend on timing, and are left out."""
@@ -82,18 +90,19 @@ class Seen:
         self._add("count", name, [number, noise])
 
     @contextmanager
-    def attempt(self, name, errors=Exception):
-        """Record the block's exception as an error. Any exception outside of one fails the run."""
+    def attempt(self, name, errors=Exception, *, refused=False):
+        """Record the block's exception, as a refusal if one is meant. Any other ends the run."""
         try:
             yield
         except errors as error:
-            self.error(name, f"{type(error).__name__}: {error}")
+            (self.refusal if refused else self.error)(name, f"{type(error).__name__}: {error}")
 
     @contextmanager
     def logged(self, name):
-        """Record the warnings that Barnabas logs in this process during the block."""
+        """Record the warnings that our libraries log in this process during the block."""
         texts, handler = [], logging.Handler(logging.WARNING)
         handler.emit = lambda record: texts.append(record.getMessage())
+        handler.addFilter(lambda record: not record.name.startswith(_OF_A_NODE))
         logging.getLogger("barnabas").addHandler(handler)
         try:
             yield

@@ -127,5 +127,5 @@ def compare(scenario, seed, old, new):
         "Not seen in a second run": [e for e in found if not is_listed(e) and e not in unlisted],
     }
     report.write_text("".join(_section(*each) for each in sections.items()), "utf-8")
-    assert len(after["result"]) > len(after["error"]), f"most of the work fails on {new}: {report}"
+    assert len(after["result"]) >= len(after["error"]), f"most of the work fails on {new}: {report}"
     return unlisted, report

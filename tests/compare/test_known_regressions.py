@@ -25,7 +25,7 @@ REGRESSIONS = {
     ],
     Scenario("sinks.records_as_they_come", "postgres"): ["keys/JSON text/no converter/rows"],
     Scenario("incidents.around_sinks", "postgres"): [
-        "pause before a bad record/*/all earlier rows are written",
+        "pause before a bad record/all earlier rows are written",
         "silent database/*/the worker answers",
         "large catalog/compiled plans",
     ],

@@ -29,6 +29,8 @@ SCENARIOS = [
     Scenario("programs.endings"),
     Scenario("operating.one_node"),
     Scenario("operating.three_nodes"),
+    Scenario("features.access"),
+    Scenario("features.tiers"),
     *in_release(
         Scenario("capture.altered_tables", "mariadb"),
         Scenario("sinks.application_tables", "mysql"),

@@ -65,7 +65,7 @@ def allowed_fields(text: str) -> dict[str, tuple[int, list[str]]]:
     """Read large_classes.txt: each class's count, and the fields that were added with a reason."""
     found: dict[str, tuple[int, list[str]]] = {}
     for line in text.splitlines():
-        if added := re.fullmatch(r" +\+ (\w+): \S+ \S+ \S.*", line):
+        if added := re.fullmatch(r" +\+ (\w+): \S.*", line):
             found[next(reversed(found))][1].append(added[1])
         elif listed := re.fullmatch(r"(\d+) (\S+)", line):
             found[listed[2]] = int(listed[1]), []

@@ -123,7 +123,7 @@ def consumer(node, name, call, concurrency):
     with Consumer(name, **node.client, group_id=name, auto_offset_reset="earliest") as reader:
         options = {
             "retry": Retry(attempts=2, backoff_ms=1),
-            "dead_letter": "dead",
+            "dead_letter": f"dlq.{name}",
             "until_end": True,
         }
         reader.process(
@@ -147,6 +147,7 @@ def step(node, name, call, concurrency):
     builder.stream(name).map_values(call, **options)
     settings = {"processing_exception_handler": log_and_continue, "stop_when_drained": True}
     settings |= {"steps_event_loop": "hidden", "commit_interval_ms": 50}
+    settings |= {"errors_dead_letter_queue_topic_name": f"dlq.{name}"}
     KafkaStreams(builder.build(), **node.client, application_id=name, **settings).run()
 
 
@@ -175,7 +176,7 @@ class Jobs:
 
     def __init__(self, name, holders, holder, failing):
         self._name, self._holders, self._holder, self._failing = name, holders, holder, failing
-        self.done, self.errors, self._writing = set(), set(), set()
+        self.done, self.errors, self._writing, self._lingering = set(), set(), set(), set()
 
     def _write(self, number):
         """A failing job is quick, so it ends while its neighbours have written but not committed."""
@@ -184,13 +185,17 @@ class Jobs:
             self._writing.add(connection := self._holders._variable.get())
             yield 0.002 if number in self._failing else 0.02
             self._writing.discard(connection)
+            if connection in self._lingering:
+                self._lingering.discard(connection)
+                yield 0.2
             if number in self._failing:
                 raise Reject("declined") if number % 2 else ValueError("declined")
 
     def _refuse(self):
         """Fail without a write, if possible while another job uses what the variable still holds."""
         for _ in range(100):
-            if self._holders._variable.get() in self._writing:
+            if (connection := self._holders._variable.get()) in self._writing:
+                self._lingering.add(connection)
                 break
             yield 0.001
         raise Reject("invalid")
@@ -218,7 +223,7 @@ def run_case(seen, chance, db, node, name, holder, runner):
     failing = {first + chance.randrange(1, 3) for first in range(0, JOBS - 4, 4)}
     holders = Holders(db, name)
     jobs = Jobs(name, holders, holder, failing)
-    node.create(name)
+    node.create(name, f"dlq.{name}")
     with Producer(**node.client) as producer:
         producer.send_many(name, [b"%d" % n for n in range(JOBS)])
     if holder == "variable_set_at_the_start":
@@ -230,6 +235,14 @@ def run_case(seen, chance, db, node, name, holder, runner):
     seen.result(f"{label}/a finished job has lost its row", bool(jobs.done - rows))
     seen.result(f"{label}/a failed job has left a row", bool(rows - jobs.done))
     seen.result(f"{label}/other errors", sorted(jobs.errors - {"Reject", "ValueError"}))
+    # A queue's dead letters are written by the node, a moment later.
+    for _ in range(100):
+        if is_whole := {int(e.value) for e in node.records(f"dlq.{name}")} | jobs.done == set(
+            range(JOBS)
+        ):
+            break
+        time.sleep(0.05)
+    seen.result(f"{label}/each job is done or a dead letter", is_whole)
     seen.count(f"{label}/connections", holders._tap.counts["connections"], noise=concurrency)
     own = f"application_name = '{name}' AND datname = current_database()"
     db.run(f"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE {own}")
@@ -240,7 +253,6 @@ def pools(seen, chance, url):
     db.set_up_django()
     db.run("CREATE TABLE done (name text, n int)")
     with Node() as node:
-        node.create("dead")
         for holder in HOLDERS:
             usable = [k for k, v in RUNNERS.items() if not (v[1] and holder in FOR_THREADS_ONLY)]
             for runner in dict.fromkeys(["consumer, threads", *chance.some(usable, 2)]):

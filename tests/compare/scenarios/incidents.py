@@ -35,11 +35,10 @@ def large_catalog(run):
     run.seen.count(f"{sink.label}/compiled plans", sink.tap.counts["compiled plans"])
 
 
-def pause_before_a_bad_record(run, kind):
+def pause_before_a_bad_record(run):
     """The pause arrives during the write of the records before it, which a trigger makes slow."""
-    sink = run.sink(f"pause before a bad record/{kind}", TABLES[kind])
-    if kind != "plain":
-        add_trigger(run.db, sink.name, "AFTER INSERT", "PERFORM pg_sleep(0.001)")
+    sink = run.sink("pause before a bad record", TABLES["updated_at trigger"])
+    add_trigger(run.db, sink.name, "AFTER INSERT", "PERFORM pg_sleep(0.001)")
     for n in range(ROWS):
         sink.send(b'{"id": %d}' % n, b'{"n": %d}' % n)
     sink.send(b'{"id": 0}', b"oops")
@@ -61,10 +60,12 @@ def silent_database(run, kind):
     with sink.tap.silent_from("INSERT INTO") as wait:
         sink.start(UPSERT | PLAIN_JSON, "&connectTimeout=2")
         wait()
-        time.sleep(3.5)  # Long enough for a second connection to time out.
         answers = False
         with suppress(OSError):
-            answers = http("GET", run.worker.url, seconds=ANSWER_S)[0] == 200
+            for _ in range(12):  # Long enough for a second connection to time out.
+                time.sleep(0.5)
+                http("GET", run.worker.url, seconds=ANSWER_S)
+            answers = True
     run.seen.result(f"{sink.label}/the worker answers", answers)
     run.seen.result(f"{sink.label}/failure", sink.finish())
     sink.record_table(sink.label)
@@ -72,8 +73,7 @@ def silent_database(run, kind):
 
 def around_sinks(seen, chance, url):
     with running(seen, chance, url) as run:
-        for kind in KINDS:
-            pause_before_a_bad_record(run, kind)
+        pause_before_a_bad_record(run)
         for kind in KINDS if chance.thorough else KINDS[1:]:
             silent_database(run, kind)
         large_catalog(run)

@@ -16,15 +16,15 @@ from tests.support.ports import free_port
 from tests.support.waiting import eventually
 
 START_MS = 1_767_225_600_000
-SETTLE_S = 10
-"""How long a cluster gets to do what may never happen, such as to delete a folder."""
+SETTLE_S, GIVE_UP_S = 90, 10
+"""How long a cluster gets to settle, and how long after an event from which 0.6.0 never does."""
 ACLS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",
 }
 FILE = """
 topics:
-  orders: {partitions: 4, configs: {retention.ms: -1}}
+  events: {partitions: 4, configs: {retention.ms: -1}}
   audit: {configs: {cleanup.policy: compact}}
 acls:
   - {user: bob, role: consumer, topic: orders, group: billing}
@@ -63,6 +63,11 @@ TASKS = {
         "backup create store", "backup verify store", "backup restore store --topic orders --as copy",
         "backup restore store --topic orders", "consume copy -p 1 --max 2",
     ],
+    "restore": [
+        "topics create lost", "produce lost", "groups reset-offsets readers --topic lost --to end --execute",
+        "backup create second --topic lost", "topics delete lost --yes", "backup restore second --topic lost",
+        "consume lost", "groups export-offsets readers",
+    ],
 }  # fmt: skip
 
 
@@ -70,7 +75,9 @@ def record_command(seen, name, address, line):
     done = command(address, line, b"a long password\n")
     out, err = done.stdout.decode(), done.stderr.decode()
     if done.returncode:
-        return seen.error(name, f"exit code {done.returncode}: {out} {err}")
+        # A later release may add the command or the option. Every other failure here is meant.
+        record = seen.error if re.search("No such (command|option)", err) else seen.refusal
+        return record(name, f"exit code {done.returncode}: {out} {err}")
     try:
         answer = _flat(json.loads(out))
     except ValueError:
@@ -118,10 +125,9 @@ def record_topics(seen, name, address):
     """What every topic holds, as `consume` prints it."""
     with Admin(bootstrap_servers=address) as admin:
         topics = sorted(each for each in admin.list_topics() if each[0] != "_")
-    printed = {each: command(address, f"consume {each}").stdout.decode() for each in topics}
-    seen.result(
-        f"{name}/records", {each: sorted(text.splitlines()) for each, text in printed.items()}
-    )
+    done = {each: command(address, f"consume {each}") for each in topics}
+    found = {k: [v.returncode, *sorted(v.stdout.decode().splitlines())] for k, v in done.items()}
+    seen.result(f"{name}/records", found)
 
 
 def by_hand(node, action):
@@ -273,9 +279,9 @@ class Cluster:
             found += [f"node {member.number} lacks {each}" for each in assigned - present]
         return sorted(found)
 
-    def settle(self, name):
+    def settle(self, name, seconds=SETTLE_S):
         with suppress(AssertionError):
-            eventually(lambda: not self._faults(), seconds=SETTLE_S, pause=0.2)
+            eventually(lambda: not self._faults(), seconds=seconds, pause=0.2)
         self.seen.result(f"{name}/partitions and disks", self._faults())
 
     def restart_last(self):
@@ -328,5 +334,5 @@ def three_nodes(seen, chance):
         for event in [*chance.sample(events, len(events)), "return_after_a_decommission"]:
             name = event.replace("_", " ")
             getattr(cluster, event)(name)
-            cluster.settle(name)
+            cluster.settle(name, SETTLE_S if event in events else GIVE_UP_S)
             record_topics(seen, name, cluster.address)

@@ -7,6 +7,7 @@ version each changes, and their values.
 import io
 import json
 import re
+from contextlib import suppress
 from itertools import count
 
 import fastavro
@@ -126,6 +127,12 @@ def changed_fields(asker, producer, formats):
             topic, chosen = f"t{next(numbers)}", order[first : first + FIELDS_PER_TOPIC]
             asker.node.create(topic)
             write(asker, producer, topic, form, [table[each] for each in chosen])
+            newest, *_, oldest = asker.browse(name := f"{label}/page/{', '.join(chosen)}", topic)
+            for side, record in (("oldest", oldest), ("newest", newest)):
+                shown = record["value"]
+                with suppress(ValueError):  # The order of a Protobuf map's keys is left to chance.
+                    shown["text"] = json.loads(shown["text"])
+                asker.seen.result(f"{name}/{side} as shown", [shown["format"], shown["text"]])
             for place, change in enumerate(chosen):
                 for field, literal in table[change].probes.items():
                     name = f"{label}/{change}/{field}"

@@ -45,14 +45,15 @@ class Asker:
             self.seen.warnings(name, result.warnings)
 
     def browse(self, name, topic, **request):
-        """Record the places of the records that the console lists."""
+        """Record the places of the records that the console lists, and return the records."""
         body = {"topic": topic, "zone": "UTC", "limit": 500} | request
         status, text = http("POST", f"{self.node.urls['console']}/api/records", body)
-        if status == 200:
-            records = json.loads(text)["records"]
-            self.seen.result(name, sorted(f"{e['partition']}:{e['offset']:02}" for e in records))
-        else:
+        if status != 200:
             self.seen.error(name, json.loads(text)["error"])
+            return []
+        records = json.loads(text)["records"]
+        self.seen.result(name, [f"{each['partition']}:{each['offset']}" for each in records])
+        return records
 
     def probe(self, name, topic, field, literal):
         """Ask the usual questions about one field."""

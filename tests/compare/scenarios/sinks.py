@@ -7,6 +7,8 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from itertools import count, product
 
+import sqlalchemy as sa
+
 from barnabas.sync import Producer
 from tests.compare.databases import Database, Tap
 from tests.compare.processes import Node, Worker
@@ -210,7 +212,8 @@ def _record_end(run, sink, right=None):
     """What the table and the offsets hold when the task has finished or failed."""
     seen, name = run.seen, sink.label
     if failure := sink.finish():
-        seen.error(name, failure.replace(sink.name, "T"))
+        record = seen.refusal if name.startswith("bad records") else seen.error
+        record(name, failure.replace(sink.name, "T"))
         run.worker.ask("PUT", f"{sink.name}/stop")
         eventually(lambda: not run.worker.states(sink.name))
     columns = sink.columns()
@@ -219,8 +222,52 @@ def _record_end(run, sink, right=None):
     seen.result(f"{name}/committed", sink.committed())
 
 
+BY_VALUE = {"insert.mode": "upsert", "pk.mode": "record_value", "pk.fields": "id"}
+AUTO = {"auto.create": True, "auto.evolve": True}
+SETTINGS = {
+    "a new table": BY_VALUE | AUTO,
+    "a new table of inserts": AUTO,
+    "a new table with Kafka's position as key": AUTO | {"pk.mode": "kafka", "insert.mode": "upsert"},
+    "a qualified name": BY_VALUE | AUTO | {"table.name.format": "SCHEMA.${topic}"},
+    "some fields": BY_VALUE | AUTO | {"fields.whitelist": "id,n"},
+    "Confluent's class": BY_VALUE | AUTO | {"connector.class": "io.confluent.connect.jdbc.JdbcSinkConnector"},
+}  # fmt: skip
+
+
+def _typed(number, *, is_wide):
+    fields = {"id": "int32", "n": "int64"} | (
+        {"note": "string", "paid": "boolean"} if is_wide else {}
+    )
+    listed = [{"field": k, "type": v, "optional": k != "id"} for k, v in fields.items()]
+    values = {"id": number % 3, "n": number, "note": "é", "paid": True}
+    return _envelope({"type": "struct", "fields": listed}, {name: values[name] for name in fields})
+
+
+def tables_of_the_sink(run):
+    """The sink makes these tables itself, and widens them when the records get more fields."""
+    schema = "public" if run.db.kind == "postgres" else run.db.url.database
+    for number, (label, settings) in enumerate(SETTINGS.items()):
+        sink = Sink(run, f"settings/{label}", f"made{number}", int)
+        for n in range(5):
+            sink.send(None, _typed(n, is_wide=n > 2))
+        sink.start(
+            {
+                k: v.replace("SCHEMA", schema) if isinstance(v, str) else v
+                for k, v in settings.items()
+            }
+        )
+        if failure := sink.finish():
+            run.seen.error(sink.label, failure)
+            continue
+        sink.record_table(sink.label)
+        columns = sa.inspect(run.db.engine).get_columns(sink.name)
+        run.seen.result(
+            f"{sink.label}/types", {e["name"]: [str(e["type"]), e["nullable"]] for e in columns}
+        )
+
+
 def records_as_they_come(seen, chance, url):
-    """Keys in each form under each converter, and bad records with and without dead letters."""
+    """Keys in each form under each converter, bad records, and the usual settings."""
     with running(seen, chance, url) as run:
         sinks = []
         for (form, encode), (converter, config) in product(KEY_FORMS.items(), CONVERTERS.items()):
@@ -248,3 +295,4 @@ def records_as_they_come(seen, chance, url):
             seen.result(
                 f"{sink.label}/dead letters", [v for t, v in letters if t.decode() == sink.name]
             )
+        tables_of_the_sink(run)

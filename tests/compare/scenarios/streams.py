@@ -2,7 +2,6 @@
 
 import json
 import time
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from itertools import product
@@ -13,6 +12,7 @@ from barnabas.streams import KafkaStreams, StreamsBuilder, Suppressed, TimeWindo
 from barnabas.streams.testing import TopologyTestDriver
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
+from tests.compare.observations import steady
 from tests.compare.processes import SMALL, Node
 from tests.sim.stream_queries import ENDINGS, KEYS, MINUTE, SERDES, Query
 from tests.support.waiting import eventually
@@ -34,10 +34,12 @@ def joined_windows(join, final, rekeyed):
         )
     joined = getattr(sides[0], join)(sides[1], lambda left, right: [left, right]).to_stream()
     joined.select_key(lambda window, _: f"{window.key}@{window.start_ms}").to("out", **SERDES)
-    return SimpleNamespace(topology=builder.build(), topics=["in0", "in1"], is_table=True)
+    return SimpleNamespace(
+        topology=builder.build(), topics=["in0", "in1"], is_table=True, disorder_ms=0
+    )
 
 
-def rounds_of(chance, topics):
+def rounds_of(chance, topics, disorder_ms):
     """Records as topic, partition, key, value and time. Each round ends by moving every clock on."""
     for number in range(ROUNDS):
         start, records = BEGIN_MS + number * MINUTE, []
@@ -45,6 +47,9 @@ def rounds_of(chance, topics):
             key = chance.choice(KEYS)
             place = chance.choice(topics), None
             records.append((*place, key, chance.randrange(1000), start + second * 1000))
+            if disorder_ms and chance.random() < 0.3:
+                earlier = start + second * 1000 - chance.randint(1, disorder_ms)
+                records.append((*place, key, chance.randrange(1000), earlier))
         end = start + MINUTE * (500 if number == ROUNDS - 1 else 1) - 1
         yield records + [(*place, "clock", -1, end) for place in product(topics, range(PARTITIONS))]
 
@@ -85,44 +90,55 @@ def live(name, query, rounds, guarantee):
 
 
 def driven(query, rounds):
+    """A few records lose their key. In a live run, chance would decide their partition."""
     with TopologyTestDriver(query.topology) as driver:
         for topic, _, key, value, at_ms in (each for records in rounds for each in records):
-            driver.input_topic(topic, **SERDES).pipe(key, value, at_ms)
+            driver.input_topic(topic, **SERDES).pipe(key if value % 10 else None, value, at_ms)
         return driver.output_topic("out", **SERDES).read()
 
 
 def record(seen, name, query, results, *, noise):
     if query.is_table:
-        seen.result(name, {k: v for k, v in sorted(dict(results).items()) if v is not None})
-        # If a release repeats results at all, timing decides how often.
-        repeats = len(results) - len(dict(results))
-        seen.count(
-            f"{name}/repeats",
-            repeats,
-            noise=noise if repeats or name.startswith("generated") else 0,
+        seen.result(
+            name, {str(k): v for k, v in sorted(dict(results).items(), key=str) if v is not None}
         )
+        seen.count(f"{name}/repeats", len(results) - len(dict(results)), noise=noise)
     else:
         seen.result(name, sorted(map(json.dumps, results)))
 
 
+def _query(chance, ending):
+    """The query with windows always has a grace period, and records that need it."""
+    while True:
+        query = Query(ENDINGS.index(ending) + len(ENDINGS) * chance.randrange(10**6))
+        if query.disorder_ms or ending != "windows":
+            return query
+
+
+def _noise(name):
+    """Timing decides how many of a table's updates are merged.
+
+    Up to 0.6.0, it also decides whether a left or outer join repeats a few of its final windows.
+    """
+    if name.startswith("generated"):
+        return 6 * ROUNDS
+    return 0 if "/join/" in name else ROUNDS
+
+
 def joins_and_windows(seen, chance):
-    # That ending needs records out of order.
-    numbers = [
-        n + len(ENDINGS) * chance.randrange(10**6) for n, e in enumerate(ENDINGS) if e != "late"
-    ]
-    queries = {f"generated/{each.ending}": each for each in map(Query, numbers)}
+    queries = {f"generated/{ending}": _query(chance, ending) for ending in ENDINGS}
     for join, final in product(("join", "left_join", "outer_join"), ("on close", "suppressed")):
         rekeyed = chance.choice([(False, False), (True, False), (False, True), (True, True)])
         queries[f"final windows/{join}/{final}"] = joined_windows(join, final, rekeyed)
     runs = {}
     with seen.logged("applications"), ThreadPoolExecutor(5) as pool:
         for number, (name, query) in enumerate(queries.items()):
-            rounds = list(rounds_of(Random(chance.random()), query.topics))
+            rounds = list(rounds_of(Random(chance.random()), query.topics, query.disorder_ms))
             record(seen, f"{name}/driver", query, driven(query, rounds), noise=0)
             runs[name] = pool.submit(live, number, query, rounds, chance.choice(GUARANTEES))
     for name, run in runs.items():
         with seen.attempt(f"{name}/live"):
-            record(seen, f"{name}/live", queries[name], run.result(), noise=6 * ROUNDS)
+            record(seen, f"{name}/live", queries[name], run.result(), noise=_noise(name))
 
 
 FAULTS = {
@@ -142,6 +158,11 @@ HANDLING = {
 }
 
 
+def _headers(letter):
+    kept = (each for each in letter.headers if not each[0].endswith(("stacktrace", "timestamp")))
+    return {name: steady(value.decode()) for name, value in kept}
+
+
 def bad_records(seen, chance):
     """Each fault under each way to handle it, and the requests that all of that takes."""
     with Node() as node:
@@ -159,14 +180,12 @@ def bad_records(seen, chance):
                 **HANDLING[handling],
             }
             before = len(node.records("dead"))
-            with seen.logged(name), seen.attempt(name):
+            with seen.logged(name), seen.attempt(name, refused=handling == "stop"):
                 KafkaStreams(
                     builder.build(), **node.client, **settings, commit_interval_ms=50
                 ).run()
                 seen.result(f"{name}/results", [each.value for each in node.records(f"out{n}")])
                 letters = node.records("dead")[before:]
-                seen.result(
-                    f"{name}/dead letters", [[e.value, sorted(dict(e.headers))] for e in letters]
-                )
-        for what, number in Counter(node.traffic()).items():
+                seen.result(f"{name}/dead letters", [[e.value, _headers(e)] for e in letters])
+        for what, number in node.traffic().items():
             seen.count(f"node/{what}", number, noise=100)
