@@ -81,8 +81,9 @@ class Seen:
         self.result(name, f"refused: {steady(text)}")
 
     def warnings(self, name, texts):
-        """Which warnings came. Their order, repeats and numbers depend on timing, and are left out."""
-        found = {re.sub(r"\b\d[\d,.]*\b", "N", steady(each)) for each in texts}
+        """Which warnings came, without what timing decides: order, numbers, and retried requests."""
+        kept = (steady(each) for each in texts if "is tried again" not in each)
+        found = {re.sub(r"\b\d[\d,.]*\b", "N", each) for each in kept}
         self._add("warnings", name, sorted(found))
 
     def count(self, name, number, *, noise=0):

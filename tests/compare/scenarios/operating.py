@@ -77,7 +77,9 @@ def record_command(seen, name, address, line):
     if done.returncode:
         # A later release may add the command or the option. Every other failure here is meant.
         record = seen.error if re.search("No such (command|option)", err) else seen.refusal
-        return record(name, f"exit code {done.returncode}: {out} {err}")
+        warnings, mark, error = err.rpartition("error: ")
+        seen.warnings(name, warnings.splitlines())
+        return record(name, f"exit code {done.returncode}: {out} {mark}{error}")
     try:
         answer = _flat(json.loads(out))
     except ValueError:
