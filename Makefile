@@ -106,7 +106,7 @@ bench: interop-setup ## Measure beside Apache Kafka and others, and write benchm
 	$(BIN)/python -m benchmarks $(ARGS)
 
 # With CI=true, a missing tool fails its tests instead of skipping them.
-release-test: $(VENV)/.dev ## The fixed tests that CI leaves out, in 80 to 160 minutes; a second run resumes (PART=…)
+release-test: $(VENV)/.dev ## The fixed tests that CI leaves out, in 100 to 200 minutes; a second run resumes (PART=…)
 	ledger=$$($(BIN)/python -m tests.support.ledger); \
 	CI=true exec $(PYTEST) $(PARALLEL) $(call select,release) --ledger=build/release-test/$$ledger \
 	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 3600 -rfEs $(ARGS)

@@ -27,6 +27,7 @@ _CHANGING = [
     (r"\b\d[\d,.]* ?(ms|s|seconds?|bytes|B|[kKMG]i?B)\b", "AMOUNT"),
     (rf"\b{re.escape(barnabas.__version__)}\b", "VERSION"),
 ]
+_RETRY = re.compile("(times in a row|cannot be reached,) and is tried again")
 _OF_A_NODE = tuple(
     f"barnabas.{each}" for each in ("server", "request", "host", "quorum", "controller")
 )
@@ -82,7 +83,7 @@ class Seen:
 
     def warnings(self, name, texts):
         """Which warnings came, without what timing decides: order, numbers, and retried requests."""
-        kept = (steady(each) for each in texts if "is tried again" not in each)
+        kept = (steady(each) for each in texts if not _RETRY.search(each))
         found = {re.sub(r"\b\d[\d,.]*\b", "N", each) for each in kept}
         self._add("warnings", name, sorted(found))
 

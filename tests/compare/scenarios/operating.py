@@ -78,6 +78,8 @@ def record_command(seen, name, address, line):
         # A later release may add the command or the option. Every other failure here is meant.
         record = seen.error if re.search("No such (command|option)", err) else seen.refusal
         warnings, mark, error = err.rpartition("error: ")
+        # Timing decides which of a consumer's fetches is denied first.
+        error = re.sub(r"(AUTHORIZATION_FAILED: \S+) at offset \d+", r"\1", error)
         seen.warnings(name, warnings.splitlines())
         return record(name, f"exit code {done.returncode}: {out} {mark}{error}")
     try:
