@@ -9,7 +9,7 @@ from importlib import import_module
 
 from barnabas.moved import MovedModules
 
-__version__ = "0.7.0.dev0"
+__version__ = "0.7.0"
 
 sys.meta_path.insert(0, MovedModules())
 
