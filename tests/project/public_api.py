@@ -36,6 +36,7 @@ MODULES = [
     "barnabas",
     "barnabas.sync",
     "barnabas.admin",
+    "barnabas.events",
     "barnabas.serialization",
     "barnabas.testing",
     "barnabas.testing.checkers",
