@@ -273,6 +273,8 @@ def test_the_optional_parts_start_and_reach_each_other(tmp_path: Path) -> None:
         done = "barnabas_backup_completed_total 1"
         backup.wait_for(lambda: done in backup.get("metrics", "/metrics")[1], "a backup")
         backup.execute("barnabas", "backup", "verify", "/backups/shop")
+        from_dotenv = "warning: The environment lacks the variable ANN"
+        assert from_dotenv in workers[0].log()
         for pod in (console, registry, *workers, backup):
             pod.terminate()
-            assert not re.search("warning:|no effect|Traceback", pod.log())
+            assert not re.search("warning:|no effect|Traceback", pod.log().replace(from_dotenv, ""))
