@@ -156,6 +156,20 @@ def test_a_save_of_the_file_starts_again_what_has_failed(dev):
     assert dev.count(r"\| ran$") == 1
 
 
+def test_a_save_also_counts_for_a_program_that_has_yet_to_fail(dev):
+    text = "programs: {slow: 'echo attempt; until test -e end; do sleep 0.1; done; exit 1'}\n"
+    dev.write("barnabas.yaml", text)
+    dev.start()
+    dev.shows(r"\| attempt")
+    dev.write("barnabas.yaml", text + "topics: {new: }")
+    dev.shows(r"\+ topic new")
+    dev.write("end", "")
+    dev.shows("Starting slow again, because it began before the last save")
+    dev.shows("slow has failed", 2)
+    assert dev.stop() == 0
+    assert dev.count(r"\| attempt") == 2
+
+
 def test_a_saved_file_is_applied_unless_it_has_a_mistake(dev):
     programs = "programs:\n  idle: sleep 999\n"
     dev.write("barnabas.yaml", f"topics:\n  in: {{}}\n{programs}")

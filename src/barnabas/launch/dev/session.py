@@ -134,6 +134,8 @@ class Session:
         self._cluster: Cluster | None = None
         self._failed_connectors: set[str] = set()
         self._refusals: set[str] = set()
+        self._before_save: set[Process] = set()
+        """The processes that began before the file's last save."""
         self._refused_runs: dict[str, Run] = {}
         """The last run of each program that Streams has refused, which is reset only once."""
 
@@ -247,14 +249,26 @@ class Session:
                 self._stamp = stamp
                 await self._reload(cluster)
                 await self._restart_connectors()
-                # The cause may have been outside of the sources, such as a missing library.
                 started = self._processes.started
-                await self._processes.stop([n for n, each in started.items() if each.has_failed])
+                self._before_save = set(started.values())
                 if self._failed_connectors and "connect" in started:
                     started["connect"].request_stop()
                 self._failed_connectors.clear()
             elif wanted != self._services() | self._programs():
                 await self._restart_connectors()
+            await self._retry_failed()
+
+    async def _retry_failed(self) -> None:
+        """Give each process that began before the last save one more run, if it has failed.
+
+        The cause may have been outside of its sources, such as a missing library or right. The save
+        that mends this may come while the process is still ending, so a later failure counts too.
+        """
+        for name, each in list(self._processes.started.items()):
+            if each in self._before_save and each.has_failed and not each.is_stopping:
+                await asyncio.shield(each.ended)
+                self._say(f"Starting {name} again, because it began before the last save.")
+                await self._processes.stop([name])
 
     async def _connect(self, stack: AsyncExitStack) -> Cluster:
         """Connect until `stack` closes, and have the node log its members and its refusals."""
