@@ -44,7 +44,8 @@ BUGS = (
         "safe = log.durable_offset if self.synced else log.written_offset",
         "safe = log.written_offset",
         (SEEDS,),
-        VIOLATED.format("lost|P6|P7"),
+        # The node may itself notice that committed records are gone, and then refuses to read on.
+        VIOLATED.format("lost|P6|P7") + "|^the last reading gets CORRUPT_MESSAGE",
     ),
     Bug(
         "acknowledged before the write",

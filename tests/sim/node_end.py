@@ -99,7 +99,8 @@ async def _contents(client: Client, topic: str, partition: Partition) -> Content
             found = await _fetch(client, topic, partition, offset)
             if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 break
-            assert found.error_code == ErrorCode.NONE, ErrorCode(found.error_code)
+            error = ErrorCode(found.error_code)
+            assert error == ErrorCode.NONE, f"the last reading gets {error.name} at {offset}"
             more, spans = parse(found.records or b"")
             ends = [header.next_offset for _, header in iter_batches(found.records or b"")]
             if not ends and not client.run.history.is_whole(partition.topic_id):
