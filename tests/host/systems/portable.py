@@ -45,6 +45,9 @@ NOT_ON_WINDOWS = {
         *("test_python_adds_no_frame", "test_tcp_nodelay_is_set_on_both_ends"),
         *("test_notify.py", "test_dump.py"),
     ),
+    "Windows' event loop shuts a socket down before it closes it, so the peer sees an end first.": (
+        "test_the_peer_of_an_abort_with_reset",
+    ),
     "It counts tasks, and Windows' event loop has one of its own for each listener.": (
         "test_an_admin_cancelled_during_a_call_is_closed_without_leaks",
     ),
