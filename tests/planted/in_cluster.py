@@ -41,7 +41,10 @@ BUGS = (
         "A broker that has not heard the controller yet sets its live partitions aside.",
         "server/node.py",
         "        await metadata.caught_up()\n",
-        "        await self._replica_manager.clear_out(dict.fromkeys(self._manager.homes))\n        await metadata.caught_up()\n",
+        "        from barnabas.server.storage.folders import FolderAction\n"
+        "        fates = dict.fromkeys(self._manager.homes, FolderAction.SET_ASIDE)\n"
+        "        await self._replica_manager.clear_out(fates)\n"
+        "        await metadata.caught_up()\n",
         (f"{SCENARIO}[restarts]",),
         "P2|P8|lost",
     ),
