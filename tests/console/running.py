@@ -46,4 +46,4 @@ def console(bootstrap, *options):
             yield Console(process.stdout.readline().split()[1])
         finally:
             process.terminate()
-    assert process.returncode == 0
+    assert process.returncode == 0 or sys.platform == "win32"  # Windows kills it.
