@@ -111,6 +111,40 @@ def test_a_worker_may_join_while_its_queue_is_created(cluster, name, monkeypatch
         assert admin.create_queue(name).dead_letters == f"dlq.{name}"
 
 
+def test_a_queue_that_another_call_adds_meanwhile_is_not_taken_for_the_first(
+    cluster, name, monkeypatch
+):
+    original, second = Admin.list_share_group_offsets, f"{name}-2"
+
+    async def overtaken(self, *arguments):
+        monkeypatch.undo()
+        await self.create_queue(second, group=name)
+        return await original(self, *arguments)
+
+    with sync.Admin(bootstrap_servers=cluster.node(1).bootstrap_servers) as admin:
+        admin.create_queue(name, dead_letters=f"dlq.other-{name}")
+        monkeypatch.setattr(Admin, "list_share_group_offsets", overtaken)
+        assert admin.create_queue(second, group=name).dead_letters == f"dlq.{second}"
+
+
+def test_a_queue_that_a_worker_finds_at_once_is_not_taken_for_the_first(cluster, name, monkeypatch):
+    original, second, found = Admin.create_topics, f"{name}-2", []
+
+    async def overtaken(self, topics, **options):
+        made = await original(self, topics, **options)
+        if not options.get("validate_only") and second in [each.name for each in topics]:
+            monkeypatch.undo()
+            await self.alter_share_group_offsets(name, {(second, 0): 0})  # As a worker does.
+            found.append(await self.create_queue(second, group=name))
+        return made
+
+    with sync.Admin(bootstrap_servers=cluster.node(1).bootstrap_servers) as admin:
+        admin.create_queue(name, dead_letters=f"dlq.other-{name}")
+        monkeypatch.setattr(Admin, "create_topics", overtaken)
+        found.append(admin.create_queue(second, group=name))
+    assert [each.dead_letters for each in found] == [f"dlq.{second}"] * 2
+
+
 def test_topics_and_the_compacted_topics_of_connect_and_the_registry(cluster, name):
     async def set_up(admin):
         made = await admin.create_topics([NewTopic(topic, 2)], if_not_exists=True)

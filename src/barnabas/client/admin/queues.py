@@ -238,12 +238,16 @@ async def plan_queue(admin: BasicAdmin, queue: NewQueue) -> QueuePlan:
 
 
 async def run_queue_plan(admin: BasicAdmin, cluster: Cluster, plan: QueuePlan) -> None:
-    """Create the topics and configure the group. Raises `QueueRefused` or `AdminError`."""
+    """Create the topics and configure the group. Raises `QueueRefused` or `AdminError`.
+
+    The topic of jobs comes after the group's configs. A running worker gives the group offsets in it,
+    and another call takes a topic that has offsets but no entry for the group's first queue.
+    """
     queue = plan.result
     group = ConfigResource(ResourceType.GROUP, queue.group)
     entry = f"{queue.topic}:{queue.dead_letters}"
-    await admin.create_topics(plan.new_topics, if_not_exists=True)
-    await wait_for_leaders(cluster, [queue.topic])
+    jobs = [each for each in plan.new_topics if each.name == queue.topic]
+    await admin.create_topics([t for t in plan.new_topics if t not in jobs], if_not_exists=True)
     for resource, configs in plan.changes.items():
         changes = {key: ConfigChange(key, AlterOp.SET, value) for key, value in configs.items()}
         if resource == group and plan.is_new:
@@ -251,6 +255,8 @@ async def run_queue_plan(admin: BasicAdmin, cluster: Cluster, plan: QueuePlan) -
             changes[BY_TOPIC] = ConfigChange(BY_TOPIC, AlterOp.APPEND, entry)
         await admin.incremental_alter_configs({resource: list(changes.values())})
     values = await _wait_for_dead_letters(admin, cluster, queue)
+    await admin.create_topics(jobs, if_not_exists=True)
+    await wait_for_leaders(cluster, [queue.topic])
     if plan.sets_start:
         await _set_start(admin, cluster, queue)
     if plan.is_new:
@@ -348,10 +354,13 @@ async def _additional_queue_configs(
     if queue.topic not in by_topic:
         topics = await _topics_of(admin, queue.group)
         topics |= {topic for topic, letters in by_topic.items() if letters == general}
-        is_further = bool(topics) and queue.topic not in topics
+        # Another call may have added this queue, with its offsets, since `own` was read.
+        now = await _configs(admin, ConfigResource(ResourceType.GROUP, queue.group))
+        added = _by_topic({k: e.value or "" for k, e in now.items()}).get(queue.topic, general)
+        is_further = added != general or (bool(topics) and queue.topic not in topics)
         if not is_further and general.removeprefix("dlq.") not in topics - {queue.topic}:
             return {}
-        by_topic[queue.topic] = f"dlq.{queue.topic}"
+        by_topic[queue.topic] = f"dlq.{queue.topic}" if added == general else added
     by_topic[queue.topic] = queue.dead_letters or by_topic[queue.topic]
     return {DEAD_LETTERS: general, BY_TOPIC: ",".join(map(":".join, by_topic.items()))}
 
