@@ -67,6 +67,8 @@ _AUDIT: Final = "barnabas.audit"
 _MAX_DOTENV_BYTES: Final = 100_000
 """A program's variables are passed on as one, which Linux limits to 128 KiB."""
 _WAIT_S: Final = 60
+_ENDING_MS: Final = 30_000
+"""How long after a save a failure may still be the one that the save has mended."""
 
 
 class Options(NamedTuple):
@@ -136,6 +138,7 @@ class Session:
         self._refusals: set[str] = set()
         self._before_save: set[Process] = set()
         """The processes that began before the file's last save."""
+        self._saved_ms = 0
         self._refused_runs: dict[str, Run] = {}
         """The last run of each program that Streams has refused, which is reset only once."""
 
@@ -250,7 +253,7 @@ class Session:
                 await self._reload(cluster)
                 await self._restart_connectors()
                 started = self._processes.started
-                self._before_save = set(started.values())
+                self._before_save, self._saved_ms = set(started.values()), monotonic_ms()
                 if self._failed_connectors and "connect" in started:
                     started["connect"].request_stop()
                 self._failed_connectors.clear()
@@ -262,8 +265,10 @@ class Session:
         """Give each process that began before the last save one more run, if it has failed.
 
         The cause may have been outside of its sources, such as a missing library or right. The save
-        that mends this may come while the process is still ending, so a later failure counts too.
+        that mends this may come while the process is still ending, so a failure soon after counts too.
         """
+        if monotonic_ms() - self._saved_ms > _ENDING_MS:
+            self._before_save.clear()
         for name, each in list(self._processes.started.items()):
             if each in self._before_save and each.has_failed and not each.is_stopping:
                 await asyncio.shield(each.ended)
