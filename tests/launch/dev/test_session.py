@@ -100,7 +100,10 @@ programs:
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP, signal.SIGKILL])
 @pytest.mark.in_ci("*2*", "*9*")
-def test_no_process_is_left(dev, number):
+def test_no_process_is_left(dev, number, request):
+    # Under `nohup`, as in a long run, `dev` would inherit that a hang-up is ignored.
+    previous = signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    request.addfinalizer(lambda: signal.signal(signal.SIGHUP, previous))
     dev.write("stubborn.py", STUBBORN)
     dev.write("barnabas.yaml", "programs: {a: 'sleep 999 & python stubborn.py | cat'}")
     dev.start()
