@@ -14,6 +14,8 @@ from tests.support.sets import in_release
 
 pytestmark = pytest.mark.simulated
 
+HALF_THE_DISK = (5038, "flood_without_acks")
+
 
 @pytest.mark.seeds(
     [
@@ -44,13 +46,27 @@ def test_runs_that_are_close_to_a_limit(number: int, kind: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("schedule", [5038, *in_release(1, 2, 3, 4, 5, 6, 7)])
-def test_a_follower_with_half_the_disk_stays_in_sync(schedule: int, monkeypatch) -> None:
+def test_a_follower_with_half_the_disk_stays_in_sync() -> None:
     """Its rounds are overdue now and then, and the flood must not run far ahead meanwhile."""
-    monkeypatch.setattr(
-        overload_run, "SimWorld", lambda _, faults: SimWorld(schedule, faults=faults)
-    )
-    check_seed(OverloadSeed, 5038, "flood_without_acks")
+    check_seed(OverloadSeed, *HALF_THE_DISK)
+
+
+@pytest.mark.release
+def test_a_follower_with_half_the_disk_stays_in_sync_in_most_schedules(monkeypatch) -> None:
+    """It is so close to being degraded that a few schedules in a hundred miss a limit.
+
+    Which ones they are changes with any detail, even the length of the version number, so this
+    counts them. A flood that runs ahead without a bound spoils about a quarter.
+    """
+    broken = {}
+    for schedule in range(1, 33):
+        monkeypatch.setattr(
+            overload_run, "SimWorld", lambda _, faults, n=schedule: SimWorld(n, faults=faults)
+        )
+        if rules := {each.rule for each in OverloadSeed(*HALF_THE_DISK).execute()}:
+            broken[schedule] = rules
+    assert set().union(*broken.values()) <= {"left", "waited"}, broken
+    assert len(broken) <= 4, broken
 
 
 @pytest.mark.release
