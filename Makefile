@@ -8,7 +8,7 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 CACHE := .cache
-UV_VERSION := 0.13.9
+UV_VERSION := 0.14.1
 DATA ?= ./data
 ARGS ?=
 EXAMPLE ?= flights
@@ -132,7 +132,7 @@ setup: $(VENV)/.dev ## Make .venv and install everything that is pinned in requi
 
 lock: $(CACHE)/uv-$(UV_VERSION)/bin/uv ## Pin all dependencies anew, with hashes, in requirements/
 	@for set in run node compile dev docs flights examples image demo clients frameworks windows; do \
-	  target="--universal --python-version 3.11"; \
+	  target="--universal --python-version 3.14"; \
 	  case $$set in \
 	    run) options="--group build pyproject.toml" ;; \
 	    node) options="--group editable --constraint requirements/run.txt pyproject.toml" ;; \
@@ -145,7 +145,7 @@ lock: $(CACHE)/uv-$(UV_VERSION)/bin/uv ## Pin all dependencies anew, with hashes
 	    demo) options="--group demo --no-deps" ;; \
 	    clients) options="--group clients" ;; \
 	    frameworks) options="--group frameworks --constraint requirements/dev.txt" ;; \
-	    windows) target="--python-platform x86_64-pc-windows-msvc --python-version 3.13"; \
+	    windows) target="--python-platform x86_64-pc-windows-msvc --python-version 3.14"; \
 	      options="--group systems --extra cloud --extra console --extra postgres --extra re2 --extra registry --constraint requirements/dev.txt pyproject.toml" ;; \
 	  esac; \
 	  $< pip compile --quiet --upgrade $$target --generate-hashes \
@@ -159,8 +159,8 @@ clean: ## Remove what was built here (not ./data, nor the builds in your cache)
 # --- Stamps: what is set up already is not set up again ----------------------------------------
 
 $(VENV)/.made:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
-	  || { echo "Barnabas needs Python 3.11 or newer; $(PYTHON) is older. Try: make PYTHON=python3.11 $(MAKECMDGOALS)" >&2; exit 1; }
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' \
+	  || { echo "Barnabas needs Python 3.14 or newer; $(PYTHON) is older. Try: make PYTHON=python3.14 $(MAKECMDGOALS)" >&2; exit 1; }
 	@echo "Making $(VENV) with $$($(PYTHON) --version)"
 	@$(PYTHON) tools/make_venv.py $(VENV)
 	@touch $@

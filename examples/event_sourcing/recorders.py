@@ -153,7 +153,7 @@ class ApplicationRecorder(AggregateRecorder, persistence.ApplicationRecorder):
     def _end(self) -> int:
         return self._consumer.end_offsets(self.partition)[self.partition]
 
-    def _between(self, start: int, end: int, topics: Sequence[str]) -> Generator[Any, None, None]:
+    def _between(self, start: int, end: int, topics: Sequence[str]) -> Generator[Any]:
         """Yield the notifications of a range of offsets."""
         if start >= end:
             return

@@ -37,7 +37,7 @@ def traceback_of(error: BaseException) -> str:
     """Return the error as Python prints it, or without its causes if Python cannot."""
     try:
         return "".join(traceback.format_exception(error))
-    except Exception:  # Early releases of Python 3.11 fail on a `__getattr__` that raises.
+    except Exception:  # An error may have properties that raise.
         frames = "".join(traceback.format_tb(error.__traceback__))
         return f"{frames}{type(error).__qualname__}: {message_of(error)}\n"
 

@@ -77,7 +77,7 @@ class Page(typing.Generic[T]):
 
 @dataclasses.dataclass(eq=False)
 class Tree:
-    children: "list[Tree]"
+    children: list[Tree]
     size: int = dataclasses.field(init=False, default=0)
 
 

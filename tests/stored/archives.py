@@ -60,9 +60,7 @@ def new_archive(name):
 
 
 def extract(archive, directory):
-    """Newer Pythons warn without a filter, and Debian 12's Python 3.11.2 has no filters."""
-    archive.extraction_filter = getattr(tarfile, "data_filter", None)
-    archive.extractall(directory)
+    archive.extractall(directory, filter="data")
 
 
 def unpack(name, directory, *, moved=False):

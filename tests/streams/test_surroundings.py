@@ -393,7 +393,6 @@ def test_steps_have_spans_in_the_trace_of_their_record(monkeypatch):
         assert sorted(result.headers) == [("baggage", b"n=%d" % n), ("traceparent", parent)]
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are lazy from Python 3.14 on")
 def test_annotations_are_not_evaluated():
     def same(order: NeverImported):  # noqa: F821
         return order

@@ -114,7 +114,7 @@ def decode_in_slices(
     return cast("M", message)
 
 
-def write_in_slices(message: Message, version: int, out: bytearray) -> Generator[None, None, None]:
+def write_in_slices(message: Message, version: int, out: bytearray) -> Generator[None]:
     """Append `message` to `out`, yielding after every `limits.SLICE` array elements.
 
     The message must not change until the generator has finished.

@@ -28,9 +28,9 @@ def compile_writer(cls: type[Message], version: int) -> Callable[[Any, bytearray
 
 def compile_sliced_writer(
     cls: type[Message], version: int
-) -> Callable[[Any, bytearray], Generator[None, None, None]]:
+) -> Callable[[Any, bytearray], Generator[None]]:
     """Like `compile_writer`, but `write` is a generator that yields every `SLICE` elements."""
-    writer: Callable[[Any, bytearray], Generator[None, None, None]] = _compiled(
+    writer: Callable[[Any, bytearray], Generator[None]] = _compiled(
         cls, version, sliced=True
     )
     return writer

@@ -50,7 +50,7 @@ LETTERS = {"fail": "LookupError", "reject": "Reject", "crash": "WorkerLost"}
 
 @dataclass
 class Call:
-    worker: "Worker"
+    worker: Worker
     began: float
     ended: float | None = None
     outcome: str = "cut"

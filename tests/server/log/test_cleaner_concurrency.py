@@ -91,7 +91,7 @@ class HoldingExecutor(FakeExecutor):
 class Pause:
     """Something to await that lets the test go on."""
 
-    def __await__(self) -> Generator[None, None, None]:
+    def __await__(self) -> Generator[None]:
         yield
 
 

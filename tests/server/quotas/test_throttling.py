@@ -256,7 +256,7 @@ def test_a_metered_coroutine_is_timed_where_it_runs() -> None:
     meter = Meter(lambda: now[0])
 
     class Step:
-        def __await__(self) -> Generator[None, None, None]:
+        def __await__(self) -> Generator[None]:
             yield
 
     async def work() -> str:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import repeat
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from barnabas.client.column import Column
 from barnabas.client.fetching.runs import Run
@@ -22,26 +21,8 @@ from barnabas.records.record import Headers
 if TYPE_CHECKING:
     import pyarrow
 
-    # `typing.TypeVar` supports defaults only from Python 3.13 on.
-    from typing_extensions import TypeVar
-
-    K = TypeVar("K", default=bytes)
-    V = TypeVar("V", default=bytes)
-else:
-    from typing import TypeVar
-
-    K = TypeVar("K")
-    V = TypeVar("V")
-
-if not TYPE_CHECKING and sys.version_info < (3, 12):
-
-    class cached_property(cached_property):
-        """A version without Python 3.11's lock, which costs more than decoding a small column."""
-
-        def __get__(self, batch: Any, _kind: Any = None) -> Any:
-            if batch is None:
-                return self
-            return batch.__dict__.setdefault(self.attrname, self.func(batch))
+K = TypeVar("K", default=bytes)
+V = TypeVar("V", default=bytes)
 
 
 class Event(NamedTuple, Generic[K, V]):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Generic, Unpack
+from typing import Any, Generic, TypeVar, Unpack
 
 from barnabas.client.counters import ProducerCounters
 from barnabas.client.errors import CannotConnect
@@ -15,19 +15,11 @@ from barnabas.metrics.prometheus import Metrics
 from barnabas.ports import Buffer
 from barnabas.serialization.base import Serializer
 
-if TYPE_CHECKING:  # typing.TypeVar has `default` only from Python 3.13 on
-    from typing_extensions import TypeVar
-
-    K = TypeVar("K", default=Buffer)
-    V = TypeVar("V", default=Buffer)
-    # What a function takes. For a lambda, that is anything.
-    FK = TypeVar("FK", bound=Any, default=Any)
-    FV = TypeVar("FV", bound=Any, default=Any)
-else:
-    from typing import TypeVar
-
-    K = TypeVar("K")
-    V = TypeVar("V")
+K = TypeVar("K", default=Buffer)
+V = TypeVar("V", default=Buffer)
+# What a function takes. For a lambda, that is anything.
+FK = TypeVar("FK", bound=Any, default=Any)
+FV = TypeVar("FV", bound=Any, default=Any)
 
 
 class ProducerBase(Generic[K, V]):

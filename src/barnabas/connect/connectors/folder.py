@@ -197,7 +197,7 @@ class FolderSource(Source):
     )
     exactly_once = True
 
-    _reading: Generator[Batch, None, None] | None = None
+    _reading: Generator[Batch] | None = None
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
@@ -333,7 +333,7 @@ class FolderSource(Source):
                 f"its topic {topic} has the rows of {path_text(other)}; rename the file"
             )
 
-    def _read(self, name: str) -> Generator[Batch, None, None]:
+    def _read(self, name: str) -> Generator[Batch]:
         topic, kind = self._topic(name), self.config["format"]
         kind = format_of(name) or "" if kind == "auto" else kind
         if (file := self._open(name)) is None:

@@ -19,7 +19,7 @@ from barnabas.extras import installer, is_clone
 from barnabas.host.system.limits import max_cores, max_memory_bytes
 from barnabas.native import SOURCE, Unit
 
-TOOLS: Final = ("mypy>=2.4,<2.5", "setuptools>=70")
+TOOLS: Final = ("mypy>=2.5,<2.6", "setuptools>=70")
 """The build tools. mypy is held to one minor version, because installations share their builds.
 pyproject.toml must name the same one.
 """

@@ -252,7 +252,7 @@ class GroupCoordinator:
             self._deleting = True
             self._node.spawn(self._node.slices.run(self._steps()))
 
-    def _steps(self) -> Generator[None, None, None]:
+    def _steps(self) -> Generator[None]:
         try:
             while deletions_pending := [
                 n for n in self.runtime.loaded() if self._has_pending_deletions(n)

@@ -74,7 +74,7 @@ async def send(
 
 def begin_writing(
     message: Message, version: int, out: bytearray
-) -> Generator[None, None, None] | None:
+) -> Generator[None] | None:
     """Encode the first slices of a response into `out`.
 
     Returns a generator that encodes the rest, or None if the response is complete.
@@ -89,7 +89,7 @@ def begin_writing(
 
 
 async def write_rest(
-    limiter: ResponseLimiter, request: Request, writing: Generator[None, None, None], out: bytearray
+    limiter: ResponseLimiter, request: Request, writing: Generator[None], out: bytearray
 ) -> None:
     """Finish the encoding that `begin_writing` started, in time slices, and queue the response."""
     pieces: list[Buffer | Span] = []
@@ -98,8 +98,8 @@ async def write_rest(
 
 
 def _cut(
-    writing: Generator[None, None, None], out: bytearray, pieces: list[Buffer | Span]
-) -> Generator[None, None, None]:
+    writing: Generator[None], out: bytearray, pieces: list[Buffer | Span]
+) -> Generator[None]:
     """Move the output to `pieces` as it is written, because a large buffer is slow to grow."""
     for _ in writing:
         if len(out) >= PIECE_BYTES:

@@ -5,20 +5,13 @@ from __future__ import annotations
 import dis
 import inspect
 import re
-import sys
+from annotationlib import Format
 from collections.abc import Callable
 from types import AsyncGeneratorType, CoroutineType, FunctionType
 from typing import Any, Final, NoReturn, TypeAlias
 
 from barnabas.streams.topology.errors import ProgramError
 from barnabas.streams.topology.names import check_function
-
-_UNEVALUATED: Final[dict[str, Any]] = {}
-"""Keeps `inspect` from evaluating annotations, which may name classes that are never imported."""
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-    _UNEVALUATED["annotation_format"] = Format.STRING
 
 Function: TypeAlias = Callable[..., Any]
 
@@ -40,7 +33,8 @@ def check_arity(what: str, function: Function, parameters: str) -> None:
     """Raise `TypeError` unless `function` accepts `parameters`, such as "key, value"."""
     check_function(what, function)
     try:
-        signature = inspect.signature(function, follow_wrapped=False, **_UNEVALUATED)
+        # Annotations are not evaluated, because they may name classes that are never imported.
+        signature = inspect.signature(function, follow_wrapped=False, annotation_format=Format.STRING)
     except (TypeError, ValueError):
         # Many built-in functions have no signature.
         return

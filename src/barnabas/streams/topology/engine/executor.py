@@ -86,7 +86,7 @@ _RECORDS_PER_CHECK: Final = 32
 """Reading the clock after every record would slow simple topologies down."""
 _MAX_ROUNDS: Final = 16
 
-Work: TypeAlias = Generator[AsyncCalls, None, None]
+Work: TypeAlias = Generator[AsyncCalls]
 """A generator that does a task's work, and yields whenever an async step has calls to await."""
 
 
