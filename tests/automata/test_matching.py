@@ -35,7 +35,7 @@ def expression(chance, depth=0):
 def compiled(compiler, *arguments):
     try:
         return compiler(*arguments)
-    except (ValueError, re2.error):
+    except ValueError, re2.error:
         return None
 
 

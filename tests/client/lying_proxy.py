@@ -75,7 +75,7 @@ class LyingProxy:
             async with asyncio.TaskGroup() as both:
                 both.create_task(self._requests(reader, to_node, asked))
                 both.create_task(self._answers(behind, writer, asked))
-        except* (OSError, asyncio.IncompleteReadError, UnsupportedVersion):
+        except* OSError, asyncio.IncompleteReadError, UnsupportedVersion:
             pass  # (the last: this version has no words for the lie)
         finally:
             to_node.transport.abort()

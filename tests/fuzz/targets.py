@@ -147,7 +147,7 @@ def recovery(data: bytes) -> None:
     world = World(disk, LogConfig(segment_bytes=4096, index_interval_bytes=64))
     try:
         log = world.open(create=False)
-    except (LogDamaged, OSError):
+    except LogDamaged, OSError:
         return
     before = read_all(log)
     assert log.log_start_offset <= log.durable_offset <= log.end_offset

@@ -47,5 +47,5 @@ def _answers(url: str) -> bool:
     try:
         with urllib.request.urlopen(f"{url}/subjects", timeout=10) as answer:
             return bool(answer.status == 200)
-    except (urllib.error.URLError, OSError):
+    except urllib.error.URLError, OSError:
         return False

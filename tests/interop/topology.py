@@ -43,7 +43,7 @@ def can_make_namespaces() -> bool:
     try:
         with Topology() as net:
             net.machine("probe")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return False
     return True
 

@@ -63,7 +63,7 @@ def parameters(function):
     """Positional parameters with their places, and keywords; `!` marks what must be given."""
     try:
         found = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return []
     return [
         (each.name if each.kind is each.KEYWORD_ONLY else f"{at}:{each.name}")

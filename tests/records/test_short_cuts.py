@@ -52,7 +52,7 @@ def lz4_frame(draw):
 def outcome(inflate, *arguments):
     try:
         return inflate(*arguments)
-    except (CorruptRecord, cramjam.DecompressionError):
+    except CorruptRecord, cramjam.DecompressionError:
         return None
 
 

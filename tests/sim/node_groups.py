@@ -329,7 +329,7 @@ class Member(Noting):
             answer = await self.ask(request, EndTxnResponse)
             if answer.error_code != ErrorCode.NONE:
                 raise KafkaError(ErrorCode(answer.error_code))
-        except (KafkaError, ClientError):
+        except KafkaError, ClientError:
             self.producer = None
             raise
         self._pending = None

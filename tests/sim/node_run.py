@@ -133,7 +133,7 @@ class LibraryProducer:
                     index = self._random.randrange(run.topics[topic])
                     value = b"%s/%d" % (self._name.encode(), number)
                     flights.append(self._send(producer, topic, Partition(topic_id, index), value))
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 await self._ports.clock.sleep(300)
             await self._ports.clock.sleep(self._random.randrange(200))
         await asyncio.gather(*flights)
@@ -156,7 +156,7 @@ class LibraryProducer:
             try:
                 delivery = await producer.send(topic, value, partition=partition.number)
                 run.history.ack(sent, (await delivery).offset)
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 return
 
         return asyncio.get_running_loop().create_task(deliver())

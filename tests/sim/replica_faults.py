@@ -80,7 +80,7 @@ class Trio:
                 async with asyncio.timeout(1):
                     if session and not (await session.produce("t", session.batch(b"w"))).error_code:
                         break
-            except (TimeoutError, ClientError):
+            except TimeoutError, ClientError:
                 session.hang_up()
             await asyncio.sleep(0.1)
         return (self.world.loop.now_us - began) / 1e6

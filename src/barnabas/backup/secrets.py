@@ -49,7 +49,7 @@ def opened_logins(manifest: Manifest, key: bytes) -> Logins:
         cipher = _cipher(key, sealed.salt)
         text = cipher.decrypt(sealed.nonce, sealed.ciphertext, manifest.cluster_id.encode())
         return msgspec.json.decode(text, type=Logins)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise BackupError(
             f"Backup {manifest.number} was taken with another key. If that key is lost, give "
             "--without-secrets in place of --secrets-key-file."

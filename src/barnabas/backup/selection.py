@@ -61,7 +61,7 @@ async def offset_topics(
             )
             try:
                 verdicts[name[0]] = bool(_SOURCE_OFFSET_KEY.match(next(keys)))
-            except (StopIteration, CorruptRecord):
+            except StopIteration, CorruptRecord:
                 continue
     return {topic for topic, verdict in verdicts.items() if verdict}
 

@@ -160,7 +160,7 @@ class PartitionReader:
                 cluster.ask(ListTransactionsRequest(), ListTransactionsResponse, node=node)
                 for node in list(cluster.metadata.nodes)
             )
-        except (KafkaError, ClientError):
+        except KafkaError, ClientError:
             return {}
         found: dict[int, bool] = {}
         for response in responses:
@@ -179,7 +179,7 @@ class PartitionReader:
         async def refreshing() -> T:
             try:
                 return await attempt()
-            except (KafkaError, ClientError):
+            except KafkaError, ClientError:
                 await self.cluster.refresh(topics)
                 for topic in topics:
                     state = self.cluster.metadata.topics[topic]

@@ -165,7 +165,7 @@ def run(arguments: list[str]) -> int:
     except click.ClickException as error:
         error.show()
         return error.exit_code
-    except (click.Abort, Interrupted, KeyboardInterrupt):
+    except click.Abort, Interrupted, KeyboardInterrupt:
         return Exit.INTERRUPTED
     except PipeClosed:
         return Exit.BROKEN_PIPE

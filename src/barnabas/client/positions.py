@@ -66,7 +66,7 @@ def time_zone(name: str) -> tzinfo:
     """Return the time zone for a name such as Asia/Tokyo. Raises `ValueError`."""
     try:
         return UTC if name.upper() == "UTC" else ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(
             f"{name!r} is not a time zone known here: use UTC or a name such as Asia/Tokyo"
         ) from None

@@ -212,7 +212,7 @@ class Watchdog:
             self._latency_ms = self._clock.monotonic_ms() - sent_ms
             wanted = sorted({key for each in awaited for key in each.keys})
             coordinators = await _find_coordinators(witness, wanted)
-        except (ClientError, KafkaError):
+        except ClientError, KafkaError:
             if borrowed is None:
                 witness.close()
             return

@@ -94,7 +94,7 @@ class DatePattern:
                 raise ValueError
             letters = [part for part in self._parts if not isinstance(part, str)]
             return _assemble(dict(zip(letters, match.groups(), strict=True)))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise DataError(f"the text is not a date of the form {self._pattern}") from None
 
     def _expression(self, index: int) -> str:

@@ -37,7 +37,7 @@ def from_days(days: int) -> date:
     """The reverse of `to_days`. Raises `DataError`."""
     try:
         return date.fromordinal(days + _EPOCH_DAY)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise DataError("the date is outside the years 1 to 9999") from None
 
 
@@ -72,7 +72,7 @@ def scale_of(schema: Schema) -> int:
     """The scale of a Decimal schema. Raises `DataError`."""
     try:
         scale = int(schema.parameters["scale"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise DataError("a Decimal schema needs an integer parameter 'scale'") from None
     if abs(scale) > MAX_DECIMAL_DIGITS:
         raise DataError(f"a Decimal's scale can't be {scale}")

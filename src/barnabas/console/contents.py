@@ -134,7 +134,7 @@ class Contents:
             try:
                 row = as_row(self.resolving(context.topic), data, context, form)
                 yield (row.json or b"").decode()
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 return
             except (RegistryError, ImportError) as error:
                 self.pause_registry(error)

@@ -33,7 +33,7 @@ def members(text: str) -> dict[str, str]:
         text = _NOT_FINITE.sub(lambda each: f'"{each[1]}"' if each[1] else each[0], text)
     try:
         found = _CONTAINER.decode(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     items = found.items() if isinstance(found, dict) else enumerate(found)
     return {str(name): bytes(raw).decode() for name, raw in items}

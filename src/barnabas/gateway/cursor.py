@@ -45,6 +45,6 @@ def parse_cursor(text: bytes, topics: int) -> Cursor:
         data = urlsafe_b64decode(text[: 2 * limits.CURSOR_CHARS] + b"==")
         if len((cursor := msgspec.msgpack.decode(data, type=Cursor)).places) == topics:
             return cursor
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         pass
     raise Refusal(400, "The cursor or Last-Event-ID is not the id of an event of this stream.")

@@ -196,7 +196,7 @@ def decoded(decoder: RecordDecoder, data: bytes | None, context: Context, form: 
         found = None if data is None else decoder.decode(data, context, form)
     except RegistryUnavailable:
         raise
-    except (ValueError, RegistryError, ImportError):
+    except ValueError, RegistryError, ImportError:
         found = None
     if found is None or (form, found.format) == ("auto", "hex"):
         return Decoded("", None if data is None else {"base64": b64encode(data).decode()})

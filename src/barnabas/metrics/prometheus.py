@@ -103,7 +103,7 @@ def _checked(name: str, labels: Mapping[str, object], value: float) -> Sample:
     given: object = value
     try:
         number = int(given) if isinstance(given, Integral) else float(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError(f"the value of {name} must be a number, not {value!r}") from None
     return Sample(name, {label: _as_text(each) for label, each in labels.items()}, number)
 

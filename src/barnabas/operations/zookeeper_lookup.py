@@ -60,7 +60,7 @@ def registered_brokers(connect: str, protocol: str) -> str:
                 protocols = broker.get("listener_security_protocol_map", {})
                 if protocols.get(listener, listener) == protocol:
                     found.append(address)
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         raise Failure(f"{_BROKERS} at {connect} does not hold Kafka's registrations.") from None
     if not found:
         raise Failure(

@@ -36,7 +36,7 @@ def instant_ns(text: str, zone: tzinfo | None = UTC) -> int | None:
         local = midnight + _span(clock.split(":") if clock else [])
         span = (local if zone else local.astimezone()) - _EPOCH
         east = _span(re.findall(r"\d\d?", offset)) * (-1 if offset.startswith("-") else 1)
-    except (ValueError, KeyError, OverflowError, OSError):
+    except ValueError, KeyError, OverflowError, OSError:
         return None  # An invalid date, such as '2026-02-31', is compared as text.
     return (span - east) // timedelta(seconds=1) * 10**9 + int(fraction[:9].ljust(9, "0"))
 

@@ -40,7 +40,7 @@ def unwrap(value: bytes, times: Times | None = None) -> tuple[bytes | None, Decl
     try:
         envelope = _DECODE_ENVELOPE(value)
         plan = _plan(bytes(envelope.schema))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return value, NOTHING_DECLARED
     return plan.from_json(bytes(envelope.payload), times)
 

@@ -172,7 +172,7 @@ class Schema:
         """Whether each value is a JSON object that the known fields and types hold exactly."""
         try:
             deque(map(self._decode, values), maxlen=0)
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             return False
         return True
 
@@ -184,7 +184,7 @@ class Schema:
         for index, value in enumerate(values):
             try:
                 self._decode(value)
-            except (ValueError, TypeError, RecursionError):
+            except ValueError, TypeError, RecursionError:
                 if not self._add(value, _widen):
                     others.append(index)
                     continue
@@ -198,7 +198,7 @@ class Schema:
     def _add(self, value: bytes, widen: Callable[[Type, object, int], Type]) -> bool:
         try:
             found = msgspec.json.decode(value)
-        except (ValueError, TypeError, RecursionError):
+        except ValueError, TypeError, RecursionError:
             return False
         if not isinstance(found, dict):
             return False

@@ -86,7 +86,7 @@ def plan_for(description: Description) -> JsonConversion:
     """
     try:
         plan = plan_of(_translated(description))
-    except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
+    except ValueError, TypeError, LookupError, AttributeError, RecursionError:
         # A registry may hold an invalid schema whose records still decode.
         plan = plan_of(Schema(ANY))
     types, outline, *_ = plan.declared

@@ -299,7 +299,7 @@ def _decimal_bytes(value: decimal.Decimal, schema: dict[str, Any]) -> bytes:
     try:
         scaled = value.quantize(decimal.Decimal((0, (1,), -scale)), context=exact)
         number = int(scaled.scaleb(scale, exact))
-    except (ArithmeticError, ValueError):
+    except ArithmeticError, ValueError:
         raise Mismatch(value, f"decimal({precision}, {scale})", "digits would be lost") from None
     size = schema.get("size") or (number + (number < 0)).bit_length() // 8 + 1
     return number.to_bytes(size, "big", signed=True)

@@ -99,7 +99,7 @@ class Json(Generic[T]):
                 # Python.
                 data = encode(value)
                 same = (self._load(data) if self._decimals else decode(data)) == value
-            except (TypeError, ValueError, ArithmeticError, RecursionError):
+            except TypeError, ValueError, ArithmeticError, RecursionError:
                 same = False
             if not same:
                 data = dumped(value, decimals=self._decimals, convert=self._convert)

@@ -214,7 +214,7 @@ def check_document(validator: Any, content: bytes) -> None:
         raise PatternError(
             f"the schema's pattern {error.pattern!r} can't be used: {error}"
         ) from None
-    except (ArithmeticError, RecursionError):
+    except ArithmeticError, RecursionError:
         raise ValueError("the value is too large or nested too deep to be validated") from None
 
 

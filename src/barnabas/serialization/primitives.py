@@ -132,7 +132,7 @@ class _Real:
             raise SerializationError(f"{type(value).__name__} is no number")
         try:
             data = self._form.pack(value)
-        except (StructError, OverflowError):
+        except StructError, OverflowError:
             data = b""
         if not data or (isinstance(value, int) and self._form.unpack(data)[0] != value):
             raise SerializationError(f"{value} does not fit into {type(self).__name__}")

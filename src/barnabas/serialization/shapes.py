@@ -99,7 +99,7 @@ class Shape(Generic[T]):
                 data = encode(self._completed(value) if short else value)
                 if self._decode(data) == value:
                     return data
-            except (TypeError, ValueError, ArithmeticError, RecursionError, msgspec.MsgspecError):
+            except TypeError, ValueError, ArithmeticError, RecursionError, msgspec.MsgspecError:
                 pass
         data = dumped(self._as_json(self._instance(value)), decimals=True)
         self.verify(value, self.from_json, data)
@@ -140,7 +140,7 @@ class Shape(Generic[T]):
         if self._decode is not None:
             try:
                 value = self._decode(data)
-            except (msgspec.DecodeError, RecursionError):
+            except msgspec.DecodeError, RecursionError:
                 # Fall back to `from_plain`, which accepts more spellings than msgspec, and names
                 # the field that is wrong.
                 pass

@@ -98,7 +98,7 @@ class Connector:
                 await self.ports.network.connect(host, port, _HangUp)
         except ConnectionRefusedError:
             return False
-        except (OSError, ValueError, OverflowError):
+        except OSError, ValueError, OverflowError:
             return None
         return True
 

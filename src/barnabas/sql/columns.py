@@ -80,7 +80,7 @@ class Columns:
             if small > _MAX_SMALL_FILES:
                 rows = f"from {parquet(each.path for each in self._files[-small:])}"
                 self._keep([*self._files[:-small], self._write(cursor, rows, self._files[-1].ends)])
-        except (duckdb.OutOfMemoryException, duckdb.IOException):
+        except duckdb.OutOfMemoryException, duckdb.IOException:
             self._keep([])
         return parquet(each.path for each in self._files) if self._files else None
 

@@ -53,7 +53,7 @@ def parquet_batches(result: Result) -> Iterator[Any]:
                 else each
                 for each, kind in zip(batch.columns, kinds, strict=True)
             ]
-        except (TypeError, OverflowError, ValueError):
+        except TypeError, OverflowError, ValueError:
             raise SqlError("Parquet has no interval of months; cast it to varchar.") from None
         yield pa.record_batch(columns, schema.names).cast(schema)
 

@@ -110,7 +110,7 @@ class _Child:
             try:
                 self.pipe.send((method, arguments))
                 found, error = self.pipe.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 raise StoreNotAvailable("The application is not running.") from None
         if error is not None:
             raise error

@@ -644,7 +644,7 @@ class Worker:
             self.tasks.remove_old_state()
             try:
                 changed = await current_topics(self._cluster, self.plan) != rebalancer.topics
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 continue
             except StreamsError:
                 changed = True  # the leader will check again, and report the error to all

@@ -73,7 +73,7 @@ class FastProtocol(HttpToolsProtocol):
         self._head_bytes += len(data)
         try:
             self.parser.feed_data(data)
-        except (HttpParserError, HttpParserUpgrade):
+        except HttpParserError, HttpParserUpgrade:
             self._hand_over()
         else:
             if self._head_bytes > _MAX_HEAD_BYTES:

@@ -55,7 +55,7 @@ def parse(data: bytes | None) -> Times:
         node = json.loads((data or b"").decode())
         node = node.get("payload", node) if isinstance(node, dict) else node
         node = json.loads(node) if isinstance(node, str) else node
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         node = None
     if not isinstance(node, dict) or not all(
         type(micros) is int and re.match("/(key|value)(/|$)", pointer)
@@ -116,7 +116,7 @@ def with_fractions(text: str, part: str, times: Times) -> tuple[str, int]:
 
     try:
         root = {part: json.loads(text, parse_int=number, parse_float=number)}
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text, 0
     changes = {}
     for steps, micros in times.items():

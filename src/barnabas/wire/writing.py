@@ -30,9 +30,7 @@ def compile_sliced_writer(
     cls: type[Message], version: int
 ) -> Callable[[Any, bytearray], Generator[None]]:
     """Like `compile_writer`, but `write` is a generator that yields every `SLICE` elements."""
-    writer: Callable[[Any, bytearray], Generator[None]] = _compiled(
-        cls, version, sliced=True
-    )
+    writer: Callable[[Any, bytearray], Generator[None]] = _compiled(cls, version, sliced=True)
     return writer
 
 

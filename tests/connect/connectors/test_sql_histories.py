@@ -172,7 +172,7 @@ class Table:
         try:
             any(connection.execute(sa.text(each), row).rowcount for each in statements)
             driver.commit()
-        except (sa.exc.DBAPIError, connection.dialect.loaded_dbapi.Error):
+        except sa.exc.DBAPIError, connection.dialect.loaded_dbapi.Error:
             driver.rollback()
             return False
         return True

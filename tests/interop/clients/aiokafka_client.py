@@ -370,7 +370,7 @@ async def commit(
     async with busy:
         try:
             await reader.commit(wanted)
-        except (CommitFailedError, IllegalStateError):
+        except CommitFailedError, IllegalStateError:
             return
         notes.committed(begun, offsets)
 

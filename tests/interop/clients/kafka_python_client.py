@@ -416,7 +416,7 @@ def commit(notes: Notes, reader: Any, found: dict[TopicPartition, list[Any]]) ->
     }
     try:
         reader.commit(wanted)
-    except (CommitFailedError, RebalanceInProgressError):
+    except CommitFailedError, RebalanceInProgressError:
         return
     notes.committed(begun, offsets)
 

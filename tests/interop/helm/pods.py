@@ -209,7 +209,7 @@ class Pod:
                 connection.request("GET", path)
                 response = connection.getresponse()
                 return response.status, response.read().decode()
-            except (OSError, HTTPException):
+            except OSError, HTTPException:
                 return 0, ""
 
     def passes(self, name: str) -> bool:

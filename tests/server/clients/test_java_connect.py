@@ -88,7 +88,7 @@ class Worker:
         try:
             with urllib.request.urlopen(asked, timeout=PATIENCE_S) as answer:
                 return json.load(answer)
-        except (urllib.error.URLError, ConnectionError):
+        except urllib.error.URLError, ConnectionError:
             assert self.process.poll() is None, self.said()
             return None
 

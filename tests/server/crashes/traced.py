@@ -77,7 +77,7 @@ def live(node: Target, journal: Journal, rounds: int) -> None:
             client.socket.settimeout(30)
             Script(client, journal, rounds).play()
         node.stop()
-    except (OSError, AssertionError):
+    except OSError, AssertionError:
         assert node.process is not None
         assert node.process.wait(60) != 0, "the node lives, and did not answer as it should"
 

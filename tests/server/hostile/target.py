@@ -81,7 +81,7 @@ class Client:
         """Send as much as the node takes; that it closes on the way is for the reader to notice."""
         try:
             self.socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             return
 
     def receive(self) -> bytes | None:

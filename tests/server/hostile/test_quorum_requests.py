@@ -62,7 +62,7 @@ def variants(message, part=None) -> Iterator:
             setattr(part, field.name, value)
             try:
                 codec.encode(message, message.VERSIONS[1])
-            except (struct.error, KafkaError):
+            except struct.error, KafkaError:
                 continue
             yield copy.deepcopy(message)
         setattr(part, field.name, usual)

@@ -118,5 +118,5 @@ def _read(directory: Path) -> dict[tuple[str, int], list[Entry]]:
 def _topic_id(folder: Path) -> bytes | None:
     try:
         return decode_partition_metadata((folder / names.PARTITION_METADATA).read_bytes())
-    except (FileNotFoundError, LogDamaged):
+    except FileNotFoundError, LogDamaged:
         return None

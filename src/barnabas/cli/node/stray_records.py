@@ -84,7 +84,7 @@ class StrayRecords:
                         break
                     yield header, data
                     good = position + len(data)
-            except (LogDamaged, CorruptRecord):
+            except LogDamaged, CorruptRecord:
                 pass
             if good < file.size():
                 raise Failure(

@@ -240,7 +240,7 @@ def _to_bytes(value: object) -> bytes | None:
     if isinstance(value, dict) and list(value) == ["base64"]:
         try:
             return b64decode(value["base64"], validate=True)
-        except (Base64Error, TypeError, ValueError):
+        except Base64Error, TypeError, ValueError:
             raise ValueError("base64 text is damaged") from None
     return dumped(value)
 

@@ -91,7 +91,7 @@ def has_header(start: bytes, encoding: str | None) -> bool:
     """
     try:
         text = Transcoder(encoding).feed(start)
-    except (LookupError, ValueError, TextError):  # the error is reported when the file is read
+    except LookupError, ValueError, TextError:  # the error is reported when the file is read
         return False
     lines = [line for line in text.splitlines()[:_SAMPLE_LINES] if line.strip()]
     if not lines or not (separator := _table_separator(lines)):
@@ -421,7 +421,7 @@ class CsvInput:
                 name: msgspec.Raw(number_json(value[name] or "", mark))
                 for name, mark in self._numbers.items()
             }
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise BadInput(row.line, "the file changed while it was read") from None
         data = msgspec.json.encode(value | numbers) if numbers else encode(value)
         return NewRecord(key.encode() if key else None, data, self._headers)

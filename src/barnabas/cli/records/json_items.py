@@ -23,7 +23,7 @@ def is_complete(line: bytes) -> bool:
     """Whether a line is one complete, valid JSON value."""
     try:
         _check(line)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return True
 

@@ -123,7 +123,7 @@ class InputOptions:
                 raise Failure(text, Exit.USAGE)
         try:
             Transcoder(self.encoding)
-        except (LookupError, ValueError):
+        except LookupError, ValueError:
             raise Failure(f"--encoding: {self.encoding!r} is unknown.", Exit.USAGE) from None
 
     def table(self, headers: Headers, survey: CsvInput | None = None) -> CsvInput:

@@ -202,7 +202,7 @@ async def _check_names(brokers: str) -> None:
     for host, port in parse_bootstrap(brokers):
         try:
             await asyncio.get_running_loop().getaddrinfo(host, port)
-        except (socket.gaierror, UnicodeError):
+        except socket.gaierror, UnicodeError:
             continue
         return
     raise Failure(f"No resolvable bootstrap urls given in bootstrap.servers: {brokers}")

@@ -141,7 +141,7 @@ def _from_file(flags: Flags, group: str) -> dict[TopicPartition, int]:
             name, topic, number, offset = [group, *row] if alone and len(row) == 3 else row
             if name == group:
                 found[topic, int(number)] = int(offset)
-    except (ValueError, csv.Error):
+    except ValueError, csv.Error:
         raise Failure(f"{path} needs lines of the form GROUP,TOPIC,PARTITION,OFFSET") from None
     if not found:
         say(f"\nError: No reset plan for group {group} found")

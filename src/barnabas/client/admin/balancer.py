@@ -43,7 +43,7 @@ async def balancer_status(cluster: Cluster, timeout_ms: int = TIMEOUT_MS) -> Bal
         payload = await Calls(cluster, AdminConfig()).one(
             ask, route=controller, timeout_ms=timeout_ms
         )
-    except (ClientError, KafkaError):
+    except ClientError, KafkaError:
         return None
     return None if payload is None else BalancerStatus.decode(payload)
 

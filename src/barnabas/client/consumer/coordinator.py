@@ -55,7 +55,7 @@ async def read_configs(cluster: Cluster, resource_type: int, name: str) -> dict[
     request = DescribeConfigsRequest([DescribeConfigsResource(resource_type, name, None)])
     try:
         response = await cluster.ask(request, DescribeConfigsResponse, timeout_ms=5_000)
-    except (ClientError, KafkaError):
+    except ClientError, KafkaError:
         return {}
     return {c.name: c.value or "" for each in response.results for c in each.configs}
 
@@ -123,7 +123,7 @@ class Coordinator:
         try:
             connection = self.connection or await self.find()
             await connection.request(MetadataRequest(topics=[]), MetadataResponse)
-        except (ClientError, KafkaError):
+        except ClientError, KafkaError:
             return False
         return True
 

@@ -287,7 +287,7 @@ class Engine:
                 await self.seek(offsets)
             async with within(self._clock, self.cluster.config.api_timeout_ms):
                 await self._begin(assignment)
-        except (NoOffset, TimeoutError):
+        except NoOffset, TimeoutError:
             # After `NoOffset` (no committed offset, and no reset policy), the caller is expected to
             # seek. A timeout means that there is no coordinator yet. In both cases, keep trying in
             # the background.
@@ -314,7 +314,7 @@ class Engine:
                 continue
             try:
                 await self._refresh_topics(watched)
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 continue
             if self._member is not None:
                 if self._matcher is not None:
@@ -701,7 +701,7 @@ class Engine:
             await self._clock.sleep(self.config.auto_commit_interval_ms)
             try:
                 await self._commits.commit_processed(None)
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 continue  # for example during a rebalance: try again at the next interval
 
     def group_member(self) -> tuple[str, int]:

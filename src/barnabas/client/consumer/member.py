@@ -134,7 +134,7 @@ class MemberShell(ABC, Generic[CoreT]):
             if isinstance(effect, Send) and connection is not None:
                 try:
                     await connection.request(effect.request, effect.response, timeout_ms=5_000)
-                except (ClientError, KafkaError):
+                except ClientError, KafkaError:
                     break  # the member is removed when its session times out
 
     async def close(self) -> None:

@@ -77,7 +77,7 @@ async def watch_group(
         lacking = [] if own is None else sorted(unread.keys() - own.keys())
         try:
             committed = await commits.committed(lacking) if lacking else {}
-        except (ClientError, KafkaError):
+        except ClientError, KafkaError:
             lacking, committed = [], {}
         # A slow response may come from a new coordinator, which starts all sessions anew.
         if not lacking or clock.monotonic_ms() - began_ms > 2 * CHECK_MS:

@@ -56,7 +56,7 @@ async def list_offsets(
             missing = {name: at for name, at in wanted.items() if name not in found}
             for node, part in (await _by_leader(cluster, missing)).items():
                 await _request_offsets(cluster, node, part, read_committed, found)
-        except (KafkaError, ClientError):
+        except KafkaError, ClientError:
             await cluster.refresh(sorted({name[0] for name in wanted}))
             raise
 

@@ -147,7 +147,7 @@ def decode_sticky(data: bytes | None) -> tuple[tuple[TopicPartition, ...], int]:
         generation: int = NO_GENERATION
         if len(data) >= pos + _INT32.size:
             generation = _INT32.unpack_from(data, pos)[0]
-    except (StructError, UnicodeDecodeError, ValueError):
+    except StructError, UnicodeDecodeError, ValueError:
         return (), NO_GENERATION
     return tuple(owned), generation
 

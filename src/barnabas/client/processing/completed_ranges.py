@@ -114,7 +114,7 @@ def decode(position: int, metadata: str) -> CompletedRanges:
     try:
         data = b64decode(text, validate=True)
         return _from_runs(position, data) if prefix == RUNS else _from_bits(position, data)
-    except (Base64Error, ValueError):
+    except Base64Error, ValueError:
         return NOTHING
 
 

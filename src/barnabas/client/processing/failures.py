@@ -38,7 +38,7 @@ class RetryAfter(Exception):
 def _whole_ms(delay_ms: float) -> int:
     try:
         return max(0, math.ceil(delay_ms))
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise TypeError(f"RetryAfter takes a number of milliseconds, not {delay_ms!r}") from None
 
 

@@ -116,5 +116,5 @@ class Callbacks:
 def _run(callback: Callable[[], object]) -> None:
     try:
         callback()
-    except (Exception, SystemExit):
+    except Exception, SystemExit:
         _log.exception("a callback of a record raised")

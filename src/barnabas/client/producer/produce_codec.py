@@ -32,7 +32,7 @@ def read_acknowledged(data: bytes, pos: int, version: int) -> list[Acknowledged]
     try:
         found = _read_produce_response(reader, data, version)
     # An IndexError is a read beyond the end of the data.
-    except (Declined, IndexError, UnicodeDecodeError):
+    except Declined, IndexError, UnicodeDecodeError:
         return None
     return found if reader.pos <= len(data) else None
 

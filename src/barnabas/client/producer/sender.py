@@ -210,7 +210,7 @@ class Sender:
         if transaction is not None:
             try:
                 transaction.require(TransactionPhase.OPEN)
-            except (ClientError, KafkaError, RuntimeError):
+            except ClientError, KafkaError, RuntimeError:
                 return 0
         return inbox.move(self.dispatcher, most)
 
@@ -474,7 +474,7 @@ class Sender:
             if idle:
                 await self._cluster.refresh(idle)
             self.dispatcher.in_doubt -= in_doubt
-        except (ClientError, KafkaError):
+        except ClientError, KafkaError:
             self._core.stale_topics.update(topics)
         except asyncio.CancelledError:
             self._core.stale_topics.update(topics)

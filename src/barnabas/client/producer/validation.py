@@ -136,5 +136,5 @@ def _numbered(rows: list[Any]) -> tuple[list[int], list[Any]] | None:
             hash(rows[0])
             return [0] * len(rows), rows[:1]
         return [numbers.setdefault(each, len(numbers)) for each in rows], list(numbers)
-    except (TypeError, ValueError):  # hashing a writable memoryview raises ValueError
+    except TypeError, ValueError:  # hashing a writable memoryview raises ValueError
         return None

@@ -657,7 +657,7 @@ class ShareEngine:
         sent_ms = self.clock.monotonic_ms()
         try:
             failed = await session.acknowledge(ranges, renew=True) if ranges else {}
-        except (ClientError, KafkaError):
+        except ClientError, KafkaError:
             session.disconnect()
             return False
         for lease in leases:

@@ -61,7 +61,7 @@ def time_zone(name: str) -> ZoneInfo:
     """Return the time zone with this name. Raises `ValueError` if there is none."""
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError):
+    except KeyError, ValueError, OSError:
         raise ValueError(f"{name!r} is not a time zone such as UTC or Europe/Berlin") from None
 
 
@@ -167,7 +167,7 @@ class CellReader:
                             f"the clocks of {zone} skip or repeat that time; write it with its offset"
                         )
                 return at.astimezone(UTC)
-            except (ValueError, OverflowError):
+            except ValueError, OverflowError:
                 raise DataError(
                     "it is not a time like 2024-12-31T23:59:00Z; set csv.timestamp.format"
                 ) from None

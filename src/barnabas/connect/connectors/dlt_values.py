@@ -109,7 +109,7 @@ class DltColumns:
                 n: self._walk(table, (self._name(n),), [n], schemas.get(n), v, seen)
                 for n, v in row.items()
             }
-        except (ValueError, AttributeError, TypeError):
+        except ValueError, AttributeError, TypeError:
             raise DataError("a field's name is empty, or is not text") from None
         if key:
             self._check_key(table, {self._name(name): made[name] for name in key})

@@ -373,7 +373,7 @@ class IcebergSink(WarehouseSink):
         for table in config["iceberg.tables"] if config[_ROUTE] and not config[_DYNAMIC] else ():
             try:
                 compile_pattern(config.raw[key := f"iceberg.table.{table}.route-regex"])
-            except (KeyError, ValueError):
+            except KeyError, ValueError:
                 raise ConfigError(key, f"must be a pattern, because {_ROUTE} is set") from None
         require("pyiceberg", "iceberg")
         require("pyarrow", "iceberg")

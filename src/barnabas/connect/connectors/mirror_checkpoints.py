@@ -108,7 +108,7 @@ class MirrorCheckpoint(MirrorConnector):
             try:
                 sync = decode_sync(key or b"", fetched.values[at] or b"")
                 self._syncs.add(*sync, copy_id.decode() if copy_id else None)
-            except (struct.error, ValueError):
+            except struct.error, ValueError:
                 self.context.log.warning("%s has a record that is no offset sync", name[0])
         return bool(self._consumer.position(name) >= max(self._end, 1))
 

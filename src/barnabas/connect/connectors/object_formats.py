@@ -215,7 +215,7 @@ class Encoder:
             return {}
         try:
             schema = pa.ipc.read_schema(pa.py_buffer(base64.b64decode(json.loads(data)["arrow"])))
-        except (ValueError, KeyError, TypeError, OSError):
+        except ValueError, KeyError, TypeError, OSError:
             raise ConnectError(f"{key} is damaged; delete it to find the types again") from None
         return {field.name: field.type for field in schema}
 
@@ -235,7 +235,7 @@ class Encoder:
                     schema = require("pyarrow.parquet", "parquet").read_schema(
                         pa.BufferReader(data)
                     )
-                except (OSError, ValueError):
+                except OSError, ValueError:
                     continue
                 return {field.name: field.type for field in schema if field.type != pa.null()}
         return {}

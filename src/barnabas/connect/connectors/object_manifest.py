@@ -53,7 +53,7 @@ class Manifest(NamedTuple):
             numbers = manifest.next or 0, manifest.first or 0, manifest.generation
             if not all(type(each) is int for each in numbers):
                 raise ValueError
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise ConnectError(
                 f"{key} is damaged; delete it to go on from the group's offset"
             ) from None

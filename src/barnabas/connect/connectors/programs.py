@@ -334,7 +334,7 @@ class ProgramSource(Source):
         for line in lines or ():
             try:
                 items.append(self.handle(loaded(line)))
-            except (ValueError, KeyError, TypeError, AttributeError):
+            except ValueError, KeyError, TypeError, AttributeError:
                 self.unreadable(line)
         return [item for item in items if item is not None]
 

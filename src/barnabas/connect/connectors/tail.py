@@ -475,7 +475,7 @@ def _stored_log(name: str, offset: Position) -> TailedPath:
             raise ValueError
         cursors = [row.cursor(name) for row in rows]
         return TailedPath(name, offset["target"], cursors, stored=offset["files"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise ConnectError(
             f"the offset of {name} is not one that the connector has stored; set it to null"
         ) from None

@@ -205,7 +205,7 @@ class Tracker:
         try:
             with self.open(file) as reader:
                 return cursor.fits(reader)
-        except (Moved, Unreadable):
+        except Moved, Unreadable:
             # The file can't be checked now. An uncompressed file keeps its cursor, because its
             # content is compared again before it is read.
             return not file.compressed

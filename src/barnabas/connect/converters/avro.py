@@ -354,7 +354,7 @@ def _default(schema: Schema, value: Any) -> Any:
         if schema.type == "bytes" and isinstance(value, str):
             value = value.encode("latin-1")
         return _AvroReader().present(schema)(value)
-    except (DataError, UnicodeError):
+    except DataError, UnicodeError:
         return None
 
 
@@ -622,7 +622,7 @@ def avro_decoder(texts: Sequence[str], style: AvroStyle) -> Decode:
             if limits is not None:
                 limits.check_limits(bytes(data))
             value = fastavro.schemaless_reader(source, parsed, None)
-        except (EOFError, ValueError, IndexError, OverflowError):
+        except EOFError, ValueError, IndexError, OverflowError:
             raise DataError("the bytes don't match their Avro schema") from None
         if source.read(1):
             raise DataError("there are bytes left after the Avro value")

@@ -46,7 +46,7 @@ def dumps(value: Any) -> str:
     """Return compact JSON. Decimals keep all digits, bytes become base64, and times ISO 8601."""
     try:
         return _dump(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return _dump_slowly(value)
 
 
@@ -177,7 +177,7 @@ class JsonReader(Reader):
         def convert(value: Any) -> Any:
             try:
                 pairs = dict(value) if all(type(pair) is list for pair in value) else None
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 pairs = None
             if pairs is None:
                 raise mismatch("a list of [key, value] pairs with primitive keys", value)

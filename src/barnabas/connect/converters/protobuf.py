@@ -543,7 +543,7 @@ class ProtobufConverter(RegistryConverter):
                 size = len(message.SerializePartialToString())
                 message.DiscardUnknownFields()
                 value = convert(message)
-            except (ValueError, IndexError, OverflowError, self._error):
+            except ValueError, IndexError, OverflowError, self._error:
                 raise DataError("the bytes don't match their Protobuf schema") from None
             if len(message.SerializePartialToString()) != size:
                 raise DataError("the message has a field that its registered Protobuf schema lacks")

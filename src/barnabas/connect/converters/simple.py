@@ -130,7 +130,7 @@ class _Fixed(Converter):
             raise DataError(f"expected {self.schema.type}, found {type(value).__name__}")
         try:
             return self.layout.pack(value)
-        except (struct.error, OverflowError):
+        except struct.error, OverflowError:
             raise DataError(f"the number is out of range for {self.schema.type}") from None
 
     def decode(self, topic: str, data: bytes) -> tuple[Schema | None, Any]:

@@ -164,7 +164,7 @@ class Api:
                     return await self._respond(handler, Call(request, await _body(request)))
             except RestError as error:
                 return error_response(error.status, secrets.redact(str(error)))
-            except (TimeoutError, ClientDisconnect):
+            except TimeoutError, ClientDisconnect:
                 return error_response(500, "Request timed out")
             except asyncio.CancelledError:
                 # The server cancels the requests that are still running when it shuts down.

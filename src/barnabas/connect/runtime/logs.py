@@ -116,7 +116,7 @@ class FileLog:
             return {}
         except OSError as error:
             raise ConnectError(f"{self._path} can't be read: {error.strerror}") from None
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise ConnectError(
                 f"{self._path} is not an offsets file; set offset.storage.file.filename to another"
             ) from None

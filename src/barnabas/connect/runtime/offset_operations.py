@@ -78,7 +78,7 @@ def _sink_pair(partition: Any, offset: Any) -> tuple[Any, Any]:
         number = None if offset is None else int(str(offset["kafka_offset"]))
         if name[1] < 0 or (number or 0) < 0:
             raise ValueError
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise RestError(
             400,
             "A sink's partition needs 'kafka_topic' and a number 'kafka_partition'; "

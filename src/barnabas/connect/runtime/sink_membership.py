@@ -86,7 +86,7 @@ class Membership(RebalanceListener):
         """Whether `check` can decide without a long wait, which a sink that holds locks must avoid."""
         try:
             self._is_listed(self._heartbeat_ms, max(self._heartbeat_ms, _QUICK_MS))
-        except (AdminError, ClientError, TimeoutError):
+        except AdminError, ClientError, TimeoutError:
             return False
         return True
 

@@ -63,7 +63,7 @@ def cast(value: Any, target: str) -> Any:
         if target not in INTEGER_BITS:
             return logical.to_float32(float(value)) if target == "float32" else float(value)
         number, limit = int(value), 1 << (INTEGER_BITS[target] - 1)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise DataError(f"the {type(value).__name__} can't be cast to {target}") from None
     if not -limit <= number < limit:
         raise DataError(f"the number is out of range for {target}")

@@ -228,7 +228,7 @@ class MaskField(PartTransform):
         if replacement is not None and kind in (str, int, float, Decimal):
             try:
                 return kind(replacement)
-            except (ValueError, ArithmeticError):
+            except ValueError, ArithmeticError:
                 pass
         raise DataError(f"the {kind.__name__} in field {name!r} can't be masked this way")
 

@@ -292,7 +292,7 @@ def _expanded(text: str, left_out: list[Any], unknown_type: str) -> tuple[Schema
     try:
         value = json.loads(text, parse_float=_number, object_pairs_hook=members)
         return _schema_of([value], "payload", unknown_type), value
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         raise DataError("the payload is not JSON that can be expanded") from None
 
 

@@ -102,7 +102,7 @@ def lacks_names(pem: str, authority_pem: str, hosts: Sequence[str]) -> bool:
     try:
         own, issuer = (x509.load_pem_x509_certificate(e.encode()) for e in (pem, authority_pem))
         names = own.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (ValueError, x509.ExtensionNotFound):
+    except ValueError, x509.ExtensionNotFound:
         return True
     return own.issuer == issuer.subject and not set(map(_host, hosts)) <= set(names)
 

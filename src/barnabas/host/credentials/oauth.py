@@ -161,14 +161,14 @@ def _expiry_ms(token: str) -> int:
     """The `exp` claim of a JWT, in milliseconds. Returns 0 for any other kind of token."""
     try:
         return int(_json_object(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] * 1000)
-    except (LookupError, TypeError, ValueError, OverflowError):
+    except LookupError, TypeError, ValueError, OverflowError:
         return 0
 
 
 def _json_object(data: bytes) -> dict[str, Any]:
     try:
         found = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return found if isinstance(found, dict) else {}
 
@@ -234,7 +234,7 @@ class JwtValidator:
         status, body = _fetch(self._url, self._tls)
         try:
             found = jwt.PyJWKSet.from_dict(_json_object(body)).keys
-        except (jwt.PyJWTError, AttributeError, TypeError, ValueError):
+        except jwt.PyJWTError, AttributeError, TypeError, ValueError:
             found = []
         keys = {k.key_id: k.key for k in found if k.key_type != "oct" and k.public_key_use != "enc"}
         if not keys:
@@ -247,7 +247,7 @@ class JwtValidator:
 
         try:
             return self._key_of(token) is None
-        except (jwt.PyJWTError, TypeError, ValueError, RecursionError):
+        except jwt.PyJWTError, TypeError, ValueError, RecursionError:
             return False
 
     def _key_of(self, token: str) -> Any:

@@ -149,7 +149,7 @@ def _is_valid(certificate: x509.Certificate) -> bool:
 def _names(certificate: x509.Certificate) -> set[str]:
     try:
         found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
-    except (x509.ExtensionNotFound, ValueError):
+    except x509.ExtensionNotFound, ValueError:
         return set()
     return {str(name.value).lower() for name in found.value}
 

@@ -32,7 +32,7 @@ FS_IOC_GETVERSION = 0x8008_7601
 def _mode(path: str) -> int:
     try:
         return os.stat(native_path(path)).st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return 0
 
 

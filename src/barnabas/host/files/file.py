@@ -212,7 +212,7 @@ class HostFile:
         assert _RWF_NOWAIT is not None
         try:
             got = os.preadv(self._fd, [into], position, _RWF_NOWAIT)
-        except (BlockingIOError, NotImplementedError):
+        except BlockingIOError, NotImplementedError:
             return None
         except OSError as error:
             if error.errno in REFUSED:

@@ -133,7 +133,7 @@ class StreamTransport:
                 sent = span.send(self._descriptor)
             if sent < len(span):
                 self.write(span.read(sent))
-        except (OSError, EOFError):
+        except OSError, EOFError:
             # Either the client has disconnected, or the file can't be read to the end of the span.
             # After an incomplete span, the client would mistake whatever we send next for the
             # missing records.

@@ -228,7 +228,7 @@ class TlsStream:
         """Read a file region and `write` it, because the kernel's sendfile can't encrypt."""
         try:
             self.write(span.read(0))
-        except (OSError, EOFError):
+        except OSError, EOFError:
             self.abort()
 
     def pause_reading(self) -> None:

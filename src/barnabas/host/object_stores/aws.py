@@ -112,7 +112,7 @@ def bucket_region(bucket: str, endpoint: str | None) -> str | None:
         response = urllib.request.urlopen(request, timeout=10)
     except urllib.error.HTTPError as refusal:
         response = refusal
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     with response:
         region: str | None = response.headers.get("x-amz-bucket-region")

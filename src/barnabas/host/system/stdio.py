@@ -99,7 +99,7 @@ class Input:
         ready: asyncio.Future[None] = loop.create_future()
         try:
             loop.add_reader(self._fd, lambda: None if ready.done() else ready.set_result(None))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         try:
             await ready

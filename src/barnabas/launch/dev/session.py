@@ -304,7 +304,7 @@ class Session:
                     if not is_same or self._stamp != stamps(self._files):
                         break
                     await self._members.check(cluster)
-        except (OSError, RuntimeError):
+        except OSError, RuntimeError:
             # A folder is gone, or the system has no watches left. The caller's loop polls instead.
             await pause(300)
         self._one_has_ended.clear()

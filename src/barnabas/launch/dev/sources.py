@@ -68,7 +68,7 @@ def _imports(path: Path, _stamp: Stamp | None) -> list[tuple[int, str]]:
     try:
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(path.read_bytes() if path.suffix == ".py" else b"")
-    except (OSError, SyntaxError, ValueError, RecursionError):
+    except OSError, SyntaxError, ValueError, RecursionError:
         return []  # The program reports the mistake, and the fix is a save of this file.
     found = []
     for node in ast.walk(tree):

@@ -76,7 +76,7 @@ class Document:
             problem = re.sub(r"(alias|anchor|handle) ['\"].*", r"\1", str(error.problem))
             hint = next((_HINTS[each] for each in _HINTS if re.search(each, text)), None)
             raise Failure(f"{self.path}, line {line}: {problem}.", Exit.USAGE, hint) from None
-        except (yaml.YAMLError, ValueError, OverflowError):
+        except yaml.YAMLError, ValueError, OverflowError:
             raise Failure(f"{self.path} has a character that YAML forbids.", Exit.USAGE) from None
         found = [each for each in found if not is_null(each)]
         if not found:

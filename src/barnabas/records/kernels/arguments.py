@@ -29,7 +29,7 @@ def as_headers(headers: Any) -> Headers:
     for pair in header_pairs(headers):
         try:
             name, content = pair
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise TypeError(f"headers: {pair!r} is not a pair of a name and bytes") from None
         if not isinstance(name, str):
             raise TypeError(f"header: a name is a str, not {type(name).__name__}")

@@ -123,7 +123,7 @@ def zstd_extent(data: memoryview, limit: int) -> tuple[Buffer, int]:
             elif window > ZSTD_EASY_WINDOW:
                 patches.append((start, _window_for(min(content, limit))))
             bound += content
-    except (StructError, IndexError):
+    except StructError, IndexError:
         raise CorruptRecord("zstd: cut off") from None
     if pos == 0 or pos > len(data):
         raise CorruptRecord("zstd: cut off")

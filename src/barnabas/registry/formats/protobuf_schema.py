@@ -131,7 +131,7 @@ class ProtobufSchema(Parsed):
     def _text_of_descriptor(self, encoded: str) -> str:
         try:
             file = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(encoded))
-        except (ValueError, DecodeError):
+        except ValueError, DecodeError:
             raise InvalidSchema("it is neither .proto text nor a base64 descriptor") from None
         for name in file.dependency:
             self._import_well_known(name)

@@ -56,7 +56,7 @@ class _Compiler:
                 marshal.dump((text.encode(), imports), self._child.stdin)
                 self._child.stdin.flush()
                 compiled, messages = marshal.load(self._child.stdout)
-            except (EOFError, OSError, ValueError):
+            except EOFError, OSError, ValueError:
                 self._stop()
                 raise CompileError(f"protoc crashed or took more than {TIMEOUT_S} s") from None
             except BaseException:

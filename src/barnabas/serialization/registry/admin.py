@@ -77,7 +77,7 @@ class Stored(Content, frozen=True, kw_only=True, rename="camel"):
 def _indented(text: str) -> str:
     try:
         return msgspec.json.format(text, indent=2)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

@@ -237,7 +237,7 @@ def _error_details(body: bytes) -> tuple[int, str]:
         if len(message := str(payload.get("message", ""))) > MAX_SHOWN_CHARS:
             message = message[: MAX_SHOWN_CHARS - 4].rsplit(" ", 1)[0] + " ..."
         return int(payload.get("error_code", 0)), message
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         return 0, body[:MAX_SHOWN_CHARS].decode("utf-8", "replace")
 
 

@@ -140,7 +140,7 @@ def _check_match(patterns: tuple[str, ...]) -> None:
         try:
             re.compile(expression.strip())
             good = bool(equals) and "=" not in expression and expression != ""
-        except (re.error, RecursionError, OverflowError):
+        except re.error, RecursionError, OverflowError:
             good = False
         if not good or key.strip() not in _MATCH_KEYS:
             _invalid_config(f"match: {pattern} is not KEY=PATTERN with a known key.")

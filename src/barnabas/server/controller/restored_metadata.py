@@ -218,7 +218,7 @@ class MetadataGuard:
             return Folder(*key, None, served, has_records=any(map(disk.file_size, logs)))
         except FileNotFoundError:
             return Folder(*key, None, served, has_records=False)  # a job is creating or renaming it
-        except (LogDamaged, OSError):
+        except LogDamaged, OSError:
             # Such a folder is never deleted, and opening it reports the error.
             return Folder(*key, None, served)
 

@@ -76,7 +76,7 @@ def read_seen(directory: LogDirectory) -> Seen | None:
             str(removed),
             int(time_ms),
         )
-    except (LogDamaged, ValueError, KeyError, TypeError, OverflowError):
+    except LogDamaged, ValueError, KeyError, TypeError, OverflowError:
         return None
 
 
@@ -106,7 +106,7 @@ def is_put_back(directory: LogDirectory) -> bool:
     try:
         written = json.loads(read_file(disk, path, MAX_BYTES) or b"")["inode_generation"]
         return bool(written) and disk.inode_generation(path) not in (0, written)
-    except (OSError, LogDamaged, ValueError, KeyError, TypeError):
+    except OSError, LogDamaged, ValueError, KeyError, TypeError:
         return False
 
 

@@ -90,7 +90,7 @@ class _Batcher(Generic[T]):
                 try:
                     peer = self._peers.shared_peer(broker_id, self._purpose)
                     answers = await self._send(peer, [entry.item for entry in batch])
-                except (ClientError, KafkaError):
+                except ClientError, KafkaError:
                     answers = {}
                     # Fail the queued entries too, because their partitions may have another leader
                     # by now.

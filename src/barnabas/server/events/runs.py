@@ -101,7 +101,7 @@ def _read_footer(disk: Disk, path: str) -> Run | None:
     try:
         size = disk.file_size(path)
         tail = _read(disk, path, _FOOTER.size + _CRC_BYTES, size - _FOOTER.size - _CRC_BYTES)
-    except (BadRun, FileNotFoundError):
+    except BadRun, FileNotFoundError:
         return None
     footer, crc = tail[:-_CRC_BYTES], int.from_bytes(tail[-_CRC_BYTES:])
     if not footer.startswith(_MAGIC) or crc32c(footer) != crc:

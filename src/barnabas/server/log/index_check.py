@@ -71,7 +71,7 @@ class TxnIndexCheck:
         self._ended: dict[int, int] = {}
         try:
             producers = decode_snapshot(read_file(disk, segment.path + names.SNAPSHOT) or b"")
-        except (CorruptSnapshot, LogDamaged):
+        except CorruptSnapshot, LogDamaged:
             producers = []
         for each in producers:
             if each.txn_first_offset >= 0:

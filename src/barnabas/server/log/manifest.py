@@ -46,7 +46,7 @@ def read_manifest(disk: Disk, directory: str) -> dict[int, Listed]:
             return {}
         lines = map(bytes.split, body.splitlines())
         return {int(base): Listed(*map(int, rest[:5])) for base, *rest in lines}
-    except (ValueError, LogDamaged):
+    except ValueError, LogDamaged:
         return {}
 
 

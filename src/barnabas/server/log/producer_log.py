@@ -104,7 +104,7 @@ def read_snapshot(disk: Disk, directory: str, offset: int) -> list[ProducerEntry
     path = snapshot_path(directory, offset)
     try:
         return decode_snapshot(read_file(disk, path, MAX_CHECKPOINT_BYTES) or b"")
-    except (CorruptSnapshot, LogDamaged):
+    except CorruptSnapshot, LogDamaged:
         disk.unlink(path)
         return None
 

@@ -554,7 +554,7 @@ def _whole_batches(view: _View, n: int, start: int, pread: Pread) -> tuple[int, 
                 base, length, magic, _, _ = PEEK.unpack(head)
                 if magic == 2 and MIN_LENGTH_V2 <= length <= view.size - end:
                     return end - start, base
-    except (WouldBlock, OSError):
+    except WouldBlock, OSError:
         pass  # not cached, so do without a boundary
     return 0, -1
 

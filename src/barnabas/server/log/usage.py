@@ -28,7 +28,7 @@ def measure(disk: Disk, path: str, partitions: Mapping[TopicPartition, str]) -> 
     for key, directory in partitions.items():
         try:
             sizes[key] = _bytes_of_segments(disk, directory)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
     return DirectoryUsage(total, usable, sizes)
 

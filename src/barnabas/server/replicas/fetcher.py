@@ -480,7 +480,7 @@ class ReplicaFetcher:
         try:
             records = memoryview(data.body)[data.start : data.stop]
             outdated = may_lack_deletes(self._manager.logs, own, records)
-        except (CorruptRecord, OSError):
+        except CorruptRecord, OSError:
             return False  # the append will hit the same error
         own.integrity.unconfirmed = not outdated and own.end_offset < data.high_watermark
         if not (outdated and self._may_copy_anew(followed.hosted, MISSED_DELETES)):
@@ -552,7 +552,7 @@ class ReplicaFetcher:
                 await work()
             except _NoRemotePart as failure:
                 self._back_off(followed, str(failure))
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 own = followed.hosted.log
                 ahead = own.latest_epoch > followed.epoch
                 self._back_off(

@@ -52,7 +52,7 @@ async def find_flipped_epoch(
         while not check.done:
             try:
                 own = [each for each in await node.executor.run(check.step) if each.base >= start]
-            except (OSError, LogDamaged):
+            except OSError, LogDamaged:
                 return None
             if any((_epoch(each) > leader_epoch) != (each.base == start) for each in own):
                 return None

@@ -315,7 +315,7 @@ class Handover:
                     await peer.request(ApiVersionsRequest("barnabas", "0"), ApiVersionsResponse)
                 finally:
                     timer.cancel()
-        except (ClientError, KafkaError, TimeoutError):
+        except ClientError, KafkaError, TimeoutError:
             return False
         finally:
             peer.close()

@@ -212,7 +212,7 @@ class Healer:
         logs = self._manager.logs
         try:
             await repair.run()
-        except (Interrupted, LogDamaged):
+        except Interrupted, LogDamaged:
             return False
         except (OSError, MemoryError) as error:
             if isinstance(error, ReadFailed | Exhausted | MemoryError) and not repair.swapping:

@@ -111,7 +111,7 @@ class PeerReader:
             response = await connection.request(
                 request, FetchResponse, timeout_ms=TIMEOUT_MS, version=version
             )
-        except (ClientError, KafkaError):
+        except ClientError, KafkaError:
             self.away.add(broker_id)
             return []
         data = next((each for found in response.responses for each in found.partitions), None)

@@ -72,9 +72,7 @@ async def send(
         await write_rest(limiter, request, writing, out)
 
 
-def begin_writing(
-    message: Message, version: int, out: bytearray
-) -> Generator[None] | None:
+def begin_writing(message: Message, version: int, out: bytearray) -> Generator[None] | None:
     """Encode the first slices of a response into `out`.
 
     Returns a generator that encodes the rest, or None if the response is complete.
@@ -97,9 +95,7 @@ async def write_rest(
     request.respond(limiter.made(request, [*pieces, out]))
 
 
-def _cut(
-    writing: Generator[None], out: bytearray, pieces: list[Buffer | Span]
-) -> Generator[None]:
+def _cut(writing: Generator[None], out: bytearray, pieces: list[Buffer | Span]) -> Generator[None]:
     """Move the output to `pieces` as it is written, because a large buffer is slow to grow."""
     for _ in writing:
         if len(out) >= PIECE_BYTES:

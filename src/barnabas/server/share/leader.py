@@ -291,7 +291,7 @@ class ShareLeader:
             return 0
         try:
             return bytes_between(self.hosted.log, offset, self._upper(self.partition))
-        except (KafkaError, OSError):
+        except KafkaError, OSError:
             return None
 
     async def read(

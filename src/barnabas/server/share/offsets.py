@@ -275,7 +275,7 @@ class ShareOffsets:
                 response = await peer.request(
                     request, ListOffsetsResponse, timeout_ms=LIST_TIMEOUT_MS
                 )
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 continue
             for each in response.topics:
                 ends = (p for p in each.partitions if not p.error_code)

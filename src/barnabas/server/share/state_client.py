@@ -120,7 +120,7 @@ class StateClient:
                 calls = list(batch.values())
                 try:
                     results = await self._request(route, calls)
-                except (ClientError, KafkaError):
+                except ClientError, KafkaError:
                     results = {}
                     # Fail the queued calls too, so that they look up their coordinator again. It
                     # may have moved.

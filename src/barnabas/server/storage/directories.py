@@ -260,7 +260,7 @@ def refuse_zookeeper_directory(directory: LogDirectory) -> None:
             directory.disk, f"{directory.path}/{names.META_PROPERTIES}", MAX_PROPERTIES_BYTES
         )
         ours = directory.disk.exists(f"{directory.path}/{ZOOKEEPER_MARKER}")
-    except (LogDamaged, OSError):
+    except LogDamaged, OSError:
         return  # `read_meta` reports it
     if ours or (
         data

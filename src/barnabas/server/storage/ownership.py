@@ -127,7 +127,7 @@ def read_owned(disk: Disk, directory: str) -> OwnershipRecord:
             stored.get("put_back") is True,
             msgspec.convert(stored.get("rollbacks", ()), tuple[Departure, ...]),
         )
-    except (LogDamaged, ValueError, KeyError, TypeError, msgspec.DecodeError):
+    except LogDamaged, ValueError, KeyError, TypeError, msgspec.DecodeError:
         return OwnershipRecord()
 
 
@@ -283,7 +283,7 @@ class Ownership:
         try:
             same_ids = LogDirectory(self._ports.disk, path).read_meta() == self._home.meta
             return same_ids and self._file_id(path) != self._file_id(self._home.path)
-        except (OSError, BadDirectory):
+        except OSError, BadDirectory:
             return False
 
     async def _answers(self, former: NodeLocation) -> bool:

@@ -202,7 +202,7 @@ class RemoteReader:
             remote.counts["remotefetchrequests"] += 1
             try:
                 return await load()
-            except (OSError, CorruptRecord):
+            except OSError, CorruptRecord:
                 await self._node.clock.sleep(RETRY_MS)
         remote.counts["remotefetchrequests"] += 1
         return await load()
@@ -249,7 +249,7 @@ class RemoteReader:
         """
         try:
             return await self._lanes.run(job)
-        except (CorruptRecord, FileNotFoundError):
+        except CorruptRecord, FileNotFoundError:
             was_sound = remote.is_sound(segment)
             remote.distrust(segment)
             await remote.refresh(self._store, self._lanes)

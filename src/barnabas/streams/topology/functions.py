@@ -34,8 +34,10 @@ def check_arity(what: str, function: Function, parameters: str) -> None:
     check_function(what, function)
     try:
         # Annotations are not evaluated, because they may name classes that are never imported.
-        signature = inspect.signature(function, follow_wrapped=False, annotation_format=Format.STRING)
-    except (TypeError, ValueError):
+        signature = inspect.signature(
+            function, follow_wrapped=False, annotation_format=Format.STRING
+        )
+    except TypeError, ValueError:
         # Many built-in functions have no signature.
         return
     try:

@@ -28,5 +28,5 @@ def decode_all(texts: Sequence[bytes], decode: Callable[[bytes], Any] = loaded) 
     """Parse each JSON text. If the fast decoder fails on one, use the serde's `decode` for all."""
     try:
         return list(map(_decode, texts))
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return list(map(decode, texts))

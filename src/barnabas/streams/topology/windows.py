@@ -51,7 +51,7 @@ def time_text(time_ms: int) -> str:
 def _moment(time_ms: int) -> datetime:
     try:
         return datetime.fromtimestamp(time_ms / 1000, UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         raise ValueError(
             f"The window's time {time_ms} is beyond the range of dates. Check the unit of the "
             "records' timestamps (milliseconds)"
@@ -134,7 +134,7 @@ class LocalDayWindows:
             )
         try:
             self.zone = ZoneInfo(zone) if isinstance(zone, str) else zone
-        except (ZoneInfoNotFoundError, ValueError, OSError):
+        except ZoneInfoNotFoundError, ValueError, OSError:
             raise ValueError(
                 f'There is no time zone {zone!r}. Names look like "Europe/Oslo". If the machine '
                 "has no database of zones, run `pip install tzdata`."

@@ -42,7 +42,7 @@ def timestamp_text(timestamp: int) -> object:
         return timestamp
     try:
         when = datetime.fromtimestamp(timestamp / 1000, UTC)
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return timestamp
     return when.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 

@@ -61,7 +61,7 @@ class LargeField:
                 parts = (self._context.offset(self._part(slot, n)) for n in range(int(length)))
                 data = "".join((each or {}).get("text", "") for each in parts)
             self._text = zlib.decompress(base64.b64decode(data)).decode()
-        except (ValueError, zlib.error):
+        except ValueError, zlib.error:
             raise ConnectError(
                 f"parts of the offset's field {self._name!r} are missing; remove that field from the "
                 "offset, or reset the connector's offsets"

@@ -97,6 +97,6 @@ class SignalTopic:
                             json.dumps(signal.get("data", {})),
                         ]
                     )
-            except (ValueError, KeyError, AttributeError, RecursionError):
+            except ValueError, KeyError, AttributeError, RecursionError:
                 self._log.error("The signal at offset %d is not JSON with a type.", event.offset)
         return rows

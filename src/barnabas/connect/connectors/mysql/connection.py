@@ -216,7 +216,7 @@ class Connection:
             socket.settimeout(0)
             while len(buffer) < _READ_SIZE and (data := socket.recv(1 << 14)):
                 buffer += data
-        except (TimeoutError, BlockingIOError, ssl.SSLWantReadError):
+        except TimeoutError, BlockingIOError, ssl.SSLWantReadError:
             if len(buffer) == had:
                 return False
             self._is_drained = True

@@ -238,7 +238,7 @@ class MySqlSource(CaptureSource):
         server, history = self._server, self._changes.history
         try:
             gtids, place = self._gtids_of(stored), BinlogPosition.of(stored["file"], stored["pos"])
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             return "the stored offset is from another kind of server"
         files = server.files()
         created = history.created(place._replace(pos=4)) if place.file in files else 0

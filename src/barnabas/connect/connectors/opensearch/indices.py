@@ -334,7 +334,7 @@ class Indices:
         response = self._read_with_vectors({"docs": docs}, dict(places))
         try:
             found = msgspec.json.decode(response.data, type=dict[str, list[Stored]])["docs"]
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             raise Unreadable(str(response.refusal or "the response has no documents")) from None
         for each in found:
             if each.error:

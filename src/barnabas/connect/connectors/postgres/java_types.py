@@ -266,7 +266,7 @@ class JavaTypes(Types):
             value = kind.parse(_at_scale(text, modifier) if oid == NUMERIC else text)
             if isinstance(value, Decimal):
                 logical.unscaled(value, logical.scale_of(kind.schema))
-        except (ValueError, ArithmeticError, DataError):
+        except ValueError, ArithmeticError, DataError:
             return None
         # NaN is not used as a default, because the schema would then not equal itself.
         is_nan = isinstance(value, float) and text == "NaN"

@@ -130,7 +130,7 @@ class PostgresSource(CaptureSource):
                 plain = {name: value for name, value in offset.items() if not is_packed(value)}
                 WalProgress(offset, 0, ""), Jobs(plain.get("incremental"))
                 load_layouts(plain.get("tables", ""))
-            except (ValueError, TypeError, KeyError, AttributeError):
+            except ValueError, TypeError, KeyError, AttributeError:
                 raise ConnectError(
                     "keep 'tables' and 'incremental' as they are, or remove them"
                 ) from None

@@ -32,7 +32,7 @@ _DRIVERS: Final = {
 def _check_zone(name: str) -> None:
     try:
         ZoneInfo(name)
-    except (KeyError, OSError):
+    except KeyError, OSError:
         raise ValueError(f"{name!r} is not a time zone such as UTC or Europe/Oslo") from None
 
 

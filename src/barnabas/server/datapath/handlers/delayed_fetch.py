@@ -338,7 +338,7 @@ class DelayedFetch:
                 continue
             try:
                 waiting = _bytes_waiting(hosted.log, partition.offset, upper)
-            except (KafkaError, OSError):
+            except KafkaError, OSError:
                 return True
             if waiting is None:
                 return True

@@ -49,7 +49,7 @@ def read_fetch(data: bytes, pos: int, version: int) -> WantedFetch | None:
     try:
         found = _read_fetch_request(reader, data, version)
     # An IndexError is a read beyond the end of the data.
-    except (Declined, IndexError, UnicodeDecodeError):
+    except Declined, IndexError, UnicodeDecodeError:
         return None
     return found if reader.pos == len(data) else None
 

@@ -39,7 +39,7 @@ def read_produce(data: bytes, pos: int, version: int) -> Produced | None:
     try:
         found = _read_produce_request(reader, data, version)
     # An IndexError is a read beyond the end of the data.
-    except (Declined, IndexError, UnicodeDecodeError):
+    except Declined, IndexError, UnicodeDecodeError:
         return None
     return found if reader.pos == len(data) else None
 

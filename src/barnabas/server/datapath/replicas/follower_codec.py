@@ -33,7 +33,7 @@ def read_fetched(data: bytes, pos: int, version: int) -> tuple[int, int, list[Fe
     try:
         found = _read_fetch_response(reader, data, version)
     # An IndexError is a read beyond the end of the data.
-    except (Declined, IndexError, UnicodeDecodeError):
+    except Declined, IndexError, UnicodeDecodeError:
         return None
     return found if reader.pos <= len(data) else None
 

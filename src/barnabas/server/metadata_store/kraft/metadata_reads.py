@@ -252,7 +252,7 @@ class MetadataReads:
             )
             if isinstance(result, ColdRead):
                 result = await result.run(self._executor)
-        except (OSError, LogDamaged, OffsetOutOfRange):
+        except OSError, LogDamaged, OffsetOutOfRange:
             if node.epoch == verdict.leader_epoch and offset >= self._log.log_start_offset:
                 raise
             return b""

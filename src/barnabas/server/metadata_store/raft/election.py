@@ -111,7 +111,7 @@ def static_voter_ids(content: bytes) -> list[int]:
     """The static voters that a quorum-state file of version 0 lists; empty for any other content."""
     try:
         return [_integer(voter["voterId"]) for voter in json.loads(content)["currentVoters"]]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return []
 
 

@@ -70,7 +70,7 @@ class TopicCopies:
             self.changed.clear()
             try:
                 await self._update(self._image())
-            except (Disconnected, Rejected):
+            except Disconnected, Rejected:
                 self._unknown = None
             except ZooKeeperError as error:
                 log.warning("the copies in %s are not updated: %s", TOPICS, error)

@@ -140,7 +140,7 @@ async def wait_for_death(connector: Connector, endpoint: Endpoint, silence_ms: i
             except Refused:
                 if accepted:
                     return
-            except (ClientError, KafkaError):
+            except ClientError, KafkaError:
                 pass
             await clock.sleep(CONTROLLER_CHECK_MS)
 

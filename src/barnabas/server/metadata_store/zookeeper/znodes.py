@@ -62,7 +62,7 @@ def own_part(data: bytes) -> dict[str, Any]:
     """The fields that a Barnabas broker has added to a body; empty if another program wrote it."""
     try:
         return dict(json.loads(data)[OWN])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return {}
 
 
@@ -118,7 +118,7 @@ def controller_of(data: bytes) -> ActiveController:
         own = own_part(data)
         endpoint = ControllerEndpoint(*own["endpoint"])
         return ActiveController(int(json.loads(data)["brokerid"]), int(own["epoch"]), endpoint)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ActiveController()
 
 

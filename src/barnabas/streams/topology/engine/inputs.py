@@ -340,7 +340,7 @@ class InputQueue:
     def _of_delete(self, extractor: TimestampExtractor, key: Any, own: int, fallback: int) -> int:
         try:
             time = _milliseconds(extractor(key, None, own))
-        except (TypeError, AttributeError, LookupError):
+        except TypeError, AttributeError, LookupError:
             return fallback
         return fallback if time < 0 and self.node.is_table else time
 

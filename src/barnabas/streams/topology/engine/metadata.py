@@ -254,7 +254,7 @@ class TaskTimes:
             watermark, held = times.pop(_WATERMARK, FOREVER), times.pop(_HELD, FOREVER)
             as_read = bool(times.pop(_AS_READ)) if _AS_READ in times else None
             return cls(INT64.unpack_from(data, 1)[0], watermark, held, times, keys_as_read=as_read)
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             return cls()
 
     @classmethod

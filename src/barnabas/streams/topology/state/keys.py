@@ -82,7 +82,7 @@ def _rewritten(store: CachedStore, stored: bytes) -> bytes:
         )
         rewritten, _ = layout.stored_key(keys.encode(keys.decode(key)) + suffix)
         return rewritten
-    except (ValueError, TypeError, SerializationError):
+    except ValueError, TypeError, SerializationError:
         return stored
 
 
