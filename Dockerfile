@@ -8,7 +8,7 @@
 # Its extras are pinned in requirements/image.txt.
 
 # The full image has the C compiler for the kernels. The build tools stay in this stage.
-FROM python:3.13 AS build
+FROM python:3.14 AS build
 # `plain` builds a few minutes sooner, and gives a slower node.
 ARG KERNELS=compiled
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_CACHE_DIR=1
@@ -24,7 +24,7 @@ RUN BARNABAS_KERNELS=$KERNELS /opt/build/bin/hatchling build --target wheel \
  && /opt/barnabas/bin/pip install --compile --no-deps dist/*.whl \
  && /opt/barnabas/bin/barnabas --version | grep "^kernels: $KERNELS"
 
-FROM python:3.13-slim
+FROM python:3.14-slim
 # Health checks and init commands use these. They also expect sh to be bash, as in Confluent's image.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends curl net-tools netcat-openbsd procps wget \

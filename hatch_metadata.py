@@ -15,7 +15,7 @@ from typing import Any
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
 IN_A_CLONE = re.compile(r"(?s)<!-- in a clone -->.*?<!-- end -->")
-FROM_PYPI = """With Python 3.11 or newer:
+FROM_PYPI = """With Python 3.14 or newer:
 
 ```console
 $ pip install barnabas

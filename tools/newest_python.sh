@@ -13,12 +13,10 @@ if [ ! "$home/.made" -nt requirements/dev.txt ] || [ ! "$home/.made" -nt tools/n
     { echo "The newest Python comes from conda-forge: install micromamba first." >&2; exit 1; }
   echo "Installing the newest Python"
   rm -rf "$home"
-  micromamba create -q -y -p "$home" -c conda-forge "python=$python_version" pip librdkafka=2.14 </dev/null >/dev/null
+  micromamba create -q -y -p "$home" -c conda-forge "python=$python_version" pip </dev/null >/dev/null
   "${pip[@]}" --no-compile --require-hashes -r requirements/run.txt
-  # confluent-kafka's wheels come months after a Python, so it is built against that librdkafka.
-  sed -n '/^confluent-kafka/d; s/^\([a-z].*\) \\$/\1/p' requirements/dev.txt >"$home/pins.txt"
-  CFLAGS="-O0 -I$home/include" LDFLAGS="-L$home/lib -Wl,-rpath,$home/lib" \
-    "${pip[@]}" --no-compile --no-cache-dir --constraint "$home/pins.txt" confluent-kafka==2.14.0 \
+  sed -n 's/^\([a-z].*\) \\$/\1/p' requirements/dev.txt >"$home/pins.txt"
+  "${pip[@]}" --no-compile --constraint "$home/pins.txt" confluent-kafka \
     pytest pytest-randomly pytest-timeout pytest-xdist hypothesis ruff \
     avro fastavro gevent googleapis-common-protos grpcio-tools jsonschema kazoo msgpack numpy \
     opentelemetry-proto opentelemetry-sdk protobuf pyarrow pydantic starlette uvicorn

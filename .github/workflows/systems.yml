@@ -28,7 +28,7 @@ jobs:
           - { name: Windows, runner: windows-2025, extras: "cloud,console,otlp,re2,registry,rocksdb,zookeeper" }
           - { name: macOS, runner: macos-15, extras: "cloud,console,otlp,re2,registry,rocksdb,zookeeper" }
           # DuckDB has no wheels for musl, so the tests that need it are left out there.
-          - { name: musl, runner: ubuntu-24.04, extras: "cloud,otlp,registry,zookeeper", container: "python:3.13-alpine", except: "not readme" }
+          - { name: musl, runner: ubuntu-24.04, extras: "cloud,otlp,registry,zookeeper", container: "python:3.14-alpine", except: "not readme" }
     steps:
       - uses: actions/checkout@v5
         with:
@@ -36,7 +36,7 @@ jobs:
       - if: ${{ !matrix.container }}
         uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version: "3.14"
       - if: ${{ matrix.container }}
         # confluent-kafka has no wheels for musl, and refuses a librdkafka that is older than itself.
         run: |

@@ -21,7 +21,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - run: make dist
         env:
           BARNABAS_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
@@ -53,8 +53,8 @@ jobs:
           path: dist
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
-      - run: python -m pip install cibuildwheel==4.3.5
+          python-version: "3.14"
+      - run: python -m pip install cibuildwheel==4.4.0
       - run: python -m cibuildwheel --output-dir wheelhouse dist/*.tar.gz
         shell: bash
       - uses: actions/upload-artifact@v6

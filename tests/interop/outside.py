@@ -21,7 +21,7 @@ APT = System("apt-get", "dpkg-deb", advice="These tests need Debian.")
 CC = System("cc", debian="gcc libc6-dev")
 CHROMIUM = System("chromium", "chromedriver", debian="chromium chromium-driver fonts-liberation")
 CURL = System("curl", debian="curl")
-GO = System("go", advice="Run `conda install -c conda-forge 'go>=1.26'`, or see go.dev.")
+GO = System("go", advice="Run `conda install -c conda-forge 'go>=1.27'`, or see go.dev.")
 IP = System("ip", debian="iproute2")
 JAVA = System("java", "javac", debian="default-jdk-headless")
 KCAT = System("kcat", debian="kcat")
@@ -39,7 +39,7 @@ MICROMAMBA = System(
 )
 MKFS = System("mkfs.ext4", "mkfs.xfs", debian="e2fsprogs xfsprogs")
 NODE_JS = System(
-    "node", "npm", advice="Run `conda install -c conda-forge 'nodejs>=20.19'`, or see nodejs.org."
+    "node", "npm", advice="Run `conda install -c conda-forge 'nodejs>=26'`, or see nodejs.org."
 )
 PGBOUNCER = System("pgbouncer", debian="pgbouncer")
 # The image's stand-in base copies the last five programs from this machine.
@@ -75,6 +75,15 @@ def conda(folder: str, packages: str) -> Cached:
 
 def _wheels(folder: str, packages: str) -> Cached:
     return Cached(folder, f"{_PIP_INTO} {packages}")
+
+
+OLDER_PYTHON = conda("python-3.11", "python=3.11 pip")
+"""For other people's programs that don't run on ours."""
+
+
+def _on_older_python(folder: str, packages: str, *inputs: str) -> Cached:
+    python = f"PYTHON={shlex.quote(str(OLDER_PYTHON.folder))}/bin/python"
+    return Cached(folder, python, f"{_PIP_INTO} {packages}", inputs=inputs, uses=[OLDER_PYTHON])
 
 
 def _npm(folder: str, packages: str) -> Cached:
@@ -185,6 +194,7 @@ HEAVY_EXTRAS = _wheels(
 SINGER_TAP = _wheels("singer-tap", "tap-jsonl==0.3.1")
 SINGER_TARGET = _wheels("singer-target", "meltanolabs-target-csv==0.3.0")
 
+AIRBYTE = _on_older_python("airbyte", "airbyte-source-faker==7.2.1")
 AZURITE = _npm("azurite", "azurite@3.35.0")
 BRIDGE_CLIENT = _wheels("kafka-bridge-client", "kafka-bridge-client==0.7.1")
 HELM = conda("helm", "kubernetes-helm=4.2.0")
@@ -203,19 +213,16 @@ WEB_CLIENTS = _npm(
 )
 
 AHEAD = [each for each in list(globals().values()) if isinstance(each, Cached | System)]
-"""What `make interop-setup` installs: all of the above, and the next two where they can run."""
+"""What `make interop-setup` installs: all of the above, and the next one where it can run."""
 
-AIRBYTE = _wheels("airbyte", "airbyte-source-faker==7.2.1")
 WINDOWS = Cached(
     "windows",
-    f'{_CONDA} -p "$TO/python" --platform win-64 python=3.13.15',
+    f'{_CONDA} -p "$TO/python" --platform win-64 python=3.14.7',
     f"bash {HERE}/windows/prepare.sh",
     inputs=[f"{HERE}/windows/prepare.sh", "requirements/windows.txt"],
     uses=[System("wine", debian="wine wine64")],
     tools=[MICROMAMBA, System("x86_64-w64-mingw32-ld", debian="binutils-mingw-w64-x86-64")],
 )
-if sys.version_info < (3, 13):
-    AHEAD.append(AIRBYTE)
 if platform.machine() == "x86_64":
     AHEAD.append(WINDOWS)
 
@@ -246,8 +253,9 @@ KUBERNETES = conda("kubernetes", "kubernetes-server=1.34.3 kubernetes-node=1.34.
 SCHEMA_PARSERS = _jars("registry", "registry", "-DincludeScope=runtime")
 STREAMS_DRIVER = _artifacts("streams", "copy", "org.apache.kafka:kafka-streams-test-utils:4.4.0")
 STREAMS_SCRIPTS = _compiled("streams-scripts", "streams/RunScripts.java", STREAMS_DRIVER)
-SUPERSET = _pinned_wheels("superset", f"{HERE}/superset/pins.txt")
-UV = _venv("uv", "uv==0.13.9")
+_SUPERSET_PINS = f"{HERE}/superset/pins.txt"
+SUPERSET = _on_older_python("superset", f"--no-deps -r {_SUPERSET_PINS}", _SUPERSET_PINS)
+UV = _venv("uv", "uv==0.14.1")
 TESTCONTAINERS_JAVA = _jars("testcontainers-java", "containers/modules")
 TESTCONTAINERS_PYTHON = _pinned_wheels(
     "testcontainers-python", f"{HERE}/containers/modules/requirements.txt"

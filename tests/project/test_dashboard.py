@@ -4,7 +4,6 @@ import json
 import os
 import re
 import subprocess
-import sys
 from contextlib import contextmanager, suppress
 from urllib.request import HTTPCookieProcessor, ProxyHandler, Request, build_opener
 
@@ -24,11 +23,11 @@ pytestmark = [
     pytest.mark.interop,
     pytest.mark.release,
     pytest.mark.timeout(1800),
-    pytest.mark.skipif(sys.version_info >= (3, 13), reason="Superset needs an older Python"),
 ]
 
 RECIPE = (REPOSITORY / "docs/other-tools.md").read_text("utf-8").split("## Dashboards\n")[1]
-SUPERSET = (sys.executable, "-S", "-c", "from superset.cli.main import superset; superset()")
+PYTHON = outside.OLDER_PYTHON.folder / "bin/python"
+SUPERSET = (PYTHON, "-S", "-c", "from superset.cli.main import superset; superset()")
 DAY_MS = 86_400_000
 NOON_MS = 20_000 * DAY_MS + DAY_MS // 2
 

@@ -64,7 +64,7 @@ def lowest_versions():
 
 @pytest.mark.release
 @pytest.mark.timeout(3600)
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="old releases lack newer wheels")
+@pytest.mark.skipif(sys.version_info[:2] != (3, 14), reason="old releases lack newer wheels")
 def test_the_libraries_work_with_all_extras_at_their_lowest_versions():
     pins = shlex.join(sorted(set(lowest_versions())))
     folder = outside.with_gssapi("lower-bounds", f"--prefer-binary {pins}").need()

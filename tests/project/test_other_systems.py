@@ -35,7 +35,7 @@ def test_all_that_make_run_installs_has_wheels(system, tmp_path):
         f"--python-platform={system}",
     ]
     pins = ["-r", "requirements/node.txt", "-r", "requirements/compile.txt"]
-    for python in ("3.11", "3.14"):
+    for python in ("3.14", "3.15"):
         subprocess.run([*install, f"--python-version={python}", *pins], cwd=REPOSITORY, check=True)
 
 

@@ -10,7 +10,6 @@ from barnabas.connect.testing import SinkHarness, SourceHarness
 from tests.connect.connectors.programs import run_once
 from tests.interop import outside
 from tests.interop.connectors.installed import command
-from tests.interop.installs import absent
 
 pytestmark = pytest.mark.interop
 
@@ -54,9 +53,8 @@ def test_from_tap_jsonl_to_target_csv(tmp_path):
 def test_source_faker_resumes_from_its_state():
     own = {"count": 20, "seed": 1, "parallelism": 1, "always_updated": False}
     config = {"command": "faker", "command.config": json.dumps(own), "streams": "users"}
-    if outside.AIRBYTE not in outside.AHEAD:
-        absent("Python 3.12 or older, which Airbyte's source-faker needs")
-    worker = {"commands.faker": command(outside.AIRBYTE, "source-faker")}
+    python = outside.OLDER_PYTHON.need() / "bin/python"
+    worker = {"commands.faker": command(outside.AIRBYTE, "source-faker", python)}
     with SourceHarness("AirbyteSource", config, worker=worker) as source:
         records = run_once(source)
         assert [(r.topic, r.key) for r in records] == [("users", {"id": n}) for n in range(1, 21)]

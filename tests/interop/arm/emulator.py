@@ -17,6 +17,7 @@ from pathlib import Path
 
 from packaging.requirements import Requirement
 
+from tests.interop import outside
 from tests.interop.installs import absent, one_at_a_time
 from tests.support.paths import REPOSITORY
 
@@ -45,6 +46,7 @@ def install(folder):
 def _set_up_tools():
     if platform.machine() != "x86_64" or not shutil.which("apt-get"):
         absent("Debian on x86-64")
+    outside.MICROMAMBA.need()
     project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
     needed = map(Requirement, project["dependencies"] + project["optional-dependencies"]["avro"])
     names = [each.name for each in needed if not each.marker or each.marker.evaluate()]
@@ -58,7 +60,7 @@ def _set_up_tools():
     wheels = [f"--platform=manylinux{tag}_aarch64" for tag in ("2014", "_2_28", "_2_34")]
     pip = [sys.executable, "-m", "pip", "install", "-q", "--only-binary=:all:", *wheels]
     subprocess.run([*pip, f"--target={TOOLS}/lib/{VERSION}/site-packages", *pins], check=True)
-    _write_bytecode(TOOLS / "root" / "usr" / "lib" / VERSION)
+    _write_bytecode(TOOLS / "python" / "lib" / VERSION)
     made.write_text(recipe)
 
 

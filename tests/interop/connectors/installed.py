@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 
-def command(folder, script):
+def command(folder, script, python=sys.executable):
     """A script of a folder of packages, which sees no other packages."""
     home = folder.need()
     return shlex.join(
@@ -14,7 +14,7 @@ def command(folder, script):
             "env",
             "-uPYTHONDONTWRITEBYTECODE",
             f"PYTHONPATH={home}",
-            sys.executable,
+            str(python),
             "-S",
             str(home / "bin" / script),
         ]

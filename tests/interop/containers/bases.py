@@ -1,4 +1,4 @@
-"""Stand-ins for `python:3.13` and `python:3.13-slim`, since tests reach no registry of images."""
+"""Stand-ins for `python:3.14` and `python:3.14-slim`, since tests reach no registry of images."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def _copy_libraries(root: Path, binaries: list) -> None:
 
 
 def debian_base(root: Path) -> None:
-    """Debian's smallest system, as in the published base, with conda-forge's Python 3.13."""
+    """Debian's smallest system, as in the published base, with conda-forge's Python 3.14."""
     outside.DEBOOTSTRAP.need()
     outside.MICROMAMBA.need()
     quiet = {"check": True, "stdin": subprocess.DEVNULL, "stdout": subprocess.DEVNULL}
@@ -113,7 +113,7 @@ def debian_base(root: Path) -> None:
     shutil.rmtree(root / "usr/local")
     create = ["micromamba", "create", "-q", "-y", "--always-copy", "--no-pyc", "-c", "conda-forge"]
     subprocess.run(
-        [*create, "-p", root / "usr/local", "--relocate-prefix=/usr/local", "python=3.13"], **quiet
+        [*create, "-p", root / "usr/local", "--relocate-prefix=/usr/local", "python=3.14"], **quiet
     )
     (root / CERTIFICATES).parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(f"/{CERTIFICATES}", root / CERTIFICATES)

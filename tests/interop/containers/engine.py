@@ -25,7 +25,7 @@ from tests.support.waiting import PATIENCE_S, eventually
 
 IMAGE = "localhost/barnabas:latest"
 OUTSIDE = "127.0.0.2"
-_FULL, _SLIM = (f"docker.io/library/python:3.13{kind}" for kind in ("", "-slim"))
+_FULL, _SLIM = (f"docker.io/library/python:3.14{kind}" for kind in ("", "-slim"))
 _BUILD_S = 1800
 
 

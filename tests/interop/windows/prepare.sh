@@ -7,7 +7,7 @@ rm -f "$home"/python/{,Library/bin/}{api-ms-win-*,ucrtbase}.dll
 # Wine 8 crashes in the queries of this module. Without it, Python's `platform` asks in an older way.
 rm -f "$home/python/DLLs/_wmi.pyd"
 "$PYTHON" -m pip --disable-pip-version-check --quiet install --no-warn-conflicts --no-compile \
-  --target "$home/python/Lib/site-packages" --platform win_amd64 --python-version 3.13 \
+  --target "$home/python/Lib/site-packages" --platform win_amd64 --python-version 3.14 \
   --ignore-requires-python --only-binary=:all: --no-deps --require-hashes -r requirements/windows.txt
 echo ../../../../../src >"$home/python/Lib/site-packages/barnabas.pth"
 # It lacks this call too, without which `shutil` copies in its own way.
