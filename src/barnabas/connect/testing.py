@@ -6,7 +6,7 @@ Configs are validated, and transforms and converters run, as they would in a wor
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from barnabas.connect.changes import ChangePolicy
 from barnabas.connect.config import as_text
@@ -190,7 +190,7 @@ class SourceHarness(_Harness):
         """Store the polled offsets, call the task's `commit`, and return all stored offsets."""
         polled, self._polled = self._polled, {}
         self.task.context.stored |= polled
-        self.offsets = self.task.context.offsets()
+        self.offsets = cast("SourceOffsets", self.task.context.offsets())
         if polled:
             self._call(self.task.commit, list(polled.values()))
         return self.offsets

@@ -105,9 +105,10 @@ def release_as_killed(
     loop.run_until_complete(end())
     for task in asyncio.all_tasks(loop):
         task._log_destroy_pending = False  # type: ignore[attr-defined]
-        close_unstarted(task.get_coro())
-        with suppress(RuntimeError):
-            task.get_coro().close()
+        if coroutine := task.get_coro():
+            close_unstarted(coroutine)
+            with suppress(RuntimeError):
+                coroutine.close()
     ports.locks.release()
 
 

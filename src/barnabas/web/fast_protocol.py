@@ -60,7 +60,7 @@ class FastProtocol(HttpToolsProtocol):
     _head_bytes = 0
     _is_ending = False
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes | memoryview) -> None:
         if self._is_ending:
             return
         if self.timeout_keep_alive_task is not None:

@@ -221,9 +221,10 @@ class Producer(ProducerBase[K, V]):
         at_home = self._marker[0] and thread_id() == self._owner[1] and loop and loop.is_running()
         if sender is None or not (at_home or _running_loop() is loop):
             sender = self._running()
-        delivery: Delivery | None
         if self._encoding is None:
-            delivery = sender.intake.send(topic, value, key, partition, timestamp_ms, headers)
+            delivery: Delivery | None = sender.intake.send(
+                topic, value, key, partition, timestamp_ms, headers
+            )
             if delivery is not None:
                 return delivery
         return self._convert_and_send(sender, topic, value, key, partition, timestamp_ms, headers)

@@ -65,7 +65,7 @@ class Document:
         spend, text = self.spend, read_text(self.path)
 
         class Loader(yaml.BaseLoader):
-            def compose_node(self, parent: Node | None, index: Any) -> Node | None:
+            def compose_node(self, parent: Node | None, index: Any) -> Node:
                 spend(1)
                 return super().compose_node(parent, index)
 

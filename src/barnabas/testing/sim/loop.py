@@ -169,7 +169,7 @@ class SimLoop(RefusingLoop):
 
     def create_task(
         self,
-        coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
+        coro: Coroutine[Any, Any, T],
         *,
         name: object = None,
         context: contextvars.Context | None = None,

@@ -117,7 +117,7 @@ class Jobs:
                 )
                 self.add(SnapshotJob(oid, True, condition, surrogate))
 
-    def obey(self, kind: str, data: str | None, tables: Tables) -> str:
+    def obey(self, kind: str | None, data: str | None, tables: Tables) -> str:
         """Carry out one of Debezium's signals, and return a description for the log.
 
         Raises `ValueError` if the signal is invalid.
