@@ -13,6 +13,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.record_formats import RecordDecoder
 from barnabas.gateway import TopicEvents, feeds, limits, streams
 from barnabas.serialization import Avro, Context, RegistryClient
+from barnabas.shielding import shield
 from barnabas.sync import Admin, Producer
 from tests.gateway.running import gateway, raw_socket, stored
 from tests.support.waiting import eventually
@@ -311,7 +312,7 @@ def test_an_application_without_an_address_uses_the_default_cluster(
         found = asyncio.get_running_loop().create_future()
 
         async def receive():
-            await asyncio.shield(found)
+            await shield(found)
             return {"type": "http.disconnect"}
 
         async def send(message):

@@ -217,7 +217,7 @@ AHEAD = [each for each in list(globals().values()) if isinstance(each, Cached | 
 
 WINDOWS = Cached(
     "windows",
-    f'{_CONDA} -p "$TO/python" --platform win-64 python=3.14.7',
+    f'{_CONDA} -p "$TO/python" --platform win-64 python=3.14.6',
     f"bash {HERE}/windows/prepare.sh",
     inputs=[f"{HERE}/windows/prepare.sh", "requirements/windows.txt"],
     uses=[System("wine", debian="wine wine64")],

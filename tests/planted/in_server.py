@@ -337,7 +337,7 @@ BUGS = (
         "metadata answered before its commit",
         "CreateTopics is answered when its records are appended, not when they are committed.",
         "server/metadata_store/fold.py",
-        "await asyncio.shield(last.done)",
+        "await shield(last.done)",
         "pass",
         (METADATA + "test_a_reply_comes_after_the_commit_and_the_publishers",),
     ),

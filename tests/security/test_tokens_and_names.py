@@ -87,5 +87,5 @@ def test_a_new_key_under_an_old_id_makes_the_keys_stale(tmp_path):
     validator.refresh()
     claims = {"sub": "a", "iat": 0, "exp": time.time() + 600}
     with pytest.raises(LoginFailed, match="signature"):
-        validator.validate(jwt.encode(claims, new, "ES256", {"kid": "one"}))
+        validator.validate(jwt.encode(claims, jwt.Key.load(new, "ES256"), "ES256", {"kid": "one"}))
     assert validator.stale

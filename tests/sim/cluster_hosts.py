@@ -11,6 +11,7 @@ from barnabas.server.log.checkpoints import read_file, replace_file
 from barnabas.server.metadata.features import KRAFT_VERSION, initial_levels
 from barnabas.server.node import Node
 from barnabas.server.storage.formatting import FormatPlan, format_node, parse_voters
+from barnabas.shielding import shield
 from barnabas.testing.checkers import Violation
 from barnabas.testing.sim import SimWorld
 from barnabas.wire import uuids
@@ -176,7 +177,7 @@ async def _started(node: Node) -> str:
 
 
 async def _failed(node: Node) -> str:
-    return await asyncio.shield(node.failed)
+    return await shield(node.failed)
 
 
 class SimCluster:

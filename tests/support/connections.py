@@ -47,7 +47,9 @@ class Pool:
             def close(self):
                 calls.append("close")
 
-        self._open = lambda: sqlite3.connect(path, 0, factory=Watched, check_same_thread=False)
+        self._open = lambda: sqlite3.connect(
+            path, timeout=0, factory=Watched, check_same_thread=False
+        )
         self._idle, self._all = [], []
         with closing(sqlite3.connect(path)) as db:
             db.execute("CREATE TABLE t (n)")

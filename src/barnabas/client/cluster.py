@@ -30,6 +30,7 @@ from barnabas.client.staggered import first_success, in_background
 from barnabas.client.watchdog import Awaited, Watchdog
 from barnabas.host import HostPorts
 from barnabas.ports import Ports
+from barnabas.shielding import shield
 from barnabas.telemetry import get_logger
 from barnabas.wire.addresses import Address
 from barnabas.wire.apis import keys
@@ -153,7 +154,7 @@ class Cluster:
                 raise CannotConnect(f"node {node} is not in the cluster's metadata")
             task = self._opening[node] = in_background(self._open(node, address.host, address.port))
         # Shield the task, so that cancelling one caller doesn't cancel it for the others.
-        return await asyncio.shield(task)
+        return await shield(task)
 
     async def _open(self, node: int, host: str, port: int) -> Connection:
         try:
@@ -226,7 +227,7 @@ class Cluster:
         task = self._opening.get(_ANY)
         if task is None or task.done():
             task = self._opening[_ANY] = in_background(self._open_any())
-        return await asyncio.shield(task)
+        return await shield(task)
 
     async def _open_any(self) -> Connection:
         known = [(node.host, node.port) for node in self.metadata.nodes.values()]

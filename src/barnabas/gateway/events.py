@@ -21,6 +21,7 @@ from barnabas.gateway.streams import Stream, Wanted, Watch, come_back
 from barnabas.host import HostPorts, open_ports
 from barnabas.security.layers import merged
 from barnabas.serialization.default_cluster import with_default_cluster
+from barnabas.shielding import shield
 from barnabas.web.refusals import RefusalLog
 
 
@@ -109,7 +110,7 @@ class TopicEvents:
             self._users -= 1
             if not self._users:
                 self._open = None
-                await asyncio.shield(_close(feeds, ports))
+                await shield(_close(feeds, ports))
 
 
 async def _close(feeds: Feeds, ports: HostPorts) -> None:

@@ -24,6 +24,7 @@ from barnabas.host.net.announcements import STREAMS_STATE
 from barnabas.host.random_ import HostRandom
 from barnabas.metrics.prometheus import Metrics
 from barnabas.security.layers import merged
+from barnabas.shielding import shield
 from barnabas.streams.config import streams_settings
 from barnabas.streams.deployment.verdict import Verdict
 from barnabas.streams.errors import StoreNotAvailable, cause_traceback
@@ -482,7 +483,7 @@ def _inputs_and_outputs(plan: TopologyPlan) -> tuple[set[object], ...]:
 
 async def _outcome(future: Future[None]) -> None:
     """Await a future without cancelling it when the caller is cancelled."""
-    await asyncio.shield(asyncio.wrap_future(future))
+    await shield(asyncio.wrap_future(future))
 
 
 @contextmanager

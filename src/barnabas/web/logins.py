@@ -35,6 +35,7 @@ from barnabas.security.errors import SecurityConfigError
 from barnabas.security.jaas import quote
 from barnabas.security.registry_settings import LOGIN_NAMES
 from barnabas.security.settings import client_security
+from barnabas.shielding import shield
 from barnabas.web.connections import while_connected
 from barnabas.web.errors import AccessError, CannotStart
 from barnabas.wire.addresses import DEFAULT, parse_addresses
@@ -189,7 +190,7 @@ class PasswordCheck(Generic[T]):
             is_fresh = not attempt.has_begun
             attempt.waiting += 1
             try:
-                result = await asyncio.shield(attempt.task)
+                result = await shield(attempt.task)
             finally:
                 attempt.waiting -= 1
                 if not attempt.waiting and not attempt.has_begun:

@@ -48,7 +48,9 @@ def client(broker, user="admin", **more):
 def token(subject="alice", key=SIGNER, life=600, **claims):
     now = int(time.time())
     claims = {"sub": subject, "iss": "idp", "aud": "kafka", "iat": now, "exp": now + life, **claims}
-    return jwt.encode(claims, key, "RS256" if key else "none", {"kid": "one"})
+    return jwt.encode(
+        claims, key and jwt.Key.load(key, "RS256"), "RS256" if key else "none", {"kid": "one"}
+    )
 
 
 def round_trip(settings, topic, values):

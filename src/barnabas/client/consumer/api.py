@@ -37,6 +37,7 @@ from barnabas.client.processing.stopping import run_on_loop
 from barnabas.host.clock import HostClock
 from barnabas.ports import Clock
 from barnabas.serialization.base import DeserializationError
+from barnabas.shielding import shield
 from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
@@ -106,7 +107,7 @@ class Consumer(ConsumerBase[K, V]):
             asyncio.to_thread(ConsumerRuntime, self._setup, on_change, notify, self._counters)
         )
         try:
-            self._opened(await asyncio.shield(opening))
+            self._opened(await shield(opening))
         except asyncio.CancelledError:
             opening.add_done_callback(_dismiss)
             raise
@@ -143,7 +144,7 @@ class Consumer(ConsumerBase[K, V]):
         self._stopping = True
         work = asyncio.ensure_future(_on(running, running.close(finished=finished)))
         try:
-            await asyncio.shield(work)
+            await shield(work)
         except asyncio.CancelledError:
             await work
             raise

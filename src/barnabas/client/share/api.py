@@ -19,6 +19,7 @@ from barnabas.client.share.processor import OnError, Processed, SharePlan, Share
 from barnabas.client.share.records import ShareEvent
 from barnabas.client.share.running import Portions, ShareConsumerBase, ShareRuntime
 from barnabas.host.background import process_id
+from barnabas.shielding import shield
 
 
 def _dismiss(opening: asyncio.Future[ShareRuntime]) -> None:
@@ -76,7 +77,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
             asyncio.to_thread(ShareRuntime, self._setup, self._counters)
         )
         try:
-            self._opened(await asyncio.shield(opening))
+            self._opened(await shield(opening))
         except asyncio.CancelledError:
             opening.add_done_callback(_dismiss)
             raise
@@ -102,7 +103,7 @@ class ShareConsumer(ShareConsumerBase[K, V]):
         self._registered.closed()
         closing = asyncio.ensure_future(asyncio.to_thread(running.close, sys.exception()))
         try:
-            await asyncio.shield(closing)
+            await shield(closing)
         except asyncio.CancelledError:
             failing = True
             await closing

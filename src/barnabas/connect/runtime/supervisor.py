@@ -49,6 +49,7 @@ from barnabas.connect.runtime.task import (
 )
 from barnabas.connect.runtime.topics import visible_topics
 from barnabas.host.clock import monotonic_ms
+from barnabas.shielding import shield
 from barnabas.telemetry import get_logger
 from barnabas.wire.errors import KafkaError
 
@@ -245,7 +246,7 @@ class Supervisor:
 
     async def _put_task_configs(self, name: str, configs: list[dict[str, str]]) -> None:
         try:
-            await asyncio.shield(self._worker.put_task_configs(name, configs))
+            await shield(self._worker.put_task_configs(name, configs))
         except RestError as error:  # the connector was stopped or deleted in the meantime
             raise RetriableError(str(error)) from None
 

@@ -274,10 +274,12 @@ class JwtValidator:
                     if self._keys
                     else "the node could not fetch the keys that tokens are checked with"
                 )
+            algorithm = jwt.get_unverified_header(token).get("alg")
+            if algorithm not in _ALGORITHMS:
+                raise jwt.InvalidAlgorithmError
             claims = jwt.decode(
                 token,
-                key,
-                _ALGORITHMS,
+                jwt.Key.load(key, algorithm),
                 options={"require": ["exp", "iat", self._subject_claim]},
                 audience=self._audience,
                 issuer=self._issuer,

@@ -18,6 +18,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from itertools import islice
+from traceback import walk_stack
 from types import FrameType
 from typing import Any, Final, TypeAlias
 
@@ -28,6 +29,7 @@ Line: TypeAlias = tuple[str, Mapping[str, object]]
 
 TASKS_MAX: Final = 200
 FRAMES_MAX: Final = 16
+THREAD_FRAMES_MAX: Final = 100
 
 log = get_logger("barnabas.dump")
 
@@ -61,7 +63,7 @@ def dump_on_signal(
 
 def dump(loop: asyncio.AbstractEventLoop, more: Callable[[], Iterable[Line]]) -> None:
     """Write the stacks of all threads, then log the tasks of `loop` and the lines of `more`."""
-    faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
+    print(*_thread_stacks(), sep="\n", file=sys.__stderr__ or sys.stderr, flush=True)
     tasks = asyncio.all_tasks(loop)
     log.info("dump", extra={"tasks": len(tasks)})
     for task in islice(sorted(tasks, key=asyncio.Task.get_name), TASKS_MAX):
@@ -69,6 +71,15 @@ def dump(loop: asyncio.AbstractEventLoop, more: Callable[[], Iterable[Line]]) ->
     for about, particulars in more():
         log.info(about, extra=dict(particulars))
     log.info("end of the dump")
+
+
+def _thread_stacks() -> Iterator[str]:
+    """Lines in faulthandler's format. It would itself end the list at a thread that is starting."""
+    for thread, top in sys._current_frames().items():
+        yield f"Thread {thread:#018x} (most recent call first):"
+        for frame, line in islice(walk_stack(top), THREAD_FRAMES_MAX):
+            yield f'  File "{frame.f_code.co_filename}", line {line} in {frame.f_code.co_name}'
+        yield ""
 
 
 def stack_of(coroutine: Any) -> str:

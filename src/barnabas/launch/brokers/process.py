@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from barnabas.host.subprocesses.parents import OWN_GROUP
 from barnabas.host.subprocesses.protocol import LENGTH, frame, module_command
+from barnabas.shielding import shield
 
 #: The names of requests. Any other name is the path of a page of the metrics port.
 START: Final = "start"
@@ -63,7 +64,7 @@ class BrokerProcess:
         if name not in self._pending:
             self._pending[name] = asyncio.get_running_loop().create_future()
             self._send((name, argument))
-        return await asyncio.shield(self._pending[name])
+        return await shield(self._pending[name])
 
     def stop(self) -> None:
         """Ask for a clean stop."""

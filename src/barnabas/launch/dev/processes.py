@@ -19,6 +19,7 @@ from barnabas.host.net.announcements import STREAMS_FOLDER
 from barnabas.host.subprocesses.children import Child, start_child, start_command
 from barnabas.launch.dev.sources import Stamp
 from barnabas.operations.escaping import printable
+from barnabas.shielding import shield
 
 Show: TypeAlias = Callable[[str, str], None]
 """Takes a label and a line."""
@@ -116,7 +117,7 @@ class Process:
     async def stop(self) -> None:
         """Ask it to stop, and wait until it has."""
         self.request_stop()
-        await asyncio.shield(self.ended)
+        await shield(self.ended)
 
     def request_stop(self, *, again: bool = False) -> None:
         """Ask it to stop, unless that was done before. Asking `again` kills it."""

@@ -45,6 +45,7 @@ from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit, Failure
 from barnabas.serialization.default_cluster import VARIABLE as CLIENT_CONFIG
 from barnabas.server.config.dynamic import key_of
+from barnabas.shielding import shield
 
 HOST: Final = "localhost"
 _BOOTSTRAP: Final = "BARNABAS_BOOTSTRAP"
@@ -271,7 +272,7 @@ class Session:
             self._before_save.clear()
         for name, each in list(self._processes.started.items()):
             if each in self._before_save and each.has_failed and not each.is_stopping:
-                await asyncio.shield(each.ended)
+                await shield(each.ended)
                 self._say(f"Starting {name} again, because it began before the last save.")
                 await self._processes.stop([name])
 

@@ -52,6 +52,7 @@ from barnabas.server.metadata.transactions import TransactionBuffer
 from barnabas.server.metadata_store.image_difference import difference
 from barnabas.server.metadata_store.metadata_batch import prepare_batch
 from barnabas.server.metadata_store.store import Publisher
+from barnabas.shielding import shield
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 
@@ -235,7 +236,7 @@ class MetadataFold:
         last = self._tail[-1]
         if last.done is None:
             last.done = asyncio.get_running_loop().create_future()
-        await asyncio.shield(last.done)  # others may wait for the same batch
+        await shield(last.done)  # others may wait for the same batch
 
     # Deciding
 

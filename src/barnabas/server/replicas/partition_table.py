@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator
 
 from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.log.local_replica import LocalReplica, LocalReplicas
+from barnabas.shielding import shield
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 Found = HostedPartition | ErrorCode | None
@@ -66,7 +67,7 @@ class Partitions:
         """Return the partition, opening it if necessary, or the error for the client."""
         key = (topic, index)
         while (opening := self._opening.get(key)) is not None:
-            await asyncio.shield(opening)
+            await shield(opening)
         found = self.get(topic, index)
         if found is not None:
             return found

@@ -29,6 +29,7 @@ from barnabas.server.log.replacement import Replacement
 from barnabas.server.log.segment import Segment, create_files
 from barnabas.server.replicas.peer_reader import PeerReader
 from barnabas.server.storage.scrubber import check_of
+from barnabas.shielding import shield
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
@@ -142,7 +143,7 @@ class Repair:
         # corrupt a rewritten segment.
         cleared: asyncio.Future[OSError | None] = asyncio.get_running_loop().create_future()
         logs.writer.clear_journal(log.directory, cleared.set_result)
-        if error := await asyncio.shield(cleared):
+        if error := await shield(cleared):
             raise error
         home = logs.homes.get((log.topic, log.partition))
         if self._copies_all and home and home.cleaner_points.pop((log.topic, log.partition), None):
@@ -311,7 +312,7 @@ class Repair:
 
         task = asyncio.ensure_future(work())
         task.add_done_callback(ended)
-        return await asyncio.shield(task)
+        return await shield(task)
 
 
 def _fitting(batches: list[IntactBatch], size: int, capacity: int) -> int:

@@ -73,6 +73,7 @@ from barnabas.server.replicas.directory_assignments import made_late, may_be_in_
 from barnabas.server.replicas.partition_table import Partitions
 from barnabas.server.replicas.withdrawals import Withdrawals
 from barnabas.server.storage.folders import FolderAction, is_damaged_id
+from barnabas.shielding import shield
 from barnabas.telemetry import get_logger
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.partitions import TopicPartition
@@ -325,7 +326,7 @@ class ReplicaManager:
         if self._jobs or self._leaving or self._new:
             if self._idle is None:
                 self._idle = asyncio.get_running_loop().create_future()
-            await asyncio.shield(self._idle)
+            await shield(self._idle)
 
     def _work(self) -> None:
         """Start queued renames and creations, up to the limits on concurrent jobs.
@@ -572,7 +573,7 @@ class ReplicaManager:
         own.skip_lost(committed)
         flushed: asyncio.Future[StorageError | None] = asyncio.get_running_loop().create_future()
         self.writer.flush(own, flushed.set_result)
-        if error := await asyncio.shield(flushed):
+        if error := await shield(flushed):
             raise error
         own.raise_high_watermark(committed, own.durable_offset)
         self._manager.on_damage(own)

@@ -39,6 +39,7 @@ from typing import Any, TypeVar, cast
 
 from barnabas.host.files.reopening import ReopeningDisk
 from barnabas.ports import Bench, Usage
+from barnabas.shielding import shield
 from barnabas.testing.inline import stream_inline
 from barnabas.testing.sim.disk import SimDisk
 from barnabas.testing.sim.disk_faults import NEEDED_BY
@@ -371,7 +372,7 @@ class SimHost:
 
     async def crashed(self) -> None:
         """Wait until the host has crashed, for example at a crash point set by `disk.crash_at`."""
-        await asyncio.shield(self._crashed)
+        await shield(self._crashed)
 
     def _die(self, *, silently: bool) -> None:
         if self._gate.dead:

@@ -28,6 +28,7 @@ from barnabas.server.metadata_store.kraft.metadata_load import LoadedLog
 from barnabas.server.metadata_store.kraft.snapshot_writer import SnapshotWriter
 from barnabas.server.metadata_store.kraft.snapshotter import SnapshotSettings
 from barnabas.server.metadata_store.raft.types import OffsetAndEpoch
+from barnabas.shielding import shield
 
 CHECKPOINT_DELAY_MS = 200
 
@@ -203,7 +204,7 @@ class LocalLog:
         await self.flush()
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._writer.release(self.log, lambda: released.set_result(None))
-        await asyncio.shield(released)
+        await shield(released)
         self.log.check_online()
         await self.executor.run(job)
         self.log.access.end(Work.TRUNCATE)
