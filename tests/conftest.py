@@ -38,9 +38,9 @@ pytest_plugins = [
 # Hypothesis would mix in the literals of all imported sources, so that its examples would change
 # with unrelated edits and with the tests that ran before. It has no setting for this.
 providers._get_local_constants = providers.Constants
-# Deadlines measure the machine, not the code.
+# Deadlines measure the machine, not the code. With CI=true, Hypothesis would ignore our seed.
 settings.register_profile(
-    "barnabas", deadline=None, print_blob=True, max_examples=50, database=None
+    "barnabas", deadline=None, print_blob=True, max_examples=50, database=None, derandomize=False
 )
 settings.register_profile(
     "unshrunk", settings.get_profile("barnabas"), phases=(Phase.explicit, Phase.generate)
