@@ -358,7 +358,11 @@ class SimLoop(RefusingLoop):
 
     def _end_generator(self, generator: Any) -> None:
         if not self._closed:
-            self.call_soon(self.create_task, generator.aclose())
+            self.call_soon(self._close_generator, generator)
+
+    def _close_generator(self, generator: Any) -> None:
+        """`aclose` is called only now, since it warns if a crash drops it before it is awaited."""
+        self.create_task(generator.aclose())
 
     def _check_closed(self) -> None:
         if self._closed:
