@@ -119,7 +119,7 @@ def fetch_tools(scratch: Path, progress: Callable[[str], None]) -> None:
     """Download `TOOLS` into `scratch`, unless they are installed. The environment is not changed."""
     with suppress(metadata.PackageNotFoundError):
         setuptools = int(metadata.version("setuptools").partition(".")[0])
-        if metadata.version("mypy").startswith("2.4.") and setuptools >= 70:
+        if metadata.version("mypy").startswith("2.5.") and setuptools >= 70:
             return
     pins = Path(SOURCE).parent / "requirements" / "compile.txt"
     wanted = ("-r", str(pins)) if is_clone(pins.parents[1]) and pins.exists() else TOOLS
