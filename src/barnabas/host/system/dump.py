@@ -63,7 +63,9 @@ def dump_on_signal(
 
 def dump(loop: asyncio.AbstractEventLoop, more: Callable[[], Iterable[Line]]) -> None:
     """Write the stacks of all threads, then log the tasks of `loop` and the lines of `more`."""
-    print(*_thread_stacks(), sep="\n", file=sys.__stderr__ or sys.stderr, flush=True)
+    stderr = sys.__stderr__ or sys.stderr
+    stderr.write("\n".join(_thread_stacks()))
+    stderr.flush()
     tasks = asyncio.all_tasks(loop)
     log.info("dump", extra={"tasks": len(tasks)})
     for task in islice(sorted(tasks, key=asyncio.Task.get_name), TASKS_MAX):

@@ -360,9 +360,9 @@ class SimLoop(RefusingLoop):
         if not self._closed:
             self.call_soon(self._close_generator, generator)
 
-    def _close_generator(self, generator: Any) -> None:
+    def _close_generator(self, generator: Any) -> asyncio.Task[None]:
         """`aclose` is called only now, since it warns if a crash drops it before it is awaited."""
-        self.create_task(generator.aclose())
+        return self.create_task(generator.aclose())
 
     def _check_closed(self) -> None:
         if self._closed:
