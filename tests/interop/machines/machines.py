@@ -23,7 +23,16 @@ mount --bind lib /var/lib
 mount -t tmpfs tmpfs /run
 rm -f /etc/hosts
 cp ../hosts /etc/hosts
-ln -sfT "$0" /opt/barnabas
+# Our environment may reach its Python through a link in a private folder, as with pyenv. The services'
+# users could not follow that, so this one has the same packages and names the real file.
+python=$(realpath "$0/bin/python")
+rm -rf /opt/barnabas
+mkdir -m 755 /opt/barnabas /opt/barnabas/bin
+ln -s "$0/lib" /opt/barnabas/lib
+ln -s "$python" /opt/barnabas/bin/python
+echo "home = ${python%/*}" >/opt/barnabas/pyvenv.cfg
+printf '#!/opt/barnabas/bin/python\\n' | cat - "$0/bin/barnabas" >/opt/barnabas/bin/barnabas
+chmod 755 /opt/barnabas/bin/barnabas
 echo ready
 read -r _
 """
