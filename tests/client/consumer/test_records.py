@@ -5,11 +5,13 @@ from __future__ import annotations
 from itertools import pairwise
 
 import pyarrow as pa
+import pydantic
 import pytest
 
 from barnabas.client.column import Column
 from barnabas.client.consumer.records import (
     Batch,
+    Event,
     next_batch,
 )
 from barnabas.client.errors import ClientError
@@ -128,3 +130,9 @@ def test_offsets_removed_by_compaction_are_missing() -> None:
     data = fetched().data
     kept = [read_records(data, limit=1 << 20)[at] for at in (0, 2, 5)]
     assert consumed(rebuild_batch(read_header(data), kept)).offsets == [1_000, 1_002, 1_005]
+
+
+@pytest.mark.parametrize("value", [b"raw", "text", {"amount": 12.5}, None])
+def test_a_bare_event_annotation_takes_any_deserialized_value(value):
+    event = Event("sales", 0, 1, TIME, "ann", value, ())
+    assert pydantic.TypeAdapter(Event).validate_python(event) == event

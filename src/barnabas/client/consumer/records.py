@@ -22,8 +22,12 @@ from barnabas.records.record import Headers
 if TYPE_CHECKING:
     import pyarrow
 
-K = TypeVar("K", default=bytes)
-V = TypeVar("V", default=bytes)
+    K = TypeVar("K", default=bytes)
+    V = TypeVar("V", default=bytes)
+else:
+    # With a default, pydantic would turn the text of a bare `Event` into bytes, and refuse a dict.
+    K = TypeVar("K")
+    V = TypeVar("V")
 
 
 class Event(NamedTuple, Generic[K, V]):
