@@ -11,6 +11,7 @@ def shield[T](work: Awaitable[T]) -> asyncio.Future[T]:
 
     asyncio logs every failure that follows the cancellation of one waiter, with a traceback. Ours
     is mostly shared work, such as a connection attempt, whose other waiters handle the failure.
+    A failure in the same turn of the loop as a waiter's cancellation counts as retrieved.
     """
     inner = asyncio.ensure_future(work)
     if inner.done():

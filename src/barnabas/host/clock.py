@@ -18,7 +18,7 @@ from barnabas.ports import Timer
 _monotonic_ns: Final[Callable[[], int]] = (
     partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)
     if hasattr(time, "clock_gettime_ns")
-    # On Windows, `monotonic_ns` advances in steps of 16 ms before Python 3.13.
+    # Windows has no `clock_gettime_ns`, and its performance counter is monotonic too.
     else partial(time.perf_counter_ns)
 )
 
