@@ -92,7 +92,7 @@ class Rounds:
             driver.input_topic("in").pipe_batch(Record(*row) for row in rows + self._closing(0))
             return self._by_key((r.key, r.value) for r in driver.output_topic("out").read_records())
 
-    def run(self):
+    def run(self, transaction_timeout_ms=10_000, session_timeout_ms=45_000):
         async def scenario(sim):
             await sim.create("in", self.partitions, retention_ms="-1")
             await sim.create("out", 1, retention_ms="-1")
@@ -102,8 +102,8 @@ class Rounds:
                 await sim.send("in", pairs, partition=part, timestamps_ms=list(times))
             settings = {
                 "processing.guarantee": self.guarantee,
-                "transaction.timeout.ms": 10_000,
-                "session.timeout.ms": 45_000,
+                "transaction.timeout.ms": transaction_timeout_ms,
+                "session.timeout.ms": session_timeout_ms,
                 "stop.when.drained": True,
             }
             app = sim.instance(self._topology(self._call), settings).start()

@@ -26,14 +26,9 @@ def before_slices():
     return source_of("73137bb9")
 
 
-@pytest.mark.seeds([4, 5007, 704103418797], release=3 * len(BEFORE), turn_s=30)
-def test_slow_steps_give_the_drivers_results_in_as_few_rounds_as_without_slices(
-    seed, before_slices
-):
-    history = Rounds(seed)
-    assert history.run() == history.expected() != {}, str(history)
-    command = [sys.executable, "-m", "tests.sim.stream_rounds", str(seed)]
-    env = os.environ | {"PYTHONPATH": str(before_slices)}
+def assert_as_few_rounds(history, source):
+    command = [sys.executable, "-m", "tests.sim.stream_rounds", str(history.seed)]
+    env = os.environ | {"PYTHONPATH": str(source)}
     older = subprocess.run(command, cwd=REPOSITORY, env=env, capture_output=True, check=False)
     if b"Nothing could be committed" in older.stderr:
         return  # Without slices, these steps outlast a transaction, so there is nothing to compare.
@@ -42,6 +37,22 @@ def test_slow_steps_give_the_drivers_results_in_as_few_rounds_as_without_slices(
     # Each task may spend one round on measuring the step.
     assert history.rounds <= 1.25 * rounds + len(history.rows), f"{history}, not {rounds}"
     assert history.calls <= 1.25 * calls, f"{history}, not {calls}"
+
+
+@pytest.mark.seeds([4, 5007, 704103418797, 595137711765], release=3 * len(BEFORE), turn_s=30)
+def test_slow_steps_give_the_drivers_results_in_as_few_rounds_as_without_slices(
+    seed, before_slices
+):
+    history = Rounds(seed)
+    assert history.run() == history.expected() != {}, str(history)
+    if history.before == "count":
+        # Short time-outs limit how many updates a cache merges, as in 0.6.0. The manual's advice
+        # is to raise them, and that must bring back the rounds of the release without slices.
+        assert_as_few_rounds(history, source_of("8d03ec8f"))
+        history = Rounds(seed)
+        found = history.run(transaction_timeout_ms=600_000, session_timeout_ms=600_000)
+        assert found == history.expected(), str(history)
+    assert_as_few_rounds(history, before_slices)
 
 
 @pytest.mark.parametrize("settings", [{}, EOS], ids=["at least once", "exactly once"])
