@@ -21,9 +21,6 @@ MINUTES ?=
 # What `make compare` compares: by default the last release, and the working tree.
 OLD ?=
 NEW ?=
-# Accepted for older scripts. There is one build, with compiled kernels.
-COMPILED ?=
-$(if $(COMPILED),$(info COMPILED is not needed: the default build compiles the kernels.))
 # Java side of `make interop`, `make bench`, `make demo`: a directory with libs/*.jar of Apache Kafka.
 export KAFKA_HOME ?= $(CURDIR)/$(CACHE)/kafka-4.4.0
 
@@ -132,7 +129,7 @@ kernels: $(VENV)/.run ## Compile the record kernels, the data path and the clien
 
 setup: $(VENV)/.dev ## Make .venv and install everything that is pinned in requirements/
 
-lock: $(CACHE)/uv-$(UV_VERSION)/bin/uv ## Pin all dependencies anew, with hashes, in requirements/
+lock: $(CACHE)/uv-$(UV_VERSION)/bin/uv ## Pin all dependencies anew, with hashes, in requirements/, and raise their lower bounds
 	@for set in run node compile dev docs flights examples image demo clients frameworks windows; do \
 	  target="--universal --python-version 3.14"; \
 	  case $$set in \
@@ -154,6 +151,7 @@ lock: $(CACHE)/uv-$(UV_VERSION)/bin/uv ## Pin all dependencies anew, with hashes
 	    --custom-compile-command "make lock" --output-file requirements/$$set.txt $$options; \
 	  echo "requirements/$$set.txt"; \
 	done
+	@$< run --quiet --no-project --with packaging tools/lower_bounds.py
 
 clean: ## Remove what was built here (not ./data, nor the builds in your cache)
 	rm -rf $(VENV) venv.nosync $(CACHE) src/barnabas/records/kernels/_native src/barnabas/server/datapath/_native src/barnabas/client/_native tests/interop/node/node_modules dist build .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

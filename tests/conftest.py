@@ -1,7 +1,5 @@
 """What every test shares: the seed, the run's temporary folder, ports and servers."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal
@@ -65,7 +63,6 @@ LONGEST = (
     "tests/examples/test_use_cases.py",
     "tests/host/systems/test_on_arm.py",
     "tests/host/systems/test_under_wine.py",
-    "tests/project/test_lower_bounds.py",
     "tests/project/test_readme.py",
     "tests/project/test_wheel.py",
     "tests/server/crashes/test_every_call.py",

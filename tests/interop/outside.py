@@ -4,8 +4,6 @@ Code gets a program's path from its `need()`, which installs it at the first use
 `make interop-setup` runs this module, to install beforehand all that CI and the benchmarks use.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shlex
@@ -89,11 +87,6 @@ def _on_older_python(folder: str, packages: str, *inputs: str) -> Cached:
 def _npm(folder: str, packages: str) -> Cached:
     install = f'npm install --prefix "$TO" --ignore-scripts --no-audit --no-fund {packages}'
     return Cached(folder, install, uses=[NODE_JS])
-
-
-def with_gssapi(folder: str, packages: str) -> Cached:
-    """gssapi has no wheels for Linux. Without optimisation it compiles in a fifth of the time."""
-    return Cached(folder, f"CFLAGS='-O0 -g0' {_PIP_INTO} {packages}", uses=[KERBEROS], tools=[CC])
 
 
 def _pinned_wheels(folder: str, pins: str) -> Cached:
@@ -182,14 +175,17 @@ NODE_CLIENTS = Cached(
 )
 CONNECT_CLIENT = _venv("kafka-connect-py", "kafka-connect-py==1.0.0")
 EVENTSOURCING = _wheels("eventsourcing", "eventsourcing==9.5.6 pycryptodome==4.8.1")
-GSSAPI = with_gssapi("gssapi", "'gssapi==1.12.*'")
+# It has no wheels for Linux. Without optimisation it compiles in a fifth of the time.
+GSSAPI = Cached(
+    "gssapi", f"CFLAGS='-O0 -g0' {_PIP_INTO} gssapi==1.12.0", uses=[KERBEROS], tools=[CC]
+)
 FRAMEWORKS = _pinned_wheels("frameworks", "requirements/frameworks.txt")
 MKDOCS = _pinned_wheels("mkdocs", "requirements/docs.txt")
 WEBHOOK_SENDERS = _wheels(
     "webhook-senders", "stripe==16.1.0 slack-sdk==3.47.0 standardwebhooks==1.1.0 shopifyapp==1.0.2"
 )
 HEAVY_EXTRAS = _wheels(
-    "heavy-extras", "s3fs 'pyiceberg[sql-sqlite,pyiceberg-core]==0.12.0' dlt==1.31.0"
+    "heavy-extras", "s3fs 'pyiceberg[sql-sqlite,pyiceberg-core]==0.12.0' dlt==1.34.0"
 )
 SINGER_TAP = _wheels("singer-tap", "tap-jsonl==0.3.1")
 SINGER_TARGET = _wheels("singer-target", "meltanolabs-target-csv==0.3.0")

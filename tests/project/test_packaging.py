@@ -1,18 +1,19 @@
 """What packaging/ and the Dockerfile run exists, with these options."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
+import tomllib
 from pathlib import Path
 
 import click
 import pytest
+from packaging.requirements import Requirement
 
 from barnabas.cli.main import cli
 from barnabas.operations.exits import Exit
 from tests.support.paths import REPOSITORY
+from tools import lower_bounds
 
 UNIT = (REPOSITORY / "packaging" / "systemd" / "barnabas.service").read_text()
 DOCKERFILE = (REPOSITORY / "Dockerfile").read_text()
@@ -77,3 +78,15 @@ def test_the_image_does_not_run_as_root() -> None:
 def test_the_manual_has_the_compose_file_that_is_tested() -> None:
     text = (REPOSITORY / "packaging" / "compose.single.yaml").read_text()
     assert text[text.index("services:") :] in (REPOSITORY / "docs" / "containers.md").read_text()
+
+
+def test_each_lower_bound_is_the_version_that_is_tested() -> None:
+    text = lower_bounds.PROJECT.read_text("utf-8")
+    assert lower_bounds.with_locked_bounds(text) == text, "run `make lock`"
+    project = tomllib.loads(text)["project"]
+    outside = (REPOSITORY / "tests/interop/outside.py").read_text("utf-8")
+    for group in (project["dependencies"], *project["optional-dependencies"].values()):
+        for each in (found for found in map(Requirement, group) if found.name != "barnabas"):
+            (bound,) = (found.version for found in each.specifier if found.operator == ">=")
+            pin = rf"\b{each.name}(\[\S*])?=={re.escape(bound)}\b"
+            assert each.name in lower_bounds.locked_versions() or re.search(pin, outside), each

@@ -375,7 +375,7 @@ def test_our_client_logs_in_to_kafka_with_kerberos(folder, tmp_path):
         with node:
             done = subprocess.run(
                 command,
-                env=env | {"PYTHONPATH": os.environ.get("LOWER_BOUNDS", str(gssapi))},
+                env=env | {"PYTHONPATH": str(gssapi)},
                 capture_output=True,
                 text=True,
                 check=False,
