@@ -4,14 +4,9 @@
 barnabas` fast.
 """
 
-import sys
 from importlib import import_module
 
-from barnabas.moved import MovedModules
-
-__version__ = "0.7.0"
-
-sys.meta_path.insert(0, MovedModules())
+__version__ = "0.8.0.dev0"
 
 _PLACES = {
     "AcknowledgementFailed": "barnabas.client.share.records",

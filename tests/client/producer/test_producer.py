@@ -1,7 +1,5 @@
 """`barnabas.Producer` and `barnabas.sync.Producer` against the test broker and Apache Kafka."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys
@@ -229,7 +227,7 @@ def test_cancellation_closes_at_once(broker: Served) -> None:
 def test_importing_the_package_loads_no_client() -> None:
     code = "import sys, barnabas; print([m for m in sys.modules if m.startswith('barnabas.')])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.strip() == "['barnabas.moved']"
+    assert done.stdout.strip() == "[]"
     assert "Producer" in dir(barnabas)
     with pytest.raises(AttributeError, match="no attribute 'Produce'"):
         barnabas.Produce  # type: ignore[attr-defined]  # noqa: B018
