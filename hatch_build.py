@@ -5,8 +5,6 @@ After a failure Barnabas runs as plain Python, unless BARNABAS_KERNELS=compiled 
 releases and the container image do.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

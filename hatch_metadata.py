@@ -5,8 +5,6 @@ therefore takes the repository's address on GitHub from BARNABAS_REPOSITORY, and
 the tag of this version. Without an address, links become plain text and pictures are left out.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -4,8 +4,6 @@ Each part runs in a process group of its own, under a time limit, so one that fa
 not stop the others.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import os

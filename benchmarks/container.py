@@ -5,8 +5,6 @@
 It builds the Dockerfile on the release tests' stand-in base first, which takes some minutes.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """Requests encoded before the clock starts, and where in their answers the loader has to look."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from pathlib import Path

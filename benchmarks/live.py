@@ -3,8 +3,6 @@
 A paced record has the time of its `send` in its value, so that whoever gets it knows its latency.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket

@@ -1,8 +1,6 @@
 """Compiles and runs the loaders in C: `wire` (pre-encoded requests), `keyed` (small batches over many
 partitions, with readers) and `rdkafka` (librdkafka)."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import tempfile

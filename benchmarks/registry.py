@@ -4,8 +4,6 @@ It measures the start and the memory with 10,000 schemas, look-ups by id on the 
 and what checking ids costs a topic that librdkafka writes to. A SCALE of 0.01 only shows that it runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

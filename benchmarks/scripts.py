@@ -1,7 +1,5 @@
 """How long a health check by one of Kafka's scripts takes: `python -m benchmarks.scripts`."""
 
-from __future__ import annotations
-
 import statistics
 import subprocess
 import sys

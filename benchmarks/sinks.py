@@ -3,8 +3,6 @@
 It uses only the public API, so PYTHONPATH can point it at an earlier release.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ A round upserts each key twice, so half of its records fire the trigger. The tab
 PYTHONPATH can point it at an earlier release.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from statistics import median

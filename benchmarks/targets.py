@@ -1,7 +1,5 @@
 """The servers that are measured: one node or three, of Barnabas or of Apache Kafka."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

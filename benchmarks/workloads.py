@@ -1,7 +1,5 @@
 """One round of each load that is put on one partition of a node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache, partial
 

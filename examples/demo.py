@@ -1,7 +1,5 @@
 """What the four use cases share: a node and a console, processes to kill, progress, and checks."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

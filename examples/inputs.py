@@ -1,7 +1,5 @@
 """Reads the files of `--input`. What is wrong or ambiguous stops the demo with its line and value."""
 
-from __future__ import annotations
-
 import gzip
 import lzma
 import re

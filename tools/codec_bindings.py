@@ -5,8 +5,6 @@ defaults come from `wire/messages/`. Its expressions are copied into the generat
 checks them. After an edit here, run `python -m tools.generate_codecs`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from barnabas.wire.message import ALWAYS, Field, Message

@@ -4,8 +4,6 @@ The wheels are built from the archive, so a file that the archive lacks is notic
 first and written last, so it only ever holds files of one run that passed every check.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -6,8 +6,6 @@ Everything after the marker line is generated; what stands before it is written 
 `--check` writes nothing and fails when the file is not up to date.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 from pathlib import Path

@@ -10,8 +10,6 @@ interop tests check that what is committed is what this writes. It then runs gen
 which writes the data path's codecs from these modules.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

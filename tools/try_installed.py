@@ -6,8 +6,6 @@ The argument is the form that the kernels must have. `make dist`, the wheels wor
 tests run this in clean environments, so it uses only the standard library.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

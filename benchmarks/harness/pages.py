@@ -1,7 +1,5 @@
 """Makes RESULTS.md and the README's table from stored results. No figure is written by hand."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import re

@@ -1,7 +1,5 @@
 """Draws results as SVG: latency against rate, and the course of a long run."""
 
-from __future__ import annotations
-
 import math
 import re
 import statistics

@@ -1,7 +1,5 @@
 """What Linux says about a measured process and its descendants."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

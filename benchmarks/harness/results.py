@@ -1,7 +1,5 @@
 """Results as data: one JSON file for each part, with every round and the conditions of the run."""
 
-from __future__ import annotations
-
 import datetime
 import os
 import platform

@@ -1,7 +1,5 @@
 """Warms all sides up, then measures them in turn. A part only says what one round of a side is."""
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import Callable, Mapping, Sequence

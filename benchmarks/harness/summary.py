@@ -1,7 +1,5 @@
 """The statistics: when a warm-up ends, and what a set of rounds shows. No clock is read here."""
 
-from __future__ import annotations
-
 import math
 import statistics
 from collections.abc import Sequence

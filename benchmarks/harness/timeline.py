@@ -1,7 +1,5 @@
 """What happened to one side during a long run. Times are seconds since its start."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 import msgspec

@@ -1,7 +1,5 @@
 """What the balancer's moves cost a producer that writes to the moving partitions."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What `barnabas start --brokers` gains under load, and what it costs when idle."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from pathlib import Path

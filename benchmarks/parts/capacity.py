@@ -1,7 +1,5 @@
 """How many small batches nodes carry when their clients cost next to nothing (`loaders/keyed.c`)."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import time

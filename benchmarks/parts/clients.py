@@ -1,7 +1,5 @@
 """Our Python client beside confluent-kafka, each way of using them in a process that stays up."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Our Connect worker beside Java's, both distributed, on one Barnabas node."""
 
-from __future__ import annotations
-
 import contextlib
 import filecmp
 import time

@@ -1,7 +1,5 @@
 """The event store beside the package `eventsourcing` on PostgreSQL. Both servers sync."""
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from functools import partial

@@ -1,7 +1,5 @@
 """Failover in three nodes of Barnabas beside three of Apache Kafka, all on this machine."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """The gateway beside an endpoint of FastAPI and confluent-kafka, and with a thousand browsers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gzip

@@ -1,7 +1,5 @@
 """What three nodes spend on doing nothing."""
 
-from __future__ import annotations
-
 import time
 
 from benchmarks.harness import processes

@@ -5,8 +5,6 @@ names with a dot are client settings. It prints a line when the load starts, one
 then its values as JSON. It fails unless each record was read once.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

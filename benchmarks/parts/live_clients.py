@@ -1,7 +1,5 @@
 """The Python clients on live traffic: a backlog of small batches, and a fixed rate."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """What three nodes spend on live traffic, with and without transactions."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from functools import partial

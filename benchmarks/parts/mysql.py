@@ -1,7 +1,5 @@
 """Change capture from MySQL: our worker beside Java's with Debezium, on one Barnabas node."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from barnabas.admin import NewTopic, OffsetSpec

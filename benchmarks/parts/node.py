@@ -1,7 +1,5 @@
 """One node of Barnabas beside one of Apache Kafka."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

@@ -1,7 +1,5 @@
 """pgbench's transactions through change capture and the SQL sink, beside Debezium's connectors."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`Consumer.process` beside a plain loop over the same topic, which stops after a few records."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

@@ -1,7 +1,5 @@
 """Our share consumer beside confluent-kafka's. Each round drains the same topic as a new group."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

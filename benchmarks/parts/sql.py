@@ -1,7 +1,5 @@
 """`barnabas sql` on a topic beside DuckDB on a file of the same JSON."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """The reader's processor time for a record, by format and kind of query, beside DuckDB's on a file."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

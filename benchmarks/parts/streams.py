@@ -1,7 +1,5 @@
 """Streams beside Java's Kafka Streams. Both jobs stay up, and each round feeds one of them."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """One node on a model of a rented volume (`tests/support/volumes.py`), under a real file system."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

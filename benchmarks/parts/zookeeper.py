@@ -1,7 +1,5 @@
 """The failover of three brokers on ZooKeeper."""
 
-from __future__ import annotations
-
 from benchmarks.harness.rounds import Run, Work
 from benchmarks.parts.failover import FAILOVER, kill_controller
 from benchmarks.targets import Target

@@ -4,8 +4,6 @@ A producer sends one record before the clock starts, so it is connected and has 
 A consumer's clock starts when its first records arrive, and these do not count.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

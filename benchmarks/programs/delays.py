@@ -4,8 +4,6 @@ It prints "steady" after a second of prompt records. A line on its input marks a
 longest delay in seconds once it has read all that was sent until five seconds after that.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -3,8 +3,6 @@
 It answers when the records are acknowledged. The variable BOOTSTRAP has the node's address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import json

@@ -3,8 +3,6 @@
 The arguments are a class of this module, the server's address, and a folder with the peer's wheels.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

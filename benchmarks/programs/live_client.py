@@ -4,8 +4,6 @@ The first argument names the client, and the second what it does. Only a followe
 line, when it has read one old record and is ready for new ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json

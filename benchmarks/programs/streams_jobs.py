@@ -1,7 +1,5 @@
 """The jobs with barnabas.streams: JOB BOOTSTRAP APPLICATION GUARANTEE COMMIT_MS STATE_DIR INPUT"""
 
-from __future__ import annotations
-
 import sys
 from datetime import timedelta
 

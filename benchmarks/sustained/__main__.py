@@ -1,7 +1,5 @@
 """Puts three nodes under load through restarts and a kill. The figures are printed, not published."""
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

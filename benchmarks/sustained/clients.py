@@ -4,8 +4,6 @@ Each line of its input is a rate, which begins a new phase once all earlier writ
 prints a `Tick` ten times a second, and `Totals` after the end of its input.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Turns the recording of a side into its figures and its timeline. No clock is read here."""
 
-from __future__ import annotations
-
 import statistics
 from collections import Counter
 from collections.abc import Iterable, Mapping

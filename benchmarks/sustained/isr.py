@@ -4,8 +4,6 @@ Polling would miss a replica that leaves and returns at once, and a broker's cou
 with its process. The log has every change, with its time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from barnabas.records.batch import iter_batches

@@ -1,7 +1,5 @@
 """Finds a cluster's limit, from which the rate of the paced phase follows."""
 
-from __future__ import annotations
-
 import statistics
 
 from benchmarks.harness.results import Column, Figure

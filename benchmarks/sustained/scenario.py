@@ -3,8 +3,6 @@
 A slow node is a result, not an error: the run waits for it, and so can take longer than its plan.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Replays flights as a live stream into a dashboard, measures the delay, and kills the application."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

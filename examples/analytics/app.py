@@ -1,7 +1,5 @@
 """Departures by destination in windows of five seconds: `python app.py HOST:PORT`."""
 
-from __future__ import annotations
-
 import sys
 from datetime import timedelta
 from typing import Any

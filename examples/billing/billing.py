@@ -1,7 +1,5 @@
 """A billing service: members of one group share the orders, and each keeps accounts of its own."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The broker of these tests has a clock that they move."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from uuid import uuid4

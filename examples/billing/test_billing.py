@@ -1,7 +1,5 @@
 """A thousand tests of the billing service, with sessions of ten minutes that nobody waits for."""
 
-from __future__ import annotations
-
 import pytest
 from billing import Biller, Shop
 from conftest import SHARE

@@ -1,7 +1,5 @@
 """Turns order lines into events, races writers, kills the projection, and checks all state."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Customer accounts whose truth is an event store: the rules, and a handler of commands."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any

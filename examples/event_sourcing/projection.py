@@ -1,7 +1,5 @@
 """Keeps every account's balance in the topic `balances`: `python -m … HOST:PORT`."""
 
-from __future__ import annotations
-
 import sys
 
 from barnabas.serialization import Json, String

@@ -9,8 +9,6 @@ recorder is a store with one partition, so its events have one order, and a save
 - A tracking record is an event of one more key, in the same append as the events that it caused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from contextlib import ExitStack, closing
 from itertools import islice

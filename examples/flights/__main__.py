@@ -4,8 +4,6 @@ Every step prints what it did; any difference between what was acknowledged and 
 AssertionError.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Flights in order of time, with the few fields that the use cases need."""
 
-from __future__ import annotations
-
 from itertools import islice
 from pathlib import Path
 from typing import Any

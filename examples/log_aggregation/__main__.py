@@ -1,7 +1,5 @@
 """Collects files, syslog and OpenTelemetry's logs, counts errors, archives, and kills the worker."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

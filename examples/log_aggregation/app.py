@@ -1,7 +1,5 @@
 """Parses log lines, masks secrets, counts errors and raises alerts: `python app.py HOST:PORT`."""
 
-from __future__ import annotations
-
 import re
 import sys
 from datetime import UTC, datetime, timedelta

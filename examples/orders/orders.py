@@ -1,7 +1,5 @@
 """An event-sourced order service: a topic of events is the truth, everything else a fold over it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The tests of the order service. What they need of Kafka is in the pytest plugin of Barnabas."""
 
-from __future__ import annotations
-
 import pytest
 from orders import OrderService, Refused, bill
 

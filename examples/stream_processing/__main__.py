@@ -1,7 +1,5 @@
 """Joins flights with airlines and weather on two instances, exactly once, and kills one."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from datetime import UTC, datetime
 from typing import Any

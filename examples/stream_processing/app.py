@@ -1,7 +1,5 @@
 """Delays by airline, weather and day, and each aircraft's day: `python app.py HOST:PORT`."""
 
-from __future__ import annotations
-
 import sys
 from datetime import timedelta
 from typing import Any

@@ -18,8 +18,6 @@ A connection belongs to the program, which may have given it to another call by 
 forgotten: none of its methods is ever called.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextvars import Context, ContextVar, Token, copy_context

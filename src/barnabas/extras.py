@@ -5,8 +5,6 @@ In a clone, which keeps its build, it names the clone. Where uv manages the envi
 the extra, because uv would remove libraries that it was not told to keep.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

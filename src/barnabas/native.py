@@ -31,8 +31,6 @@ the kernels' build was.
 library.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import stat

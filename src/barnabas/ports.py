@@ -34,8 +34,6 @@ Units. Times are milliseconds (`int`) unless the name says otherwise. Sizes are 
 absolute `str`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, Protocol, TypeAlias, TypeVar
 

@@ -10,8 +10,6 @@ The rules are those of `java.util.Properties.load`:
 - If a key appears twice, its last value is used.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 

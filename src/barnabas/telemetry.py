@@ -12,8 +12,6 @@ A failure is written to stderr, because logging may be what is broken. `SystemEx
 `KeyboardInterrupt` are requests to stop and not failures, so they pass.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import traceback

@@ -1,7 +1,5 @@
 """Phrases that the messages of nodes, operations and commands share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

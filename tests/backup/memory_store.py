@@ -1,7 +1,5 @@
 """An object store in memory, with hooks for faults."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterable, Iterator
 

@@ -1,7 +1,5 @@
 """Finds the commands and options that a page does not mention."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Topics that are placed by hand, and a balancer that is moving them."""
 
-from __future__ import annotations
-
 import json
 import re
 

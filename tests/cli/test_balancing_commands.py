@@ -1,7 +1,5 @@
 """The commands that show, interrupt and advise on moves, and a cluster that needs none."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

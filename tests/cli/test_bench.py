@@ -1,7 +1,5 @@
 """What a benchmark's figures are made of."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """`cluster quorum`, `cluster features` and `cluster unregister`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

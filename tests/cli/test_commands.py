@@ -4,8 +4,6 @@ BARNABAS_E2E_BOOTSTRAP=host:port runs the same commands against another node, an
 instance; what needs a node of its own starts one all the same.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Filters of dead letters, and the memory of what was sent back."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.cli.records.dead_letters import parse_filter

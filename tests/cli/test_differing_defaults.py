@@ -1,7 +1,5 @@
 """The commands that move replicas, in a cluster whose brokers would keep different records."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 

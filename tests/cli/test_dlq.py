@@ -1,7 +1,5 @@
 """`barnabas dlq` over dead letters that a consumer has buried."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

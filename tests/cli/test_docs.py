@@ -1,7 +1,5 @@
 """The commands and options that the documentation names exist."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

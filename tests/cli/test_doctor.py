@@ -1,7 +1,5 @@
 """What the doctor makes of what it sees."""
 
-from __future__ import annotations
-
 import fcntl
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """What a dump shows, and that verification finds the first bad byte and says why."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from struct import pack, pack_into

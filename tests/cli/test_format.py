@@ -1,7 +1,5 @@
 """`format`, `random-uuid` and `log info`, and a node on what they made."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

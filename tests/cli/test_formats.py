@@ -1,7 +1,5 @@
 """Records as text lose no byte on the way."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`barnabas consume --group`: what is printed is committed, once it is printed."""
 
-from __future__ import annotations
-
 import json
 import signal
 

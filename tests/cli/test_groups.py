@@ -1,7 +1,5 @@
 """`barnabas groups` against a node whose groups are librdkafka's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

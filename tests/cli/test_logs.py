@@ -1,7 +1,5 @@
 """One line per event, readable or JSON."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

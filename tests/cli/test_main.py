@@ -1,7 +1,5 @@
 """The command line as a whole: screens, help, exit codes, what is imported."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

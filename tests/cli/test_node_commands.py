@@ -1,7 +1,5 @@
 """The cluster's commands on nodes with several brokers, and among nodes of other releases."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`decommission`, `rebalance --by bytes`, `verify` and `doctor` on running clusters."""
 
-from __future__ import annotations
-
 import json
 import logging
 from pathlib import Path

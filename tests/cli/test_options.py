@@ -1,7 +1,5 @@
 """Addresses, pairs and config changes on the command line."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import click

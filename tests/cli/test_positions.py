@@ -1,7 +1,5 @@
 """`--from` in words."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

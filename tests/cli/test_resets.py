@@ -1,7 +1,5 @@
 """Where a group is to go on: words, steps and files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

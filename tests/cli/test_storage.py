@@ -1,7 +1,5 @@
 """`topics purge`, `topics producers` and `log dirs` against a node with two log directories."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

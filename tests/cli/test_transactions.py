@@ -1,7 +1,5 @@
 """`barnabas transactions` against a node whose transactions are librdkafka's."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import KafkaException, Producer
 

@@ -1,7 +1,5 @@
 """`barnabas cluster verify` on model replicas, which write, expire and compact while it reads."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from types import SimpleNamespace

@@ -3,8 +3,6 @@
 It keeps Kafka's promises about order and idempotence, so that a test can count what arrived.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Callable
 from struct import Struct

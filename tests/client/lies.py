@@ -1,7 +1,5 @@
 """Lies for `lying_proxy`: in bytes, and in messages. What must not happen is named by the lie."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any

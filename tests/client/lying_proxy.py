@@ -1,7 +1,5 @@
 """A broker behind a proxy that lies: it changes answers, as messages or as bytes, on their way."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -1,7 +1,5 @@
 """Runs clients against a fake node in a simulated world."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 

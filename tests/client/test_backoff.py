@@ -1,7 +1,5 @@
 """Pauses between attempts double, are bounded, and spread by a fifth."""
 
-from __future__ import annotations
-
 from random import Random
 
 from barnabas.wire.backoff import backoff_ms

@@ -1,7 +1,5 @@
 """What can't be sent is refused at once, and never stops a producer."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The examples of the client's pages in docs/ run as they stand, but for the address."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator

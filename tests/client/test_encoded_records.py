@@ -1,7 +1,5 @@
 """Records that stay bytes until a column is asked for read the same as decoded ones."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 from random import Random

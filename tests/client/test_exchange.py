@@ -1,7 +1,5 @@
 """A connection's conversation: order, correlation, versions, bounds."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.exchange import Exchange, fallback_version

@@ -1,7 +1,5 @@
 """Each format of `barnabas.serialization` as a setting, for keys and values, on both faces."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterator

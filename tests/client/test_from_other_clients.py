@@ -1,8 +1,6 @@
 """docs/from-other-clients.md: each of our calls runs as it stands there, on both clients, and the calls of
 confluent-kafka are its own."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import itertools

@@ -4,8 +4,6 @@ Whatever it answers, every call comes back with a result or an error of ours, wh
 again and again is told in the log, and the process stays small.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -1,7 +1,5 @@
 """Whatever a node answers, the client gets a message or a `ProtocolError`, within its bounds."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

@@ -1,8 +1,6 @@
 """Every setting of Kafka's own clients is known: it works, asks for nothing here, or is refused with
 a reason. `kafka_settings.txt` is what Kafka's jars say (tests/server/config/test_configs_truth.py)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The metadata cache, built from Metadata responses."""
 
-from __future__ import annotations
-
 from barnabas.client.metadata import MetadataCache
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.metadata_response import (

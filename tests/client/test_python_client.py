@@ -1,7 +1,5 @@
 """Our client for Python against our node and against a real Apache Kafka: the same tests for both."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from random import Random

@@ -1,8 +1,6 @@
 """Transactions of our client for Python, on our node and on Apache Kafka with both versions of the
 protocol: explicit partitions, and transaction.version 2 (KIP-890)."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterator

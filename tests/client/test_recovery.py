@@ -1,7 +1,5 @@
 """A cluster that is not where it was: nodes that are gone, silent or hard to reach."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Repeated failures are logged, but not every time."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

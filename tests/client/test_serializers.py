@@ -1,7 +1,5 @@
 """Serializers and deserializers as settings of both faces, on a node."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

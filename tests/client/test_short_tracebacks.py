@@ -1,7 +1,5 @@
 """What a program that blocks shows of our errors."""
 
-from __future__ import annotations
-
 import logging
 import socket
 import traceback

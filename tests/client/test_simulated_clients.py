@@ -1,7 +1,5 @@
 """The asyncio clients against a node in the simulator: nothing lost, nothing twice, nothing stuck."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

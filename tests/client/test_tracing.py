@@ -1,7 +1,5 @@
 """OpenTelemetry's spans of the own client, seen with its SDK's exporter in memory."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

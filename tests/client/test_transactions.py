@@ -1,7 +1,5 @@
 """Transactions of both clients against the test broker and Apache Kafka."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Workers for tests: in a thread of this process, asked over REST; and connectors to run on them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

@@ -1,7 +1,5 @@
 """Nodes that start from a container's variables, as processes. tests/project has the image itself."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

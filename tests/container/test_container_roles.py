@@ -1,7 +1,5 @@
 """A container runs the program that its service is meant for, and accounts for every variable."""
 
-from __future__ import annotations
-
 import math
 import re
 

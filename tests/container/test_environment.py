@@ -1,7 +1,5 @@
 """From a container's variables, files and volumes to a node's properties."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The example project under examples/billing: CI runs a share of its thousand tests."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

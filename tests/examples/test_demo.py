@@ -1,7 +1,5 @@
 """`make demo` works: flights go through three nodes whose leader is killed half-way."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

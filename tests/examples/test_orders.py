@@ -1,7 +1,5 @@
 """The example project under examples/orders: its own tests, by the pytest plugin alone."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

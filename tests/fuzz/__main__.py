@@ -3,8 +3,6 @@
 CORPUS is a directory, which gets the seeds (each EVERY-th), or a file with one input.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The Avro kernel as it runs, compiled if it is, beside fastavro."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

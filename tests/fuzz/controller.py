@@ -1,7 +1,5 @@
 """Well-formed requests between nodes with arbitrary contents, sent to an active controller."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from random import Random

@@ -1,7 +1,5 @@
 """The compiled and the plain kernels and a naive decoder, on the same bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """All targets, and the module of each: a process loads and instruments no more than its target needs."""
 
-from __future__ import annotations
-
 from typing import Final
 
 MODULES: Final = {

@@ -1,7 +1,5 @@
 """The quorum's state machine under any sequence of requests, answers and timeouts."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

@@ -1,8 +1,6 @@
 """What the node does with a client's bytes before any decoder sees them: cutting frames, and the short
 ways of requests that look as usual."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import struct

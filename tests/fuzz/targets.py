@@ -1,7 +1,5 @@
 """What the fuzzer calls: each target takes any bytes, and raises only when something is wrong."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator
 from random import Random

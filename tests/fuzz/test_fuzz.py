@@ -5,8 +5,6 @@ tried next, and each turn goes on from the inputs that earlier ones have kept in
 An input that fails is kept in build/fuzz, and `python -m tests.fuzz TARGET FILE` repeats it.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

@@ -5,8 +5,6 @@ every target gets one turn on one core. The order is random, so that short runs 
 that fails gets no more turns. The exit code is 1 if a seed failed.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import os

@@ -1,7 +1,5 @@
 """The dump on SIGQUIT, in a process of its own each time."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What only the machine's disk has: failing syncs, short writes, locks between processes."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

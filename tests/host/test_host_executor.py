@@ -1,7 +1,5 @@
 """The executor: results, errors, one wake-up for many completions, closing."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Opening the ports, clock, chance, the frame around main, addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import os

@@ -1,7 +1,5 @@
 """The limits of the process, and how its descriptors are shared."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

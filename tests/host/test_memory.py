@@ -1,7 +1,5 @@
 """How often CPython looks for garbage."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Callable
 

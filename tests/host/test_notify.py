@@ -1,7 +1,5 @@
 """What systemd is told."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The pool of processes: chunks, errors, processes that die."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

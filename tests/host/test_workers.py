@@ -1,7 +1,5 @@
 """Streamed jobs in a process of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

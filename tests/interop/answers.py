@@ -1,7 +1,5 @@
 """The same requests to a real Apache Kafka and to a node of ours, and their answers side by side."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path

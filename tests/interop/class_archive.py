@@ -1,7 +1,5 @@
 """Archives the classes that a broker, clients and tools load: with it a JVM starts in half the time."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

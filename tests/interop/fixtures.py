@@ -1,7 +1,5 @@
 """Fixtures of the interop tests: the node under test, topics on it, the tools of other people."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path

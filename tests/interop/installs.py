@@ -7,8 +7,6 @@ a test that lacks one is skipped, with the command that installs it. With `CI=tr
 The demo imports this module where pytest is not installed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 Both nodes have one face (`Node`), so that the same test runs against either.
 """
 
-from __future__ import annotations
-
 import atexit
 import contextlib
 import json

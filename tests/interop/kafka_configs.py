@@ -1,7 +1,5 @@
 """Apache Kafka's opinion on the configs of a running node, through its Admin client."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from types import TracebackType

@@ -1,7 +1,5 @@
 """What only a real Kafka shows of a directory: transactions, quotas, SCRAM, producers of its own topics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.wire.errors import ErrorCode

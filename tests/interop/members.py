@@ -1,7 +1,5 @@
 """A group of other people's clients under load, and the history that they write together."""
 
-from __future__ import annotations
-
 import contextlib
 import gzip
 import itertools

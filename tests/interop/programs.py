@@ -1,7 +1,5 @@
 """Other people's clients as programs with one command line (see tests/interop/clients/stops.py)."""
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Any, NamedTuple, Protocol

@@ -8,8 +8,6 @@ gives a wrong result. The run then says so, and `make record` writes the recordi
 `make release-test` runs the same tests without the recordings.
 """
 
-from __future__ import annotations
-
 import hashlib
 import lzma
 import re

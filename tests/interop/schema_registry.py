@@ -1,7 +1,5 @@
 """Apicurio Registry as a process: a schema registry that other people wrote, in memory."""
 
-from __future__ import annotations
-
 import subprocess
 import urllib.error
 import urllib.request

@@ -1,7 +1,5 @@
 """All that a node shows of its topics, as values to compare between two nodes on one directory."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar

@@ -1,7 +1,5 @@
 """One data directory that Apache Kafka and our node open in turn, with one server.properties."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

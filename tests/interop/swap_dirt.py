@@ -1,7 +1,5 @@
 """A compacted topic whose cleaning is interrupted: what was acknowledged of it outlasts that."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

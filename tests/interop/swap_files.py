@@ -1,7 +1,5 @@
 """The files of a directory that changes hands: read by Kafka's own tools, compared, described."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

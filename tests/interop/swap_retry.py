@@ -1,7 +1,5 @@
 """An idempotent producer whose acknowledgement got lost in the swap: it sends its last batch again."""
 
-from __future__ import annotations
-
 import time
 
 from barnabas.records.builder import build_batch

@@ -1,7 +1,5 @@
 """What is written into a directory before it changes hands: by Kafka, and then by our node."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

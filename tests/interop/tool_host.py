@@ -1,7 +1,5 @@
 """One JVM for many short programs: what costs a second or two alone takes a tenth of one here."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Machines in network namespaces, with cables, a router and mapped ports between them."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

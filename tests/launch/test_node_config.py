@@ -1,7 +1,5 @@
 """From `barnabas start`'s options to a node's properties."""
 
-from __future__ import annotations
-
 from barnabas.launch.node_config import StartOptions, node_properties
 from barnabas.operations.properties_file import load_properties
 from barnabas.server.config.broker import BrokerConfig

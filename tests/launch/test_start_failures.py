@@ -1,7 +1,5 @@
 """What is said when a node does not start."""
 
-from __future__ import annotations
-
 import errno
 import os
 

@@ -1,7 +1,5 @@
 """Buckets of durations, and what is read out of them."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.metrics.timers import BOUNDS_NS, BUCKETS, WINDOW_MS, Times, quantile_ns

@@ -1,7 +1,5 @@
 """The rule for brokers' defaults, against sample records under the configs that a real log gets."""
 
-from __future__ import annotations
-
 from itertools import product
 from random import Random
 

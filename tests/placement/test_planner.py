@@ -1,7 +1,5 @@
 """The planner's goals, on generated layouts and against exhaustive search."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import combinations, product
 from random import Random

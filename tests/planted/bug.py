@@ -1,7 +1,5 @@
 """What a planted bug is: one change of one source file, and the tests that have to notice."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

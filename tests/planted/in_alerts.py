@@ -1,7 +1,5 @@
 """Bugs in the node's metrics by which an alert would fire wrongly, or never."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 T = "tests/project/alerts/test_node_metrics.py::test_"

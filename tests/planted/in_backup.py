@@ -1,7 +1,5 @@
 """Bugs that make a backup inconsistent, or damage an earlier one."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 MODEL = ("tests/backup/test_cut.py::test_transactions_are_whole_and_tasks_resume_exactly_once",)

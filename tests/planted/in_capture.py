@@ -1,7 +1,5 @@
 """Bugs in change capture's positions, and in the agreement of its snapshot and stream."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 POSITION = "connect/connectors/postgres/position.py"

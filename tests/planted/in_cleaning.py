@@ -1,7 +1,5 @@
 """Bugs in compaction: what it takes, what it keeps, and how the result gets into the log."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 CLEAN = "tests/server/log/test_cleaner.py::"

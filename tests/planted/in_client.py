@@ -1,7 +1,5 @@
 """Bugs in the client for Python: what would lose, double or mix up records."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 CORE = "tests/client/producer/test_core.py::"

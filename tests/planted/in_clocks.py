@@ -1,7 +1,5 @@
 """Bugs by which a wrong clock, an absent replica or a full disk costs data or takes a node down."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 CLOCKS = "tests/server/storage/test_wrong_clocks.py::"

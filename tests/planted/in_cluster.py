@@ -1,7 +1,5 @@
 """Bugs that only a cluster shows. The simulator's scenarios have to find them."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 SCENARIO = "tests/server/test_simulated_cluster.py::test_scenarios_with_more_seeds"

@@ -1,7 +1,5 @@
 """Bugs in the connectors for logs, folders, object stores and other clusters."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 CONNECTORS = "connect/connectors/"

@@ -1,7 +1,5 @@
 """Bugs that change values between a source and a sink."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 BUGS = (

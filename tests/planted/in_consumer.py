@@ -1,7 +1,5 @@
 """Bugs in the client's membership of groups, and in what a consumer commits."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 LEASES = "tests/client/consumer/test_subscription_state.py::"

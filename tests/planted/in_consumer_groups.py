@@ -1,7 +1,5 @@
 """Bugs in consumer groups (KIP-848): who owns what, in which epoch, and who may say so."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 BEAT = "tests/server/coordinators/groups/test_consumer_heartbeat.py::"

@@ -1,7 +1,5 @@
 """Bugs in how replicas treat damaged files, and leaders that hold less than their followers."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 DAMAGE = "tests/server/storage/test_damage.py::"

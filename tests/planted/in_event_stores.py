@@ -1,7 +1,5 @@
 """Bugs in the event store that the checker of its histories must notice."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 HISTORIES = ("tests/client/events/test_histories.py::test_a_simulated_history",)

@@ -1,7 +1,5 @@
 """Bugs in the gateway: what would store a forged request, or give a credential away."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 SIGNED = (

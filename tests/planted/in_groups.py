@@ -1,7 +1,5 @@
 """Bugs in groups and committed offsets."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 GROUPS = "tests/server/coordinators/groups/test_classic_groups.py::"

@@ -1,8 +1,6 @@
 """Protections that are taken out, so that the simulator's incidents have to lose data; and bugs by
 which the operator's commands tell an untruth."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 SCENARIO = "tests/server/test_simulated_cluster.py::test_scenarios_with_more_seeds"

@@ -1,7 +1,5 @@
 """Bugs in the record kernels, and in how a node uses them."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 KERNELS = "tests/records/test_kernels.py::"

@@ -1,7 +1,5 @@
 """Bugs in `server/log/`: appends, rolls, indexes, the writer, retention, truncation, checkpoints."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 ABORTED = "tests/server/log/test_aborted_after_power_cuts.py::"

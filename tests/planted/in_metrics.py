@@ -1,7 +1,5 @@
 """Bugs that would make a metric wrong."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 BUGS = (

@@ -1,7 +1,5 @@
 """Bugs that only lasting load shows. Simulated clusters have to find them."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 KIND = "tests/server/replicas/test_simulated_overload.py::test_each_kind_with_more_seeds"

@@ -1,7 +1,5 @@
 """Bugs in a replica's decisions: sequences, transactions, epochs, watermarks; and in the quorum."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 PRODUCERS = "tests/server/datapath/state/test_producers.py::"

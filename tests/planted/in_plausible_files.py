@@ -1,7 +1,5 @@
 """Bugs in what a replica believes of the files that no checksum covers."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 FILES = "tests/server/storage/test_plausible_files.py::"

@@ -1,7 +1,5 @@
 """Bugs in what is worked on side by side, and in what is committed of it."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 LANES = "tests/client/processing/test_key_scheduler.py::"

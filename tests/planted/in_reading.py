@@ -1,7 +1,5 @@
 """Bugs in SQL, `consume` and the console: what would give a wrong answer, or lose data unasked."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 SQL = "tests/sql/test_bounds_and_types.py::"

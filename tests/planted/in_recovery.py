@@ -1,7 +1,5 @@
 """Bugs in what a start makes of the disk, after a crash or a clean stop."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 RECOVERY = "tests/server/log/test_log_recovery.py::"

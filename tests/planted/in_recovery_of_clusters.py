@@ -1,7 +1,5 @@
 """Bugs that trust an old disk or restored metadata."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 OLD_DISKS = "tests/server/controller/test_old_disks.py::"

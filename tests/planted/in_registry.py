@@ -1,7 +1,5 @@
 """Bugs of the schema registry: an id for two schemas, and wrong verdicts of brokers."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 _STORE = "tests/registry/test_store.py::"

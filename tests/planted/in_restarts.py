@@ -1,7 +1,5 @@
 """Bugs that let a rolling restart go on too early, or stall it."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 FILE = "server/monitoring/restart_checks.py"

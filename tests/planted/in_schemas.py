@@ -1,7 +1,5 @@
 """Bugs in the tools for schemas: what would change a value or an id, or give a login away."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 COMMANDS = "tests/cli/schemas/test_commands.py::"

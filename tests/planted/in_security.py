@@ -1,7 +1,5 @@
 """Bugs that let somebody in: logins, ACLs, and the guards of Connect and the registry."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 _AUTHORIZER = "server/authorization/standard_authorizer.py"

@@ -1,7 +1,5 @@
 """Bugs in the server, the metadata log and the host: promises, order, sessions, devices."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 MEMORY = "tests/server/network/test_memory_budget.py::"

@@ -1,7 +1,5 @@
 """Bugs by which a share consumer loses a job, or hides that it may come again."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 FAILURES = "tests/client/share/test_failures.py::test_"

@@ -1,7 +1,5 @@
 """Bugs that make share groups lose or repeat records."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 BUGS = (

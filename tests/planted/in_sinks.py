@@ -1,7 +1,5 @@
 """Bugs of the sinks that have tables: changed values, and outcomes that depend on batches."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.planted.bug import Bug

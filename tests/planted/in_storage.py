@@ -1,7 +1,5 @@
 """Bugs in what deletes records and in how several log directories stand by each other."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 KEEP = "tests/server/log/test_log_maintenance.py::"

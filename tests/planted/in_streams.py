@@ -1,7 +1,5 @@
 """Bugs in Streams: what would make results depend on commits, skew or restarts."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 RESULTS = "tests/streams/test_stream_results.py::"

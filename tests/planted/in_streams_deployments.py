@@ -1,7 +1,5 @@
 """Bugs in the deployment of Streams applications."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 DEPLOYMENT = "tests/streams/deployment/"

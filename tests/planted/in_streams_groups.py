@@ -1,7 +1,5 @@
 """Bugs in streams groups (KIP-1071): who runs a task, who may commit, who may create topics."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 CORE = "server/coordinators/groups/streams/"

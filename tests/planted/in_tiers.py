@@ -1,7 +1,5 @@
 """Bugs by which the object store hurts the cluster, or a broker destroys valid objects."""
 
-from __future__ import annotations
-
 from tests.planted.bug import Bug
 
 T = "tests/server/tiers/test_tiers.py::test_"

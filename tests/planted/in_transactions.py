@@ -1,7 +1,5 @@
 """Bugs of transactions: epochs, markers, verification, offsets."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.planted.bug import Bug

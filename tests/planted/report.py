@@ -1,7 +1,5 @@
 """A plugin for the pytest that runs on a planted bug: it writes down what failed, and why."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

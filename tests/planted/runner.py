@@ -4,8 +4,6 @@ The copy stands before the installed package on the import path, of processes th
 too. The seed is fixed, so that a bug is found today if it was found yesterday.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

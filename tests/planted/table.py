@@ -1,7 +1,5 @@
 """All planted bugs: the `BUGS` of every `in_*.py` in this folder."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Here: that every row still fits the sources, and a few of the bugs. That
 the named tests pass without the bug is what the rest of the run shows. `make release-test` plants them all.
 """
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from pathlib import Path

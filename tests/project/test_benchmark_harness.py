@@ -1,7 +1,5 @@
 """The benchmark harness on made-up rounds and a made-up clock. Nothing is timed."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterable

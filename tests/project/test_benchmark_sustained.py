@@ -1,7 +1,5 @@
 """The evaluation of the benchmark `sustained`, on made-up recordings. Nothing is timed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from xml.etree import ElementTree
 

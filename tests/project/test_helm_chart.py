@@ -1,7 +1,5 @@
 """The chart under Helm, and its manifests under Kubernetes' schemas."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Real processes, started from what the chart renders."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Runs of the tests: what they consist of, when they end, and what they leave behind."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The rules of the house that a machine can check. Run by `make check`."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -1,7 +1,5 @@
 """Programs that share a JVM do not see it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.interop.kafka import ToolError, java_tool

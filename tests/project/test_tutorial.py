@@ -1,7 +1,5 @@
 """docs/tutorial.md on Apache Kafka. test_readme.py follows it on Barnabas, after the README."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

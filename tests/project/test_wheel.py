@@ -1,7 +1,5 @@
 """The steps of `make dist`: what `pip install barnabas` gives works by itself."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

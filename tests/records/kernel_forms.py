@@ -1,7 +1,5 @@
 """The kernels in each form that exists here, and a naive decoder to hold them against."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Batches whose header and checksum are right and whose records are not."""
 
-from __future__ import annotations
-
 from barnabas.records.batch import read_header
 from barnabas.records.builder import recode_batch
 from barnabas.records.compression import Codec

@@ -1,7 +1,5 @@
 """Random records and batches for the tests of `records`."""
 
-from __future__ import annotations
-
 from random import Random
 
 from barnabas.records.builder import NewRecord

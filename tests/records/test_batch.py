@@ -1,7 +1,5 @@
 """The batch header: reading, changing in place, walking a buffer of batches."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

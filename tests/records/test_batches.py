@@ -1,7 +1,5 @@
 """Records there and back, whatever they hold; producer state beside a plain model."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

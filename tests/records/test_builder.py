@@ -1,7 +1,5 @@
 """Building batches: sizes, headers, rebuilding for compaction, the producer's builder."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

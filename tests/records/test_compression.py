@@ -1,7 +1,5 @@
 """The codecs: levels, what else Kafka's readers accept, damage."""
 
-from __future__ import annotations
-
 import gzip
 import zlib
 from random import Random

@@ -1,7 +1,5 @@
 """Control records: markers and KRaft's."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.records.batch import crc_valid, read_header

@@ -1,7 +1,5 @@
 """Records from someone who means harm: bombs, lies in headers, damage behind good CRCs."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """Which form of the kernels is loaded: a build only if it is of these sources, and whole."""
 
-from __future__ import annotations
-
 import compileall
 import os
 import shutil

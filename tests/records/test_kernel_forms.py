@@ -1,7 +1,5 @@
 """A real node in each form of the kernels says which it is, checks accordingly, and serves records."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

@@ -1,7 +1,5 @@
 """The compiled and the plain kernels agree with each other and with naive code, on any input."""
 
-from __future__ import annotations
-
 import inspect
 import struct
 from random import Random

@@ -1,7 +1,5 @@
 """Keys of records against the decoder that reads all of them."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

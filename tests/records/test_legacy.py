@@ -1,7 +1,5 @@
 """Message sets of magic 0 and 1, as Kafka 4.3.1's own builder makes them."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

@@ -1,7 +1,5 @@
 """Batches of one record with a fixed key are those that the builder makes."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

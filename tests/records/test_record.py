@@ -1,7 +1,5 @@
 """Single records: what decoding accepts and refuses."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

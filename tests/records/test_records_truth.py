@@ -1,7 +1,5 @@
 """Record batches, produce validation and producer snapshots beside Kafka's own code."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """What a leader accepts of a producer: codes in Kafka's order, the fast path and the walk."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Random Avro schemas, each with a slightly changed successor, and values for them."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

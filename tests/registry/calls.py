@@ -1,7 +1,5 @@
 """Requests to a registry, and small schemas."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -1,7 +1,5 @@
 """Random JSON Schemas, each with a slightly changed successor, and values that often fit them."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterator
 from random import Random

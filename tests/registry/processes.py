@@ -1,7 +1,5 @@
 """The registry in a process of its own."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Random .proto files, with the constructs that parsers print differently."""
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 

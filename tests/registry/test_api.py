@@ -1,7 +1,5 @@
 """The REST API: its results, status codes and error codes."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

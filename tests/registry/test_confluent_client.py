@@ -1,7 +1,5 @@
 """confluent-kafka's registry client and its three serializers, unchanged."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

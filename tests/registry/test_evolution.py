@@ -1,7 +1,5 @@
 """Data written with an old schema can be read with each new one that the registry accepts."""
 
-from __future__ import annotations
-
 import io
 import json
 import random

@@ -1,7 +1,5 @@
 """Parsing, printing and comparing the three formats."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An id, a GUID or a message index means the same schema to the writer and to every reader."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Schemas and verdicts, against the libraries of Java's clients: Avro, Wire and Everit."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable, Iterator

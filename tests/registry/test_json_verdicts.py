@@ -1,7 +1,5 @@
 """Verdicts on JSON Schemas, tried by a validator on generated data."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from random import Random

@@ -1,7 +1,5 @@
 """Real nodes that check records: secured, and between PostgreSQL and SQL."""
 
-from __future__ import annotations
-
 import json
 import ssl
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """The registry's real processes: with the nodes, secured, killed, and on Apache Kafka."""
 
-from __future__ import annotations
-
 import re
 import signal
 import ssl

@@ -1,7 +1,5 @@
 """The checks of records, without a broker."""
 
-from __future__ import annotations
-
 import io
 import json
 import random

@@ -1,7 +1,5 @@
 """The topic: Confluent's records, compaction, and several instances."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

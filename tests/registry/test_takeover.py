@@ -1,7 +1,5 @@
 """Schemas that Java's tools send, and that Confluent's registry has stored."""
 
-from __future__ import annotations
-
 import base64
 import json
 

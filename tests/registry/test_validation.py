@@ -1,7 +1,5 @@
 """Brokers that check produced records against the registry."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """A node that checks records against a registry."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import count

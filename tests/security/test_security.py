@@ -1,7 +1,5 @@
 """Principals, operations and the authorizer of today."""
 
-from __future__ import annotations
-
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.authorization.authorizer import AllowAll
 from barnabas.server.authorization.principal import ANONYMOUS, Principal

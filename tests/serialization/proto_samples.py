@@ -1,7 +1,5 @@
 """Classes of Protobuf messages as protoc would make them, without protoc."""
 
-from __future__ import annotations
-
 from functools import cache
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Our registry, set up for tests of its clients."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 

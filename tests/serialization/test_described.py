@@ -1,7 +1,5 @@
 """Avro, JSON Schema and Protobuf with a registry; MessagePack and pydantic."""
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import json

@@ -1,7 +1,5 @@
 """Golden bytes of Kafka's Serdes, the wire format, dataclasses, and a registry with faults."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import threading

@@ -1,7 +1,5 @@
 """What a pydantic model writes and reads back passes the serializer and a broker's payload check."""
 
-from __future__ import annotations
-
 import enum
 import json
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Our formats beside confluent-kafka's own serializers, on a registry that neither of us wrote: what
 one writes the other reads, byte for byte the same."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterator

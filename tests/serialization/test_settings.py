@@ -1,7 +1,5 @@
 """What `key.serializer` and its like take, and the types that follow."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import re

@@ -1,7 +1,5 @@
 """A simulated cluster that a test grows and shrinks, with its balancer on."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import wraps
 

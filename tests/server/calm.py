@@ -1,7 +1,5 @@
 """A node in a calm world, and a client that sends it one request of any version at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, TypeVar
 

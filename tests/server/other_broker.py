@@ -1,7 +1,5 @@
 """Broker 2 beside the node of a `calm` scenario, played by the test: as a follower or as a leader."""
 
-from __future__ import annotations
-
 import asyncio
 
 from barnabas.records.batch import assign

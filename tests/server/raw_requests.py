@@ -1,7 +1,5 @@
 """Sends encoded requests to a simulated node."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import sys

@@ -1,7 +1,5 @@
 """The balancer in simulated clusters: when it acts, when it does not, and who goes first."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Simulated brokers whose defaults differ: the balancer's moves, and the configs of a node."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What a running client relies on holds across a stop of its node."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Clusters of real processes: `cluster up`, and the growth of a single node."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

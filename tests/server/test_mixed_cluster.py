@@ -1,7 +1,5 @@
 """Our nodes and Apache Kafka's in one cluster: brokers, controllers and voters of both kinds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

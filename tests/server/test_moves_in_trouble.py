@@ -1,7 +1,5 @@
 """Moves that meet old throttles, lost brokers, uneven disks and topics with too few replicas."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What a clean stop leaves is all that there is."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.datapath.log.log import Log

@@ -1,7 +1,5 @@
 """A cluster of a release is upgraded node by node, under load."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

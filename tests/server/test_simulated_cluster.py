@@ -2,8 +2,6 @@
 invariant holds, whatever crashes, stalls, fails, lies or is cut off. `tests/planted/in_cluster.py` and
 `in_incidents.py` show that these runs see what they are there for."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.planted.table import catches_a_bug

@@ -2,8 +2,6 @@
 is lost, whatever crashes, stalls, fails or is cut off. That this sees what it is there for is shown
 by `tests/planted`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.checks import check_seed, fire_every_kind

@@ -1,7 +1,5 @@
 """A clean stop while clients wait for events."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 

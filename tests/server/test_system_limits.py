@@ -1,7 +1,5 @@
 """A node under the limits of its system."""
 
-from __future__ import annotations
-
 import os
 import resource
 import socket

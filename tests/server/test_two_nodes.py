@@ -1,7 +1,5 @@
 """Two nodes in one process share nothing: no module state, no timer, no log."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Simulated clusters whose nodes run several brokers: copies count once for each node."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A transactional producer made of plain requests, so that each can be of any version, late or wrong."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from barnabas.records.batch import iter_batches

@@ -5,8 +5,6 @@ Two brokers join during the faults, and a broker that is down for a second count
 python -m tests.sim.balancer_run SEED [zookeeper]     one run, with its story
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import Counter

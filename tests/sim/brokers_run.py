@@ -6,8 +6,6 @@ balancer works meanwhile. The checks take a broker's node from its config, not f
 python -m tests.sim.brokers_run SEED [zookeeper]     one run, with its story
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What the tests of every simulator check: one seed, and that no kind of fault has gone unused."""
 
-from __future__ import annotations
-
 import inspect
 from unittest.mock import patch
 

@@ -3,8 +3,6 @@
 A route is kept until its node returns an error, so clients do talk to deposed leaders.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from barnabas.client.errors import ClientError, ConnectionLost

@@ -1,8 +1,6 @@
 """What befalls a simulated cluster. One node at a time loses data, which is what three replicas
 tolerate; everything else may hit any number of nodes at once."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterable, Iterator

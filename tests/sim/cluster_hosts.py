@@ -1,7 +1,5 @@
 """The machines of a simulated cluster. Each restarts its node when that fails, as systemd would."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 

@@ -5,8 +5,6 @@ whole replica. In a noisy run, crashes and cuts go on around it. In a quiet one,
 take writes again in time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from random import Random

@@ -1,8 +1,6 @@
 """Invariants of the quorum (Q), the metadata (M) and the partitions (P), checked inside the nodes
 while a simulated cluster runs. What clients can see is checked by `barnabas.testing.checkers`."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Container, Iterator

@@ -3,8 +3,6 @@
 python -m tests.sim.cluster_run SEED [SCENARIO]     one run, with its story
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import ExitStack

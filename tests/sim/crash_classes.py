@@ -1,7 +1,5 @@
 """What a power cut did to a crash image, seen from outside: for the counts that a run prints."""
 
-from __future__ import annotations
-
 import gc
 from collections import Counter
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ Run both before and after the change, with one `BARNABAS_SEED`, and compare the 
 hash of a whole trace can't serve, since it covers the names of callbacks.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -4,8 +4,6 @@ A plain consumer follows the topic meanwhile. What it has seen must be the final
 checker compares that with the writers' journal. `python -m tests.sim.events_run SEED` repeats a run.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Runs a function in a second process, in which the data path and the kernels are plain Python."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

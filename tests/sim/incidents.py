@@ -1,7 +1,5 @@
 """A calm simulated cluster with default timeouts, and what an operator does to it."""
 
-from __future__ import annotations
-
 import asyncio
 
 from barnabas.testing.sim import SimWorld

@@ -1,7 +1,5 @@
 """A machine's troubles that break nothing: resources that run out, and a processor that is shared."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A client that creates, deletes and configures topics, and remembers what was promised."""
 
-from __future__ import annotations
-
 from random import Random
 
 from barnabas.client.errors import ClientError

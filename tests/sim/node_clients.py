@@ -1,7 +1,5 @@
 """Clients of a simulated node that note what they do: one request, one entry of the history."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from random import Random

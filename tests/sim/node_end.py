@@ -1,7 +1,5 @@
 """The end of a run: does the node serve again, what does it hold, are its files sound."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from barnabas.client.errors import ClientError

@@ -1,7 +1,5 @@
 """One seed with groups: members of both protocols, plain and transactional, on a node that suffers."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import replace

@@ -4,8 +4,6 @@ A member reads its partitions of `in` from the committed offsets on. It commits 
 transactions that write what it makes of each value to `out` (read, process, write).
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """A node on a simulated host: started, killed, cut off from power, started again."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterator, Mapping
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """The two kinds of members: of classic groups, and of consumer groups (KIP-848)."""
 
-from __future__ import annotations
-
 from barnabas.testing.checkers.events import NamedPartition
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.consumer_group_heartbeat_request import (

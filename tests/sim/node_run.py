@@ -1,7 +1,5 @@
 """One seed: a node, its clients, and what befalls them; then what must hold."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from dataclasses import dataclass, replace

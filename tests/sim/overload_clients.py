@@ -1,7 +1,5 @@
 """The producers of `overload_run.py`. They pipeline as librdkafka does, and time every request."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from functools import partial

@@ -17,8 +17,6 @@ The other simulators check that nothing is lost. This one checks progress too:
 python -m tests.sim.overload_run SEED [KIND]     one run, with its story
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """Three simulated brokers with one partition `t-0`, and what can be done to its files."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 

@@ -4,8 +4,6 @@ The oracle is the producer's count: record `n` must be at offset `n // 3` of par
 once in each topic that is derived from it. Each part notes the longest that it had to wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from contextlib import asynccontextmanager

@@ -5,8 +5,6 @@ the inputs grow. A refusal must have a true reason, and its advice must give the
 Repeat seeds with: python -m tests.sim.stream_deployments FIRST [LAST]
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -4,8 +4,6 @@ The sides differ in their topic, repartitioning, grace, stores and way to emit. 
 end early or be empty, so that it has to follow the left one. Faults are those of `ResultsSeed`.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections import Counter

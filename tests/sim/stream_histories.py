@@ -6,8 +6,6 @@ Most histories have a wrong clock, which must change no result of the other reco
 Repeat seeds with: python -m tests.sim.stream_histories FIRST [LAST]
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

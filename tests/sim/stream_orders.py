@@ -4,8 +4,6 @@ Many records share a timestamp. Some are out of order, and some are hours ahead 
 Repeat seeds with: python -m tests.sim.stream_orders FIRST [LAST]
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from datetime import timedelta

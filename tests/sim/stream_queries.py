@@ -4,8 +4,6 @@ The SQL reads `input(topic, part, pos, k, v, t)`. Keys are text and values are w
 negative value only moves time: every source filters it out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, replace
 from datetime import timedelta

@@ -4,8 +4,6 @@ Each partition of the input is in order of time. Commits, caches, backlogs, paus
 number of instances vary with the seed. Repeat one with: python -m tests.sim.stream_results SEED
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -3,8 +3,6 @@
 It runs on release 0.4.0 too: python -m tests.sim.stream_rounds SEED
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

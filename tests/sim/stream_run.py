@@ -1,7 +1,5 @@
 """One seed of Streams under faults. Repeat one with: python -m tests.sim.stream_run SEED"""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

@@ -3,8 +3,6 @@
 Repeat seeds with: python -m tests.sim.stream_slices FIRST [LAST]
 """
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 from random import Random

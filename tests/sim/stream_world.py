@@ -1,7 +1,5 @@
 """Streams instances and a cluster in a simulated world."""
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 import struct

@@ -1,7 +1,5 @@
 """A protocol for tests of networks: records its callbacks, and lets a coroutine wait for them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Simulated brokers with the tiered partition `t-0`, and a client for it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping

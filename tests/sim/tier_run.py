@@ -3,8 +3,6 @@
 python -m tests.sim.tier_run SEED...     these runs, with their story if it is one
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import suppress

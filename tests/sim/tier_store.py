@@ -1,7 +1,5 @@
 """An object store for simulated brokers, which can be slow, fail and lie."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import dataclass
 from random import Random

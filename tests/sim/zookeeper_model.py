@@ -4,8 +4,6 @@ It has sessions, ephemeral znodes, one-shot watches, the limit on a request's si
 that break before or after a request is stored. It has no ACLs, and its reads are never stale.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 from random import Random

@@ -4,8 +4,6 @@ and ZooKeeper's own faults.
 python -m tests.sim.zookeeper_run SEED     one run, with its story
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """Reads the topics and the HTTP API of a running application."""
 
-from __future__ import annotations
-
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 

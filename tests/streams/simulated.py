@@ -1,7 +1,5 @@
 """Small applications for simulated worlds."""
 
-from __future__ import annotations
-
 from barnabas.serialization import Long, String
 from barnabas.streams import StreamsBuilder
 from tests.sim.stream_run import long

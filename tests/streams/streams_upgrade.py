@@ -3,8 +3,6 @@
 Release 0.1.0 wrote `streams-0.1.0.tar.gz` with: python streams_upgrade.py ARCHIVE
 """
 
-from __future__ import annotations
-
 import sys
 import tarfile
 import tempfile

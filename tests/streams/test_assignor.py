@@ -1,7 +1,5 @@
 """The task assignor, alone and over rounds of rebalances."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from random import Random
 

@@ -1,7 +1,5 @@
 """`foreach_batch` gets every record before its offset is committed."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

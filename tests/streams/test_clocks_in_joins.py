@@ -1,7 +1,5 @@
 """A joined table with newer rows does not make a wrong timestamp in the stream look right."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 

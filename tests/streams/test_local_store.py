@@ -1,7 +1,5 @@
 """Uncommitted writes above memory and RocksDB, against a model; and the state directory."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from random import Random

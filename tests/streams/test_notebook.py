@@ -1,7 +1,5 @@
 """A cell that starts an application, and is run again."""
 
-from __future__ import annotations
-
 from barnabas.streams import KafkaStreams, State, StreamsBuilder
 from barnabas.sync import Producer
 from barnabas.testing import Broker

@@ -1,7 +1,5 @@
 """Each key reaches one task, or the application stops with advice that gives the right totals."""
 
-from __future__ import annotations
-
 import asyncio
 from zlib import crc32
 

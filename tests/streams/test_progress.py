@@ -1,7 +1,5 @@
 """The progress of restores, as `KafkaStreams.run` shows it."""
 
-from __future__ import annotations
-
 import logging
 import sys
 

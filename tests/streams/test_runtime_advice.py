@@ -1,7 +1,5 @@
 """An application that stops for its topics, limits or group gives the right totals by the advice."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import replace

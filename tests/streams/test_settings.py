@@ -1,7 +1,5 @@
 """Which settings go where, and which are refused."""
 
-from __future__ import annotations
-
 from dataclasses import fields
 from datetime import timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """An application that cannot start on its machine runs once the advice is followed."""
 
-from __future__ import annotations
-
 import re
 import socket
 from importlib.metadata import requires

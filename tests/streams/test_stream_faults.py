@@ -1,7 +1,5 @@
 """The Streams runtime in the simulator, one named fault or refusal at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

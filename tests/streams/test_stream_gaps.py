@@ -1,7 +1,5 @@
 """A changelog that is gone, a silent stream with a busy table, and a partition without a task."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 

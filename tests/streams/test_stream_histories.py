@@ -1,7 +1,5 @@
 """For records that are not late, the runtime gives DuckDB's answer over the finished topics."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.checks import fire_every_kind_of

@@ -1,7 +1,5 @@
 """A stream waits for a repartitioned table, and never for ever."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from datetime import timedelta

@@ -3,8 +3,6 @@
 The reference is `TopologyTestDriver`, which has one partition and is itself compared with Java's.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from random import Random
 

@@ -1,7 +1,5 @@
 """Records that wait behind a repartition, and inputs that are idle or behind."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Final results do not depend on commits, caches, restarts, or how far upstream tasks are apart."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from re import compile as pattern

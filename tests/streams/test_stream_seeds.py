@@ -1,8 +1,6 @@
 """Streams under crashes, pauses, cuts and rebalances: each store equals its changelog, and
 exactly-once output equals that of a run without faults."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.checks import check_seed, fire_every_kind_of

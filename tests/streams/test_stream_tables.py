@@ -1,7 +1,5 @@
 """Regrouped tables after a crash, and event time across foreign-key joins."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 

@@ -1,7 +1,5 @@
 """`KafkaStreams` and `barnabas streams` in real processes, with RocksDB."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """An uneven backlog through a repartition topic, in real processes and also on Apache Kafka."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

@@ -1,7 +1,5 @@
 """Exactly-once Streams processes under kill -9, on Apache Kafka and on three nodes of ours."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

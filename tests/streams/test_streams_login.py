@@ -1,7 +1,5 @@
 """An application whose password stops working does not report that it is healthy."""
 
-from __future__ import annotations
-
 from barnabas.streams import KafkaStreams, State, StreamsBuilder
 from barnabas.testing import Broker
 from tests.server.security.secured import client, node

@@ -1,7 +1,5 @@
 """A regrouped table needs transactions, or a setting that accepts the risk."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.admin import AclBinding, AclResourceType, Operation, PatternType

@@ -1,7 +1,5 @@
 """The state directory, changelogs and offsets that release 0.1.0 wrote keep their meaning."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A wrong clock harms only its own records. The generated histories have more cases."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from datetime import timedelta

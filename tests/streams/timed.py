@@ -1,7 +1,5 @@
 """Sends records with timestamps, and reads the results."""
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.sim.stream_results import BEGIN, MINUTE

@@ -1,7 +1,5 @@
 """An editor knows the arguments of each lambda: mypy and pyright check this file."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal

@@ -5,8 +5,6 @@ process waits for the run to end, kills those that are left, and removes the fol
 after `kill -9` of pytest too. Finding the processes needs Linux's /proc.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

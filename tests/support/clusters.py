@@ -1,7 +1,5 @@
 """Clusters of real processes, ours and Apache Kafka's, and a producer that keeps them busy."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

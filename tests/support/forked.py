@@ -4,8 +4,6 @@ second of processor time that an interpreter and its modules take.
 `python -m tests.support.forked FD` is the process that forks.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

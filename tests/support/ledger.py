@@ -10,8 +10,6 @@ file name that depends on the commit, on all changes since, and on the settings 
 The fuzzer imports this module before it starts pytest, which needs the mark PYTEST_DONT_REWRITE.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,8 +1,6 @@
 """Which rules of Kafka's coordinators a test shows: the tables of `tests/server/coordinators/groups/rules.py` read
 backwards, so that a test that fails says what does not hold any more."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A node started by its own command line, and the commands run against it."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -5,8 +5,6 @@ range that the system gives to other sockets, each worker of xdist has a share o
 process does not get a port twice: a client that outlives its test cannot reach a later node.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -6,8 +6,6 @@ captured stderr of a finished test, which is closed. Python then reports that er
 whichever test runs next, so a result would depend on how the tests are spread over the workers.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import signal

@@ -1,7 +1,5 @@
 """A real Apache Kafka with the face of `barnabas.testing.Broker`, as far as tests of our client want it."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol

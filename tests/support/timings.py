@@ -5,8 +5,6 @@ is mostly processor time. That is measured too, with all the processes that a wo
 and the files are sorted by it. It needs Linux's /proc, and is 0 elsewhere.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections import Counter

@@ -5,8 +5,6 @@ the topic with its configs, and only after that opens the partitions that it lea
 on earlier meets "unknown topic" or "not leader" now and then.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterable, Mapping

@@ -3,8 +3,6 @@
 It needs Linux, root, FUSE, loop devices, a C compiler, and as much memory as the volume has space.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -7,8 +7,6 @@ simulator wait in virtual time instead, through their world.
 This module needs only the standard library, so the programs of other people's clients use it too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import time

@@ -3,8 +3,6 @@
 A fault returns None where the history has nothing that it could spoil.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import replace

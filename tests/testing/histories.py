@@ -1,7 +1,5 @@
 """Histories that a faultless Kafka would give: producers, transactions, a group that rebalances."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """The broker for tests, used as its users will: by a client that is not ours, and by the plugin."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Checkers of histories: a sound one passes, each way to break it is named."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """`check_events`: nothing is wrong with a clean history, and each planted fault is found."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Faults on demand, as clients that are not ours see them."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import KafkaException, Producer
 

@@ -1,7 +1,5 @@
 """Errors of single partitions, and answers that are late, as confluent-kafka and our client meet them."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Consumer as TheirConsumer
 from confluent_kafka import KafkaError as TheirError

@@ -1,7 +1,5 @@
 """The first use of a fresh test broker: no request needs a retry."""
 
-from __future__ import annotations
-
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
 

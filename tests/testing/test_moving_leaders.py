@@ -1,7 +1,5 @@
 """Leaders that move between two nodes: clients have to follow, and nothing is lost on the way."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Requests that fail as a whole although their answers have errors by item alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator, Mapping
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """The examples of docs/testing.md that need nothing else run as they stand."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

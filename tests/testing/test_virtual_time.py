@@ -1,7 +1,5 @@
 """The broker's virtual clock, with our client on it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Random messages of every class and version, from the tables that the codec compiles."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import cache
 from importlib import import_module

@@ -1,7 +1,5 @@
 """The table of APIs beside the generated messages (beside Kafka itself: the interop tests)."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

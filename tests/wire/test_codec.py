@@ -1,7 +1,5 @@
 """The rules of the encoding, on messages that show them. The bytes here are written by hand."""
 
-from __future__ import annotations
-
 import math
 import struct
 from typing import Any

@@ -3,8 +3,6 @@
 Both sides make random messages, each side reads the other's and writes them again.
 """
 
-from __future__ import annotations
-
 import io
 import struct
 import subprocess

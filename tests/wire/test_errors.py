@@ -1,7 +1,5 @@
 """Error codes and the families of errors."""
 
-from __future__ import annotations
-
 import pickle
 
 import pytest

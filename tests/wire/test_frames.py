@@ -1,7 +1,5 @@
 """Splitting a stream into frames."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

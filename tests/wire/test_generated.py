@@ -1,7 +1,5 @@
 """All generated classes: their tables, constructors and defaults agree."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 

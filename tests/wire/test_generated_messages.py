@@ -1,7 +1,5 @@
 """The generated modules are what the generator writes from Kafka's definitions."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

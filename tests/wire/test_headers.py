@@ -1,7 +1,5 @@
 """Headers of requests and responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire import headers

@@ -1,7 +1,5 @@
 """Bytes that mean harm: a decoder ends in a message or a `ProtocolError`, and takes little memory."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 import tracemalloc

@@ -1,7 +1,5 @@
 """What is in which version, and how small a struct can be."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

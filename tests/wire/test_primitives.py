@@ -1,7 +1,5 @@
 """Variable-length integers."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire import primitives

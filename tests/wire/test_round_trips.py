@@ -1,7 +1,5 @@
 """What is written is read back, and what is read can be written: for every message and version."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """UUIDs as text."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire import uuids

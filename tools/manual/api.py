@@ -4,8 +4,6 @@ It reads the imported objects, not the sources, because packages export their na
 blocking clients get their docstrings at import (`client/shared_docs.py`).
 """
 
-from __future__ import annotations
-
 import ast
 import enum
 import functools
@@ -14,6 +12,7 @@ import re
 import sys
 import textwrap
 import typing
+from annotationlib import Format
 from collections.abc import Callable, Iterator
 from importlib import import_module
 from typing import Any, NamedTuple
@@ -180,7 +179,7 @@ def _source(module: str) -> tuple[list[str], dict[str, ast.ClassDef]]:
 def _member(name: str, member: Any) -> Iterator[str]:
     if isinstance(member, property | functools.cached_property):
         getter = member.fget if isinstance(member, property) else member.func
-        kind = _annotation(inspect.signature(getter).return_annotation)
+        kind = _annotation(_written_signature(getter).return_annotation)
         yield f"### `{name}`"
         yield fenced(f"{name.partition('.')[2]}: {kind}", "python")
         yield _docstring(inspect.getdoc(member) or "")
@@ -202,8 +201,13 @@ def _function(name: str, function: Callable[..., Any]) -> Iterator[str]:
     yield f"Types: {', '.join(types)}" if types else ""
 
 
+def _written_signature(function: Callable[..., Any]) -> inspect.Signature:
+    """The annotations stay as the source has them, so an alias is shown by its name."""
+    return inspect.signature(function, annotation_format=Format.STRING)
+
+
 def _signature(name: str, function: Callable[..., Any], *, constructor: bool = False) -> str:
-    signature = inspect.signature(function)
+    signature = _written_signature(function)
     parameters = [
         each.replace(
             annotation=_code(each.annotation, _annotation), default=_code(each.default, _default)

@@ -1,7 +1,5 @@
 """The reference of Connect's built-in plugins, from the settings that they declare."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 

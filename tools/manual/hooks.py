@@ -1,7 +1,5 @@
 """What MkDocs calls while `make docs` builds the manual."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

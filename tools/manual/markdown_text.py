@@ -1,7 +1,5 @@
 """Writes GitHub's Markdown, and converts it for MkDocs, whose dialect differs in a few rules."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ The pages are committed, so that they can be read in the repository. A test chec
 current. A page that does not begin with `NOTICE` is written by hand.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tools.manual import api, commands, connectors, tables

@@ -3,8 +3,6 @@
 Paths are relative to the repository. `docs/X` is `X` in the site, and the rest is in `repository/`.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from pathlib import Path

@@ -4,8 +4,6 @@ It needs Chromium, and takes a minute, because the charts show real traffic on t
 picture leaves out the sidebar's footer, whose version would be stale at the next release.
 """
 
-from __future__ import annotations
-
 import random
 import time
 

@@ -1,7 +1,5 @@
 """The pages that each show one table of the source: the protocol's APIs, and the metrics."""
 
-from __future__ import annotations
-
 from barnabas.metrics import names
 from barnabas.server.handlers import DECODED, RAW
 from barnabas.wire.apis import API, Api

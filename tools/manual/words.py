@@ -4,8 +4,6 @@ A word is whatever stands between white space, as for `wc -w`, so code and table
 reference does not: docs/reference/ and the generated docs/configuration.md.
 """
 
-from __future__ import annotations
-
 from tools.manual.repository import ROOT
 
 DOCS = ROOT / "docs"

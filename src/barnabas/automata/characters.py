@@ -3,8 +3,6 @@
 A predicate tests one character. Bad syntax raises `ValueError`.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Callable

@@ -9,8 +9,6 @@ VM), which runs only when a group is requested. In that pass, each path carries 
 and end position of each group.
 """
 
-from __future__ import annotations
-
 import string
 from collections.abc import Callable, Iterator
 from functools import cache, cached_property

@@ -4,8 +4,6 @@ The automaton is a list of instructions. Jumps are relative, so parts of a progr
 concatenated and repeated as plain lists.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple

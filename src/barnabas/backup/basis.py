@@ -5,8 +5,6 @@ the mark also tries each kind of request that a backup depends on, so an unsuita
 before anything is copied.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from collections.abc import Callable, Iterable

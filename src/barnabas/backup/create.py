@@ -30,8 +30,6 @@ them, so that pruning loses nothing.
 A run regularly stores a *progress note*, from which the next run resumes if this one fails.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import ChainMap, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -40,8 +40,6 @@ The pieces that are left out are called *late*. Their records are still copied, 
 them (see `restored_log.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

@@ -7,8 +7,6 @@ A *copy* is the stored data of one partition. A *late* transaction has records i
 committed too late to be part of the backup (see `cut.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from typing import Final, Literal, NamedTuple, TypeVar

@@ -1,7 +1,5 @@
 """The metrics of a process that takes backups."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from barnabas.backup.manifest import Manifest

@@ -6,8 +6,6 @@ to know that, because it must drop the offsets of the transactions that it leave
 transactions to keep.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from typing import Final

@@ -12,8 +12,6 @@ The copy also tracks the transactions in its batches. It reports each as a `Piec
 one transaction wrote to this partition, so that `cut.py` can decide which to keep.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Sequence

@@ -8,8 +8,6 @@ A restored topic gets up to two records there, both keyed by its topic id:
   by setting these configs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final

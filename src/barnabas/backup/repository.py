@@ -17,8 +17,6 @@ So once backup N exists, a segment numbered N or lower that no manifest names is
 other runs are in progress. The same holds for index objects and progress notes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -5,8 +5,6 @@ transactions get an abort marker at the end of the log. *Late* transactions comm
 part of the backup (see `cut.py`), so their commit markers are replaced by abort markers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ explain its absence. That is recorded as a `Loss`, which names the last backup t
 Later manifests repeat the loss, and that backup is *held*: pruning spares it for a while.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress

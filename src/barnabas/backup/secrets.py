@@ -1,7 +1,5 @@
 """The logins in a backup. They are stored only encrypted: AES-256-GCM, with a key from scrypt."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

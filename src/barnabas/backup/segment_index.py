@@ -8,8 +8,6 @@ grow only with the logarithm of the data. Later backups share the index objects.
 The functions that take a `store` block on its I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decides which topics a backup takes, and in which order it reads their end offsets."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Reads what a backup holds apart from records: configs, groups' progress, ACLs and quotas."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Awaitable, Collection, Iterable, Mapping

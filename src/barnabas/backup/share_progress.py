@@ -5,8 +5,6 @@ after the start offset have delivery states too, which are stored as *ranges* of
 same state. The ranges come from the share coordinator, which requires the ClusterAction permission.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from barnabas.backup.manifest import DeliveryRange, ShareProgress

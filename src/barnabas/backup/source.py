@@ -1,7 +1,5 @@
 """The requests that a backup makes to read a cluster's logs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple, TypeVar

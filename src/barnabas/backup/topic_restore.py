@@ -9,8 +9,6 @@ are used up. The restore uses them up in two ways:
 The offset of each append is checked, in case another producer has written to the partition.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import groupby

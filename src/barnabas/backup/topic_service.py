@@ -5,8 +5,6 @@ deleted. So when a topic is restored into the cluster that it came from, a missi
 been removed on purpose. By default it is then only listed for the operator, and not restored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Mapping, Sequence
 from typing import Final
 

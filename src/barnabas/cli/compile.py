@@ -1,7 +1,5 @@
 """`barnabas compile`."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Shows a build's progress. `hatch_build.py` uses it too, so it needs only the standard library."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from typing import TextIO
 

@@ -1,7 +1,5 @@
 """`barnabas dev`. `launch/dev/` does the work."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

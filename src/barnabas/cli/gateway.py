@@ -1,7 +1,5 @@
 """`barnabas gateway`."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

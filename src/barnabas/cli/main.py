@@ -1,7 +1,5 @@
 """The `barnabas` command: lists the subcommands, runs one, and turns errors into exit codes."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import NoReturn

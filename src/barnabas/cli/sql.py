@@ -1,7 +1,5 @@
 """`barnabas sql`."""
 
-from __future__ import annotations
-
 import gc
 import os
 import signal

@@ -1,7 +1,5 @@
 """`barnabas version`."""
 
-from __future__ import annotations
-
 import platform
 
 import click

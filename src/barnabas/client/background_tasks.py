@@ -1,7 +1,5 @@
 """Named background tasks, at most one of each name at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, TypeAlias

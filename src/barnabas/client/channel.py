@@ -34,8 +34,6 @@ Invariants:
 * Being `overdue` closes nothing. It is only reported, to `watchdog.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """A client's view of a cluster: a connection per node, metadata, and requests with retries."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress

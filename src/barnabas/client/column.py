@@ -1,7 +1,5 @@
 """A column of keys or values in flat buffers, for `send_columns` and from `Batch.buffers`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -3,8 +3,6 @@
 Every process that uses the store reads the entire topic, and the last value of each key wins.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Settings of the client, under Kafka's names and with Kafka's defaults unless stated otherwise."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from barnabas.records.compression import Codec

@@ -1,7 +1,5 @@
 """Opens a connection to one node, logs in, and awaits responses. `channel.py` has its states."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from copy import copy

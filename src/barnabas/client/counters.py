@@ -3,8 +3,6 @@
 A client's counters outlive its connection, so that a closed client still has its totals.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Protocol
 

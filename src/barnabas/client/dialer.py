@@ -1,7 +1,5 @@
 """Opens connections, with a backoff between attempts at an address that can't be reached."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from functools import partial
 from typing import Final, TypeAlias

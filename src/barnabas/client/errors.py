@@ -3,8 +3,6 @@
 An error code in a response is raised as `barnabas.wire.errors.KafkaError`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, TypeVar
 

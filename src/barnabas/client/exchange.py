@@ -4,8 +4,6 @@ Kafka responds to a connection's requests in order, so a response whose correlat
 oldest outstanding one is a protocol error.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from struct import Struct

@@ -1,7 +1,5 @@
 """Group membership with a rebalance protocol that the caller defines, as Streams and Connect do."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Protocol

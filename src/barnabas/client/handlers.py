@@ -5,8 +5,6 @@ silence, or its error would count against every record. A hook with the wrong pa
 warning: it may never be needed, and its call fails loudly.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 A probe restarts an unhealthy program, so a rebalance, a failover and an empty topic are all healthy.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple, TypeAlias
 

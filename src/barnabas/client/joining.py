@@ -10,8 +10,6 @@ must read the same records from both, so that delay never counts towards the tim
 If a consumer is closed after its last call timed out before the join, it logs a warning.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -5,8 +5,6 @@ Such a client tries the nodes that the others have learned. The entry is dropped
 holder, so a program that only opens and closes clients always depends on the addresses it gave.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from weakref import WeakValueDictionary
 

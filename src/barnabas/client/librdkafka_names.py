@@ -1,7 +1,5 @@
 """librdkafka's names and values for settings that this client has under Java's names."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from typing import Final, NamedTuple
 

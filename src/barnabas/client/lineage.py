@@ -10,8 +10,6 @@ The lineage topic is read only for a position whose topic id is not the current 
 needs no permission on that topic.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

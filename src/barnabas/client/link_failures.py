@@ -1,7 +1,5 @@
 """Tracks the connections between this node and others that keep failing, for the node's status."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from barnabas.client.node_status import Condition, Trouble

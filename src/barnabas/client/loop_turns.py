@@ -4,8 +4,6 @@ Another thread keeps records ready, so a read never has to wait. If the handler 
 either, nothing else runs on the loop: no probe, and not the producer that sends the results.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.ports import Clock

@@ -1,7 +1,5 @@
 """The client's cache of the cluster's nodes, topics and leaders, built from Metadata responses."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from barnabas.client.errors import error_code

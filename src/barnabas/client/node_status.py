@@ -5,8 +5,6 @@ which needs the Describe permission on the cluster. Apache Kafka ignores the tag
 nothing.
 """
 
-from __future__ import annotations
-
 from enum import StrEnum
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The types and argument checks of offset commits, shared by the consumer and by transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypeAlias
 

@@ -5,8 +5,6 @@ version 8 on (KIP-709). Both came with Kafka 3.0. The client always builds the b
 older broker this module sends one request per item, and merges the responses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 

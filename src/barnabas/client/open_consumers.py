@@ -7,8 +7,6 @@ If a notebook cell is run again while something still refers to its previous con
 consumer logs a warning.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 import weakref

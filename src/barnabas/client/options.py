@@ -4,8 +4,6 @@ Only type checkers use them. Settings that have no effect are left out. Serializ
 the constructors, because they decide the types of keys and values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from os import PathLike
 from typing import TYPE_CHECKING, Literal, TypedDict

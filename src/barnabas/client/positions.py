@@ -1,7 +1,5 @@
 """Parses partition positions as users write them: an offset, the last N, a span ago, or a time."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
 from enum import Enum

@@ -1,7 +1,5 @@
 """Reads the logins of an HTTP server, and gives the clients' users `load_properties`."""
 
-from __future__ import annotations
-
 import os
 
 from barnabas.serialization.properties_file import MAX_BYTES, load_properties, read_text

@@ -6,8 +6,6 @@ advertises a different one. The client suspects this if it has never reached the
 although it is connected to the cluster at another address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ guesses a binary format only if the data is not text. Every result names its for
 can show the guess and the user can correct it.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import re

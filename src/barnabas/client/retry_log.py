@@ -1,7 +1,5 @@
 """Logs background requests that keep failing, without flooding the log."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from barnabas.client.health import Outages

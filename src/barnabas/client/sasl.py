@@ -1,7 +1,5 @@
 """A connection's SASL login: the handshake, then the mechanism's messages (KIP-152, KIP-368)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import lru_cache, partial
 from typing import Any, Final

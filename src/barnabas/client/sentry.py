@@ -1,7 +1,5 @@
 """Reports to Sentry if the application has set it up. Otherwise its SDK is not even imported."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Gives the blocking clients the docstrings of the asyncio ones, so that each is written once."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Tries alternatives in turn, without waiting for the timeout of one that is silent."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """A timeout that runs on the client's clock, so that the simulator controls it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

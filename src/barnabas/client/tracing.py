@@ -7,8 +7,6 @@ Tracing is on only if the program sets up OpenTelemetry before it creates the cl
 OpenTelemetry is not imported, and the client's methods are not wrapped.
 """
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING, Any, Final
 

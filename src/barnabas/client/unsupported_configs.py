@@ -5,8 +5,6 @@ existing configuration can be reused. A setting is ignored only if ignoring it w
 Any other is refused, with advice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple, TypeAlias
 

@@ -18,8 +18,6 @@ connection is kept until its timeout:
   DeleteTopics would delete a topic that was created again, and a late CreateTopics the reverse.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 from typing import Final, NamedTuple, TypeAlias

@@ -3,8 +3,6 @@
 The limits come only from the worker's config, so a connector's config can't widen them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

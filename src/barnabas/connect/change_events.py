@@ -9,8 +9,6 @@ They follow Debezium's formats:
 The `__barnabas.*` headers mark truncates, and rows that are sent a second time.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from decimal import Decimal

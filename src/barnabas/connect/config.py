@@ -15,8 +15,6 @@ Some plugins have two *output forms*, which the setting `output.form` chooses be
 is what the Java plugin writes, and the other is Barnabas's native output. See `forms`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

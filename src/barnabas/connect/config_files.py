@@ -1,7 +1,5 @@
 """Parses configs in properties, JSON and YAML, for the command line and for tests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -5,8 +5,6 @@ methods run in the task's thread and may block. `async def` methods run on an ev
 belongs to the task.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

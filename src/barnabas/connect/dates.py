@@ -7,8 +7,6 @@ The names of months and days are English. Parsing differs from Java's in two way
   milliseconds.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, timezone

@@ -1,7 +1,5 @@
 """Errors that connectors, converters and transforms raise."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from importlib import import_module
 from typing import Any, NamedTuple

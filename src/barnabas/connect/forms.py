@@ -9,8 +9,6 @@ A built-in plugin never asks which form it has. It asks its table for one behavi
 on these rows: changing one changes the output of running connectors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, ClassVar, Final

@@ -4,8 +4,6 @@ The logical types are Decimal, Date, Time and Timestamp. The module also formats
 text that Java would print.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import struct

@@ -5,8 +5,6 @@ source adds a header that has the full values (`headers_of`), and a sink puts th
 `wire.micros_header` defines the header's format.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from dataclasses import replace

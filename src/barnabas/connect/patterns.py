@@ -3,8 +3,6 @@
 The expressions use RE2's syntax, so that no pattern can take exponential time.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from functools import lru_cache

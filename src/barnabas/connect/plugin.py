@@ -1,7 +1,5 @@
 """Describes a plugin by its names and its class, without having to import the class."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from importlib import import_module

@@ -4,8 +4,6 @@ A plugin is built in, installed with an entry point, or found in `plugin.path`. 
 connector's config is only looked up among these plugins. It is never used to import a module.
 """
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import inspect

@@ -1,7 +1,5 @@
 """Records, and batches of records that share a topic and schemas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum

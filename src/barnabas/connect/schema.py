@@ -14,8 +14,6 @@ A date, time or timestamp that Python's types can't hold (infinity, 24:00, BC) i
 `Timestamp` of `barnabas.connect.temporal`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property

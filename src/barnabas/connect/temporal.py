@@ -5,8 +5,6 @@ infinity, and `timedelta` has no months. The classes here hold plain integers in
 proleptic Gregorian calendar, in which 1 BC is the year 0.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, tzinfo

@@ -3,8 +3,6 @@
 Configs are validated, and transforms and converters run, as they would in a worker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Self, cast
 

@@ -1,7 +1,5 @@
 """The API of one cluster. Each operation is `POST /api/NAME?cluster=CLUSTER` with a JSON body."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -5,8 +5,6 @@ types, such as 12.50 for "BOI=", and is what the page shows. The *stored* one ha
 *newest* one is what SQL reads with the schema's latest version. The filter takes them in that order.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Extracts fields from JSON values. They are kept as JSON text, so that numbers keep every digit."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ field is null, and only `= null` matches null. Where SQL would fail, as for a wo
 only `!=` holds, and the page warns.
 """
 
-from __future__ import annotations
-
 import operator
 import re
 from base64 import b64encode

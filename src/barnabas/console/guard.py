@@ -1,7 +1,5 @@
 """Who may use the console. Other sites may link to it, but may not frame it or call its API."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Final

@@ -6,8 +6,6 @@ and the quorum with the balancer every second, and disk usage every five seconds
 The brokers log each denial. So what the user may not see is requested again only after `_DENIED_S`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter, deque

@@ -1,7 +1,5 @@
 """Turns the monitor's samples into plain values for the cluster, topic and group lists."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from typing import Any, Final

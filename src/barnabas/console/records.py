@@ -10,8 +10,6 @@ partition continues, so the server keeps no position between pages.
 `firsts` and `ends` are the first and end offsets of the partitions to read.
 """
 
-from __future__ import annotations
-
 import base64
 import heapq
 import json

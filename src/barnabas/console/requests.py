@@ -1,7 +1,5 @@
 """Types that all operations of the API share: common request bodies, and `Operation`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Annotated, Any, NamedTuple
 

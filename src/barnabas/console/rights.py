@@ -4,8 +4,6 @@ This only hides buttons and links. Each operation is checked again when it runs.
 brokers' authorized operations, and a page asks once when it opens, because brokers log each denial.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable, Mapping, Set
 from typing import Final
 

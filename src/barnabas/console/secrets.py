@@ -1,7 +1,5 @@
 """Hides the secrets in a connector's config from the page, and restores them when it is saved."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Mapping
 from typing import Final

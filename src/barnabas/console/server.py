@@ -1,7 +1,5 @@
 """Serves the page's files and its API, with Starlette and uvicorn."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext

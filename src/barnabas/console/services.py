@@ -3,8 +3,6 @@
 Only the addresses that were given when the console started are ever contacted.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

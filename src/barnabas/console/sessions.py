@@ -7,8 +7,6 @@ A session begins with a login's first request. It ends when its password is refu
 of logins closes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Runs the page's SQL in a few worker processes, within a time and a memory limit."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

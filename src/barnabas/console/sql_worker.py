@@ -5,8 +5,6 @@ process. It exits when it uses too much memory, and the console kills it when a 
 long.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

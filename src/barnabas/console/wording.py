@@ -1,7 +1,5 @@
 """Turns the client's errors into sentences for the page, without error codes."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.client.admin.errors import AdminError, item_text

@@ -1,7 +1,5 @@
 """Lets a container's schema registry or Connect worker wait for its cluster, and checks its health."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import os

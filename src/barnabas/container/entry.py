@@ -3,8 +3,6 @@
 The health check imports this module every few seconds, so it imports little.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -5,8 +5,6 @@ of one Kafka image. This module applies them in order, and then adds the behavio
 images get from Kafka itself.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

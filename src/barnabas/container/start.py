@@ -5,8 +5,6 @@ run. `run_hooks` and `prepare` are called before the node starts, and `after_sta
 running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Prepares a container's broker on ZooKeeper: generates its id, and creates the first users."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import closing, suppress

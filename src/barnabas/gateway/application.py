@@ -1,7 +1,5 @@
 """Gives each request to its route, as an ASGI application, and turns failures into responses."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Final

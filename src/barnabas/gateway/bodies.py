@@ -1,7 +1,5 @@
 """Reads requests' bodies within the limits on their size, their time and the memory of all."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import Counter

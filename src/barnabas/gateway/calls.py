@@ -1,7 +1,5 @@
 """What a route works with: the running gateway, and one request that has been let in."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The Kafka clients with which the gateway acts for one login, or with its own settings."""
 
-from __future__ import annotations
-
 from barnabas.client.admin.api import Admin
 from barnabas.client.record_formats import RecordDecoder
 from barnabas.gateway.config import GatewayConfig

@@ -4,8 +4,6 @@ The client keeps it, so any instance can resume the stream. It names the topics 
 same offsets mean other records in a topic that was created again.
 """
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import Annotated, Final, Literal
 

@@ -4,8 +4,6 @@ A status of 503 means that the same request may succeed later. Clients retry on 
 records on most others, so a failure gets another status only if it is known to be permanent.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.client.admin.errors import AdminError

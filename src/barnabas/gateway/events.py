@@ -1,7 +1,5 @@
 """`TopicEvents`: the gateway's stream of events, for an application of your own."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial

@@ -8,8 +8,6 @@ There is no consumer group, and nothing is committed. Any failure ends the feed,
 Their clients come back with their cursors, and `positions.py` then decides where each goes on.
 """
 
-from __future__ import annotations
-
 import asyncio
 from base64 import b64encode
 from collections import deque

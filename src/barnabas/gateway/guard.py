@@ -1,7 +1,5 @@
 """Who may use the gateway: which logins, and which web pages."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -4,8 +4,6 @@ GET returns the key's events, and POST appends if `If-Match` has that version. A
 short unasked, because a client would then append to a state that it has not seen.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ Readers of a topic are not the sender, and proxies add logins of their own. So a
 out what only looks like a credential. A webhook's signature is kept, since it opens nothing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from fnmatch import fnmatchcase

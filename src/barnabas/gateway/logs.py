@@ -5,8 +5,6 @@ future, and retention soon deletes an old one. The log's own time is in its valu
 that a busy service does not fill one partition.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

@@ -1,7 +1,5 @@
 """An HTTP request and its response, with no more than the gateway's routes need."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 from urllib.parse import parse_qsl

@@ -5,8 +5,6 @@ asks for it. That is for log shippers, which drop a batch that is refused, so it
 even if they are not UTF-8.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

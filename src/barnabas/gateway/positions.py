@@ -4,8 +4,6 @@ A cursor is the client's input, and may be old. If its records are gone, or its 
 records, the stream goes on at the first offset that misses nothing more, and reports a *gap*.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, NamedTuple
 

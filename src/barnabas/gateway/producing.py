@@ -8,8 +8,6 @@ The records of such a batch are sent again by a producer that serves one request
 request fails for another's record.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Records may also have Strimzi's `headers` and `timestamp`, and its format `text`
 before any is sent. The status is 200 only if all were stored, because clients look at nothing else.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The gateway's routes. A new one is a handler and a row in `ROUTES`."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable

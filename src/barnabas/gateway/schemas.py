@@ -4,8 +4,6 @@ Calls to the registry have their own threads, and a known schema needs none. A r
 therefore delays only the requests that name a new schema.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Runs the gateway on the caller's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Keeps one login's event stores open, since each has a connection for every partition in use."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar

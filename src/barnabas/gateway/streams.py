@@ -10,8 +10,6 @@ of 200 that ends at once.
 Every block has data, because some clients report any other block as an empty message.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence

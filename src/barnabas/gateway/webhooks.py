@@ -7,8 +7,6 @@ A name that the gateway's own file lacks is looked up among the webhooks that `b
 stored in the cluster. Requests cause those to be read again, one read at a time and about once a second.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -17,8 +17,6 @@ call `open_ports` inside the coroutine that you pass to `run(main)`.
 for the blocking clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

@@ -5,8 +5,6 @@ A waiting caller must therefore never hold a lock that the loop's thread needs. 
 and `concurrent.futures.Future` do take such a lock, so `Latch` is used instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

@@ -1,7 +1,5 @@
 """The machine's clocks and the event loop's timers."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -13,8 +13,6 @@ Two rare cases need more:
   "parent". Otherwise it tries again to start a thread after `START_AGAIN_S`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -6,8 +6,6 @@ stream fails. That status means that buffered data was lost, which fits. So this
 final flush of `sys.stderr` fail.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

@@ -5,8 +5,6 @@ enough, because servers that fork in C don't run them. Instead, Linux is asked t
 memory in each child (MADV_WIPEONFORK).
 """
 
-from __future__ import annotations
-
 import mmap
 import sys
 from collections.abc import Sequence

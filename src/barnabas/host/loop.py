@@ -1,7 +1,5 @@
 """Creates the event loop and runs a program's main coroutine."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Random numbers from the operating system."""
 
-from __future__ import annotations
-
 import os
 from random import SystemRandom
 

@@ -1,7 +1,5 @@
 """Lets a starting node apply a file, as a client of its own inter-broker listener."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -4,8 +4,6 @@ They are child processes, so that they take no time on the node's event loop. If
 reason is relayed and the nodes keep running.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Formats a node's directories on this machine."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 

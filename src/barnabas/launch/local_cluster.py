@@ -4,8 +4,6 @@ Its folder holds `node-N/server.properties` and `node-N/data` for each node. The
 and formats them, and later runs reuse them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Sequence

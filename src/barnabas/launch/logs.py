@@ -4,8 +4,6 @@ Pass structured fields in `extra`, as in `log.warning("directory offline", extra
 ...})`. They appear as `path=...` after the text, or as members of the JSON object.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from datetime import UTC, datetime

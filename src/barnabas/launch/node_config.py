@@ -1,7 +1,5 @@
 """Builds a node's properties from its file and the options of `barnabas start`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ absolute paths, because Kafka's tools need them. In a copy of the folder, those 
 the original's data.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

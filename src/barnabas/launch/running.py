@@ -1,7 +1,5 @@
 """Runs a `Node` in this process: the whole of `barnabas start`, or one of its several brokers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import AbstractAsyncContextManager, nullcontext

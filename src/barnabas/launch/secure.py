@@ -5,8 +5,6 @@ without the flag. They have no subfolder of their own, because the folder may be
 which must not contain unknown folders.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Runs a node until it is stopped. It imports as little as possible, to keep startup fast."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from contextlib import asynccontextmanager, nullcontext, suppress

@@ -1,7 +1,5 @@
 """Turns the error of a failed start into a message and a hint. Imported only when a start fails."""
 
-from __future__ import annotations
-
 import errno
 
 from barnabas.operations.exits import Exit, Failure

@@ -3,8 +3,6 @@
 A *part* is any object with a method `metrics()`, such as a producer or a consumer.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -246,7 +244,10 @@ class Instrumentation:
         self.close()
 
 
-def instrument(*parts: Monitored, meter_provider: MeterProvider | None = None) -> Instrumentation:
+def instrument(
+    *parts: Monitored,
+    meter_provider: "MeterProvider | None" = None,  # noqa: UP037
+) -> Instrumentation:
     """Report metrics to OpenTelemetry, as observable counters and gauges, until the result is closed.
 
     Names and attributes are those that Prometheus gets. It may be called again for more parts.

@@ -1,7 +1,5 @@
 """The metrics of the HTTP port of the registry, Connect, the console, the gateway and Streams."""
 
-from __future__ import annotations
-
 from barnabas.host.net.http_status import HttpStatus
 from barnabas.metrics.names import HTTP_PORT, Sample
 from barnabas.metrics.prometheus import render

@@ -4,8 +4,6 @@ A metric's name is Kafka's JMX domain, type and attribute, joined by underscores
 complete, because OpenTelemetry needs each name before the metric has a value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

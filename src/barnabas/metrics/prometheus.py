@@ -3,8 +3,6 @@
 A *family* is all the samples of one metric name, with its HELP and TYPE lines.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from numbers import Integral

@@ -3,8 +3,6 @@
 Pure. Nothing here reads a clock. Durations are nanoseconds that the caller has measured.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The names of operations, roles and principals, as commands and files spell them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from barnabas.security.operations import Operation

@@ -1,7 +1,5 @@
 """Parses the addresses that operators give."""
 
-from __future__ import annotations
-
 from barnabas.operations.exits import Exit, Failure
 from barnabas.wire import addresses
 

@@ -1,7 +1,5 @@
 """Turns the path of a node's data folder into a value of `log.dirs`, which is a list."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads what the rule of `placement/defaults.py` needs, from any Kafka cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Escapes control characters, so that untrusted text is safe to print on a terminal or in a log."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The exit codes, and `Failure`, the exception with which an operation reports an error."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

@@ -1,7 +1,5 @@
 """Turns the client's errors into a `Failure` with a hint. Imported only when a command fails."""
 
-from __future__ import annotations
-
 import struct
 from errno import ENOSPC
 

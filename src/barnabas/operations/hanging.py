@@ -3,8 +3,6 @@
 A transaction hangs if it is open in a partition and no coordinator will ever end it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.client.admin.api import Admin

@@ -3,8 +3,6 @@
 It requests only what the user is allowed, since brokers log each denial, and notes what is missing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final

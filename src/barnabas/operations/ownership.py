@@ -15,8 +15,6 @@ and while they are stopped:
 Where a record is missing or can't be read, a guess may keep something. No guess deletes anything.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Mapping

@@ -1,7 +1,5 @@
 """How an operation reports what it is doing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Protocol

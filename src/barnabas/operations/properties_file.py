@@ -1,7 +1,5 @@
 """Reads the text and properties files that are named on the command line."""
 
-from __future__ import annotations
-
 import re
 
 from barnabas.operations.exits import Exit, Failure

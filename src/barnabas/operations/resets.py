@@ -4,8 +4,6 @@ A position before the start of a log becomes its start. An offset beyond the end
 future, is refused: it is usually a typing mistake, and would skip every record.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

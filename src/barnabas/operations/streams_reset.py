@@ -4,8 +4,6 @@ Streams go where `resets.py` says, and tables to their beginning. `streams/deplo
 topics belong to the application.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Looks up a cluster's brokers in ZooKeeper, for old command lines and compose files."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator

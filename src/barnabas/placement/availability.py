@@ -1,7 +1,5 @@
 """What stopping a broker costs a partition. `doctor` and the `/can-stop` check share this rule."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

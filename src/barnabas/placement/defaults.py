@@ -10,8 +10,6 @@ A broker that is down does not count. Nothing is copied from it, and it follows 
 returns. Local retention does not count either, because it deletes only what the object store has.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

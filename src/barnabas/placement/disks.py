@@ -1,7 +1,5 @@
 """How full a plan may make a disk, and which replicas move between the disks of one broker."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ The rows are patterns, so they apply to whatever table of configs a broker has, 
 makes sure that each config of our logs and coordinators is either covered or known to be harmless.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import cache

@@ -11,8 +11,6 @@ Apache Kafka and releases up to 0.3.0 do not know this rule. The controller's `n
 them and extra brokers out of one cluster.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from typing import Final

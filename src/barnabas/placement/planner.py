@@ -18,8 +18,6 @@ a second plan has nothing to do. No goal justifies a step that `defaults.py` for
 goes there, and a replica that already breaks it goes into `Layout.evicted`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from enum import IntEnum
 from heapq import merge

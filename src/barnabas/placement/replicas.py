@@ -4,8 +4,6 @@ During a move, the metadata lists the old and the new replicas together. The len
 therefore no replication factor, and a new replica that is still being copied is not missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol, TypeAlias
 

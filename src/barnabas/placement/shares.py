@@ -12,8 +12,6 @@ Brokers, topics and partitions are numbered from 0 here. A set of brokers is a b
 operation tests a partition against all brokers.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Such a generator (`Steps`) yields None after each small piece of work, called a 
 its result. The caller decides whether to let other work run between steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from typing import Any, Final, TypeAlias, TypeVar
 

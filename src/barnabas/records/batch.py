@@ -5,8 +5,6 @@ the base offset and the leader epoch without computing the CRC again, but changi
 a new CRC.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from struct import Struct
 from struct import error as StructError

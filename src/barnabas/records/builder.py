@@ -1,7 +1,5 @@
 """Builds record batches (magic 2), byte for byte as Kafka's MemoryRecordsBuilder does."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, TypeAlias
 

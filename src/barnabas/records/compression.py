@@ -1,7 +1,5 @@
 """Compresses records with Kafka's four codecs. `kernels/inflating.py` decompresses them."""
 
-from __future__ import annotations
-
 import zlib
 from enum import IntEnum
 from struct import Struct

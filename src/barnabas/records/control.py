@@ -4,8 +4,6 @@ The key of a control record has two int16 fields, the version and the type. Cons
 batches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum
 from struct import Struct

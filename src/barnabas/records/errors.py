@@ -1,7 +1,5 @@
 """The errors for stored or received records that cannot be decoded."""
 
-from __future__ import annotations
-
 from barnabas.wire.errors import ProtocolError
 
 

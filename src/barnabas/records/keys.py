@@ -1,7 +1,5 @@
 """Reads the keys of a batch's records without decoding their values, for compaction."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from barnabas.records.kernels.decoding import decode_keys

@@ -7,8 +7,6 @@ A compressed message is a wrapper whose value is a message set. The wrapper has 
 last message inside it.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator
 from struct import Struct

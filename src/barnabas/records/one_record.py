@@ -4,8 +4,6 @@ The fast path for offset commits writes one such batch for each commit. The resu
 bytes as `build_batch` would give.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Decodes the single records of a batch, for clients, tools, compaction and full validation."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Iterator
 from itertools import repeat

@@ -7,8 +7,6 @@ The description has a CRC-32C for each block of the object, for two reasons. A b
 cover its offset, and a ranged read has to be checked without reading the rest of the object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 

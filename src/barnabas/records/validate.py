@@ -14,8 +14,6 @@ epoch (`assign`), and on topics with `message.timestamp.type=LogAppendTime` the 
 Sources: ProduceRequest.validateRecords, UnifiedLog.analyzeAndValidateRecords, LogValidator.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from barnabas.records.batch import (

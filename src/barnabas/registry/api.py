@@ -5,8 +5,6 @@ with the store, so that it sees changes made through other instances. The except
 a known id or GUID, because the schema of an id never changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 This layer negotiates media types, limits the size of bodies, and says who may call the registry.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Lets the cluster's SASL users log in to the registry, with the rights that its ACLs give them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from barnabas.client.admin.api import Admin

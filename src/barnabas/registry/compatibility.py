@@ -1,7 +1,5 @@
 """Compatibility levels: which versions a new schema is compared with, and in which direction."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ If a request omits the metadata or the rule set, the new version inherits it fro
 latest version. A request removes either of them by sending an empty object.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

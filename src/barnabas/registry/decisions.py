@@ -9,8 +9,6 @@ would give the same free id to two schemas. The store must therefore commit a de
 atomically, and only if no other record was committed in between. `topic_store` explains how.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass

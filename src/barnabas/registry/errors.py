@@ -1,7 +1,5 @@
 """The REST API's error codes. Clients match on the codes and on the first words of the messages."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from barnabas.web.errors import CannotStart as CannotStart

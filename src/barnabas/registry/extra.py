@@ -1,7 +1,5 @@
 """Checks whether the optional extra `registry` is installed, without importing its libraries."""
 
-from __future__ import annotations
-
 from importlib.util import find_spec
 from typing import Final
 

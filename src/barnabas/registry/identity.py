@@ -5,8 +5,6 @@ registered. So schemas are matched first by text and then by meaning. The closes
 that stored versions which differ only in spelling each keep their id.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final

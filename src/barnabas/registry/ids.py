@@ -5,8 +5,6 @@ A topic that another registry wrote may have given one id to several schemas. Su
 it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from barnabas.registry import formats

@@ -1,7 +1,5 @@
 """Logins and their rights to read or change the registry."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum
 from typing import Protocol

@@ -3,8 +3,6 @@
 Compaction compares keys as bytes, so the order of a key's fields is part of the format.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final, NamedTuple, TypeAlias
 

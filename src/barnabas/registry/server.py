@@ -1,7 +1,5 @@
 """Serves the REST API, on the caller's event loop or in a separate thread."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext

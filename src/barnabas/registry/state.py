@@ -32,8 +32,6 @@ wrote in another order (see the method `tombstones`), and conflicting writes by 
 `_lost_race`).
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from typing import Final

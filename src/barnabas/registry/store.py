@@ -1,7 +1,5 @@
 """The `Store` interface that the API uses, and an implementation in memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 

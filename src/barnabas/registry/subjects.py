@@ -7,8 +7,6 @@ The default context is `.`. Its subjects are stored without a prefix, and the em
 default context itself.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -33,8 +33,6 @@ a random time and starts again at step 1. A commit that reported an error may st
 `_awaited` detects that, and the earlier result is then returned without deciding again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress

@@ -4,8 +4,6 @@ Text is compared as a number with a number, and as a time with a time if both ar
 Otherwise it is compared as text. DuckDB gets these patterns, so they are in RE2's syntax too.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, timedelta, tzinfo
 from typing import Final

@@ -4,8 +4,6 @@ Formats store decimals as bytes, and times as integers or messages. Here they be
 and ISO 8601 text. If a column's type could not hold some value exactly, the column becomes text.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 import re

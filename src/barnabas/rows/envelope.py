@@ -1,7 +1,5 @@
 """Unwraps the `{"schema": …, "payload": …}` that Connect's JsonConverter writes by default."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Final

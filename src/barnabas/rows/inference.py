@@ -4,8 +4,6 @@ Values are checked against the types seen so far by a msgspec decoder, which is 
 that fails this check is walked in Python, to widen the types.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence

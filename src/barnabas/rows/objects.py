@@ -1,7 +1,5 @@
 """Converts one record's value, of any format, to a JSON object and its declared types."""
 
-from __future__ import annotations
-
 import codecs
 from contextlib import suppress
 from typing import NamedTuple

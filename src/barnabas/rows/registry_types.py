@@ -7,8 +7,6 @@ A record that is read as a later version (`serialization/registry/newest.py`) ke
 types, unless that version's hold the same values.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Mapping

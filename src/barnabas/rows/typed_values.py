@@ -3,8 +3,6 @@
 The types are returned separately, because JSON has no decimals, dates or times.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal

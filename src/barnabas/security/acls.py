@@ -1,7 +1,5 @@
 """Access control entries (ACLs), their validation, and filters for them (KIP-140, KIP-290)."""
 
-from __future__ import annotations
-
 import re
 from enum import IntEnum
 from ipaddress import IPv4Network, IPv6Network

@@ -1,7 +1,5 @@
 """The checks that all HTTP servers share: Basic authentication (RFC 7617) and the Host header."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Errors of security settings and of logins. Their messages never contain a secret."""
 
-from __future__ import annotations
-
 
 class SecurityConfigError(ValueError):
     """A setting, key store or trust store cannot be used."""

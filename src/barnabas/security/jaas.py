@@ -1,7 +1,5 @@
 """Reads `sasl.jaas.config`: `<login module> <flag> key=value ... ;`."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads a JAAS file: `Section { <login module> <flag> key=value ... ; ... };` for each section."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

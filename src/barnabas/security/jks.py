@@ -1,7 +1,5 @@
 """Reads Java's JKS key stores and trust stores."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from dataclasses import dataclass, field

@@ -5,8 +5,6 @@ merged, the name that `client_security` happens to prefer would win, whichever l
 connector could then log in with its worker's credentials instead of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, TypeVar

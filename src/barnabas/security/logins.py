@@ -4,8 +4,6 @@ Kafka's protocol has no request for this. The logins are sent as a tagged field 
 DescribeUserScramCredentials, which Apache Kafka ignores.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 import msgspec

@@ -4,8 +4,6 @@ A client sends the content of a token file to its broker. A program that accepts
 people must therefore check these paths, or it could be made to leak any file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The numbers of Kafka's ACL operations and resource types."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

@@ -1,7 +1,5 @@
 """Derives a user name from a client certificate, by `ssl.principal.mapping.rules` (KIP-371)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

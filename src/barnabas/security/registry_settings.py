@@ -1,7 +1,5 @@
 """The names of the client settings that say how to reach a schema registry."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.security.settings import CLIENT_NAMES

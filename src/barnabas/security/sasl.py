@@ -23,8 +23,6 @@ These rules hold for every mechanism:
   users exist.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

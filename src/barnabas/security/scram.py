@@ -29,8 +29,6 @@ With the extension `tokenauth=true`, the user name is the id of a delegation tok
 `user` is the token's owner.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

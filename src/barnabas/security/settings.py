@@ -1,7 +1,5 @@
 """Parses the TLS and SASL settings of a client or listener, under Java's or librdkafka's names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

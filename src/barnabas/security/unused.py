@@ -1,7 +1,5 @@
 """Finds security settings that would have no effect, so that none is silently ignored."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final

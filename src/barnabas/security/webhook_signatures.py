@@ -4,8 +4,6 @@ Every scheme is an HMAC-SHA256 of a prefix and the body. They differ in the pref
 in how the digest is written, so each is one function that reads a request's headers into a `Claim`.
 """
 
-from __future__ import annotations
-
 import hmac
 from base64 import b64decode, b64encode
 from binascii import hexlify

@@ -1,7 +1,5 @@
 """The Avro serializer and deserializer, which use a schema registry."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ In all else a plan gives exactly what fastavro gives. Uncompiled, the kernel is 
 so plans are then made only where fastavro would fail or differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import partial

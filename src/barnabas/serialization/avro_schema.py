@@ -6,8 +6,6 @@ ignored, and an invalid logical type is read as its underlying type. Valid defau
 from JSON to values of their types, which fastavro does not do.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ fastavro alone would write 1.5 as 1, cut microseconds off a time, take a naive t
 and write a record as the first branch that has the same fields.
 """
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import enum

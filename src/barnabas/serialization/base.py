@@ -8,8 +8,6 @@ A serializer that may block, for example to call a schema registry, also impleme
 asyncio client then runs the blocking calls in a thread.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Literal, Protocol, TypeAlias, TypeVar
 

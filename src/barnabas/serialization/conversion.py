@@ -3,8 +3,6 @@
 A value is either an object with a `serialize` or `deserialize` method, or a plain function.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple

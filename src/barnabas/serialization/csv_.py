@@ -4,8 +4,6 @@ It handles all common separators, Excel's `sep=` line, titles above the header, 
 Cells stay text, and nothing here guesses that `007` or `1.234` is a number.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

@@ -4,8 +4,6 @@ Java and Go routinely write nanoseconds, so refusing them would stop most reader
 msgspec and pydantic drop the extra digits silently, so this module searches the input for them.
 """
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Callable, Iterator

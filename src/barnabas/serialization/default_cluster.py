@@ -4,8 +4,6 @@ The file has an address, a login and a schema registry. Settings that name an ad
 from it, so that its login goes to no other cluster. The registry's login has the same rule.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from functools import lru_cache

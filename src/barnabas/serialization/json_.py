@@ -1,7 +1,5 @@
 """The JSON serializer and deserializer. It writes UTF-8 without spaces."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 

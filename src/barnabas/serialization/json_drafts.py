@@ -4,8 +4,6 @@ Serializers, the brokers' payload checks and the registry's comparison share the
 agree on which data is valid.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The JSON Schema serializer and deserializer, which use a registry and validate with jsonschema."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Sequence

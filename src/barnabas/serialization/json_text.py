@@ -1,7 +1,5 @@
 """Converts JSON text to plain data and back, without losing any digits."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

@@ -9,8 +9,6 @@ has no return type. Such a record is written with a *fallback* schema. The fallb
 superset of the values, so it can be registered as the subject's next version.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import Any, NamedTuple

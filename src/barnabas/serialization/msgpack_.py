@@ -1,7 +1,5 @@
 """The MessagePack serializer and deserializer."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from barnabas.serialization.base import Context

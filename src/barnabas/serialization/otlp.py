@@ -7,8 +7,6 @@ A sender drops its whole batch if it is refused, so one odd log must not fail th
 are not UTF-8 become U+FFFD, and what is nested deeper than `MAX_DEPTH` becomes the text `TOO_DEEP`.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from base64 import b64decode, b64encode

@@ -5,8 +5,6 @@ big-endian, a UUID is written as text, and a boolean is one byte. Data that Kafk
 refuse, such as an integer of three bytes, is refused here too.
 """
 
-from __future__ import annotations
-
 import uuid
 from struct import Struct
 from struct import error as StructError

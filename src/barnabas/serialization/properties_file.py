@@ -1,7 +1,5 @@
 """Reads client settings from a .properties file."""
 
-from __future__ import annotations
-
 import os
 from typing import Final
 

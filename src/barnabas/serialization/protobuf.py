@@ -1,7 +1,5 @@
 """The Protobuf serializer and deserializer, which use a registry and protoc's generated classes."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable
 from functools import partial

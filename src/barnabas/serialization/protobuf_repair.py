@@ -4,8 +4,6 @@ The parser refuses a whole message for one string that is not UTF-8, or for one 
 100 messages deep. Other languages' libraries write both.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

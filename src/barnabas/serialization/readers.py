@@ -7,8 +7,6 @@ msgspec parses the scalars. Containers and classes are handled here, because msg
 support unions of untagged classes, which are common in Avro schemas.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import datetime
 import decimal

@@ -5,8 +5,6 @@ it reads them back and compares the result with the object (`Shape.verify`). So 
 be read back changed, or could not be read at all, never reaches a topic.
 """
 
-from __future__ import annotations
-
 import datetime
 import decimal
 import enum

@@ -3,8 +3,6 @@
 It handles byte order marks, UTF-16, UTF-32 and CRLF line ends.
 """
 
-from __future__ import annotations
-
 import codecs
 import re
 from typing import Final

@@ -13,8 +13,6 @@ in the record header `__key_schema_id` or `__value_schema_id`. The data then has
 value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 from uuid import UUID

@@ -4,8 +4,6 @@ Only the handlers and `node.py` receive the `Broker`. A service receives the `No
 other services that it uses.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple

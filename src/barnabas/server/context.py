@@ -4,8 +4,6 @@ It holds no service, so every service can depend on it. A service that needs ano
 receives it as a separate argument.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial

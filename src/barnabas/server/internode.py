@@ -1,7 +1,5 @@
 """Outgoing connections from one node to another: Raft, the controller channel, replica fetchers."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeVar

@@ -34,8 +34,6 @@ A fatal error, such as the loss of the metadata directory, completes the future 
 a start that is in progress. The node does not stop by itself: its owner has to call `stop`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ can always be made again from the spool. That happens when a query needs one tha
 type has changed.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import takewhile
 from pathlib import Path

@@ -4,8 +4,6 @@ Compaction works forwards. In each partition, it first removes the record that w
 of the tombstones the oldest. These two are the *witnesses*. While they exist, it has removed nothing.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from typing import Any, Final

@@ -3,8 +3,6 @@
 It fetches them all at once, or in steps if the query may be able to stop early (see `peeks.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ that change none of its values. DuckDB judges each attempt by binding the query,
 changes win. If only a cast that may lose values helps, the error advises it.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Iterator

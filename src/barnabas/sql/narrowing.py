@@ -5,8 +5,6 @@ the types are inferred again from the stored JSON. They can only come out narrow
 ends as soon as the fields that the query uses have their old types, usually after the first records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Converts query results to plain Python values, JSON and CSV."""
 
-from __future__ import annotations
-
 import csv
 import io
 from collections.abc import Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ skip the slower check in `Schema.misfits`. So the pattern must never match a val
 would reject or would widen the types for. It may fail to match unusual values that do fit.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -11,8 +11,6 @@ and so change the result of `n // 2`, `n = '007'` or `len(text)`. A query that c
 is therefore run with those types too, and is answered early only if the results are equal.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 import re

@@ -1,7 +1,5 @@
 """One run of a query: fetches its records, creates its views, and lets DuckDB run it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

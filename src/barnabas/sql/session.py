@@ -4,8 +4,6 @@ The local copy of a topic is a *spool* (`spool.py`). A session keeps its spools 
 their typed columns (`columns.py`), so a repeated query fetches and parses only new records.
 """
 
-from __future__ import annotations
-
 import difflib
 import os
 import re

@@ -11,8 +11,6 @@ Records pass through these stages:
 4. When the tail is large enough, a pool thread writes it to a Parquet file.
 """
 
-from __future__ import annotations
-
 import shutil
 from array import array
 from collections import deque

@@ -5,8 +5,6 @@ lacks are newer records. It is replaced if the topic, the newest schema or the s
 changed in any other way. `narrowing.py` then hides the records that it has beyond the query's range.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Mapping
 from concurrent.futures import Executor

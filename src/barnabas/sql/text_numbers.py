@@ -5,8 +5,6 @@ is traced back to an expression over the topics. DuckDB then gives that expressi
 values, so it does not matter which functions or operators lead to it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -10,8 +10,6 @@ number's own type, and so find '12.40' equal to 12.
 A JSON value that is matched with a text is replaced by its own text. DuckDB would keep its quotes.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ The clauses stay in the query, so a bound only has to be wide enough. A topic ha
 place that reads the topic has.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any, Final

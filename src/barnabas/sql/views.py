@@ -3,8 +3,6 @@
 A view presents a topic's local copy (`Spool`) as a table, with a column for each field.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator

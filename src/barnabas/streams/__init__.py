@@ -22,8 +22,6 @@ The worker reaches the clock, the network and the disk through `Ports`, so it al
 simulator. `instance`, `loop_use`, `processes` and `http` put it on a real machine.
 """
 
-from __future__ import annotations
-
 from barnabas.streams.api import KafkaStreams
 from barnabas.streams.errors import StoreNotAvailable, UnknownStore
 from barnabas.streams.queries import KeyLocation, ReadOnlyStore

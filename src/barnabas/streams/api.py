@@ -1,7 +1,5 @@
 """`KafkaStreams`: runs a topology against a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -14,8 +14,6 @@ The group's leader calls `assign` in each rebalance (see `rebalance.py`). It wor
 4. Add the standby replicas that `num.standby.replicas` requires.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

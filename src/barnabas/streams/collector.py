@@ -1,7 +1,5 @@
 """Sends the output of all tasks of a process through one producer, in one transaction at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeAlias

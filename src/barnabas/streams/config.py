@@ -1,7 +1,5 @@
 """The settings of an application: those of Streams, and those passed to its clients."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import Field, dataclass, field, fields, replace

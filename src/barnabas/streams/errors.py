@@ -1,7 +1,5 @@
 """Errors of the runtime, and which of the client's errors it recovers from."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -6,8 +6,6 @@ time, and keeps its own in the header `ORIGINAL_TIME_HEADER`. Internal topics ha
 (`deployment/topic_configs.py`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas import Admin, AdminError

@@ -5,8 +5,6 @@ have rows in two of them. So a global table records each row's *origin*, its par
 timestamp, in a second store. Between rows from different partitions, the later timestamp wins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from struct import Struct

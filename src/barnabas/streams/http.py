@@ -1,7 +1,5 @@
 """The optional, read-only HTTP endpoint of a process: store queries, metrics and health."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json

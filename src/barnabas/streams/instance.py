@@ -29,8 +29,6 @@ Invariants:
   the stores and the state directory have been released.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

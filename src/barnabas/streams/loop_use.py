@@ -14,8 +14,6 @@ rule that applies decides:
 4. It is hidden only if the ORM is imported, which a step may reach in ways that names do not show.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -8,8 +8,6 @@ Each poll gives a *reading* (`CommitSnapshot`). The readings serve three purpose
 - With `stop.when.drained`, they show when all input has been processed.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import replace

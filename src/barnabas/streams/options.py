@@ -3,8 +3,6 @@
 Only type checkers use them. Settings with a prefix, such as `producer.`, go in the dict of settings.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from os import PathLike
 from typing import Any, Literal, TypeAlias, TypedDict

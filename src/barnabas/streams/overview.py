@@ -1,7 +1,5 @@
 """An application's topology and task counters as plain values, for the console."""
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from pathlib import PurePath

@@ -16,8 +16,6 @@ The check has three levels, each more expensive than the one before:
 The same observations show which hash an interactive query must use to locate a key.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping

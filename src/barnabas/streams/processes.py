@@ -7,8 +7,6 @@ directory. The parent has no tasks, and calls the children's methods through pip
 When one child ends, the parent stops all the others. A child whose parent has died stops by itself.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import pickle
 import signal

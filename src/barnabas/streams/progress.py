@@ -1,7 +1,5 @@
 """Shows the progress of restores: as a bar in a terminal, and otherwise as periodic log lines."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final

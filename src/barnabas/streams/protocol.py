@@ -5,8 +5,6 @@ also keeps the broker from expiring the offsets of subscribed topics. The format
 Java instances cannot share the group. `rebalance.py` describes the exchange.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ The broker's retention is turned off for these topics (see `deployment/topic_con
 application has to delete them itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Interactive queries: reads the stores of this instance's tasks, and locates keys on others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice

@@ -1,7 +1,5 @@
 """Fetches partitions into one bounded queue each. Every reader has its own connections."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace

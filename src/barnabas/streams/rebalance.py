@@ -36,8 +36,6 @@ sorting the records of a repartition topic by time. Where either would be needed
 an error that stops the members that do not fit.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace

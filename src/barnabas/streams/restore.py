@@ -1,7 +1,5 @@
 """Applies changelogs to local stores: for restoring tasks, standby tasks and global stores."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final

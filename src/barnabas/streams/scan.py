@@ -1,7 +1,5 @@
 """Reads a bounded range of some partitions once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What a process reports about itself, as plain values and as metrics."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

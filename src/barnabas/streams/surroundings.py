@@ -8,8 +8,6 @@ whether it is (`loop_use.py`), in the test driver too.
 A record's spans continue the trace in its headers, and its results carry that trace on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

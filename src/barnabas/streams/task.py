@@ -37,8 +37,6 @@ Invariants:
   (`Observation`). Applying it sooner would make the records before that offset late.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 `task.py` describes the states through which this module moves a task.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """`TopologyTestDriver`: runs a topology in the test's own thread, without a broker."""
 
-from __future__ import annotations
-
 import asyncio
 import warnings
 import weakref

@@ -1,7 +1,5 @@
 """Looks up the application's topics in the cluster: partitions, ids, end offsets and configs."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple

@@ -16,8 +16,6 @@ A commit must forward all updates that caches have merged, within the transactio
 session's time-outs. That time is divided among the tasks that have had work since the last commit.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

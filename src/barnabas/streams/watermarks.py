@@ -47,8 +47,6 @@ Further rules:
 `topology/engine/watermark.py` describes how the watermark then moves inside a task.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum

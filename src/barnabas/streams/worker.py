@@ -44,8 +44,6 @@ The manifest is a topic that keeps a copy of the offsets, in case the group lose
   that are refused during a rebalance are kept for the next commit.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, suppress

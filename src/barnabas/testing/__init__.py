@@ -12,8 +12,6 @@ Import with `from barnabas.testing import Broker`. With pytest, the fixtures `ka
 `fresh_kafka`, `kafka_cluster` and `connect_worker` need no import.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:

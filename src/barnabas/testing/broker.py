@@ -1,7 +1,5 @@
 """`Broker`: the production node in a thread, on a loopback port, for clients in any language."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

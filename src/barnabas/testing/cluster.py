@@ -1,7 +1,5 @@
 """`Cluster`: several real nodes in the test's process, each in its own thread."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Converts configs given as Python values to Kafka's text form."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 

@@ -1,7 +1,5 @@
 """`ConnectWorker`: the standalone worker of `barnabas connect run`, in a thread and without REST."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Coroutine, Iterable, Mapping

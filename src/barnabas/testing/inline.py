@@ -3,8 +3,6 @@
 On a real machine such a job has its own process, which could not see a simulated disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import TypeVar, cast
 

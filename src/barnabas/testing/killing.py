@@ -1,7 +1,5 @@
 """Simulates the crash of a client."""
 
-from __future__ import annotations
-
 import asyncio
 
 from barnabas import sync

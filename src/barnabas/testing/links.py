@@ -7,8 +7,6 @@ Every connection between two nodes is opened by one of them, so it is enough to 
 outgoing connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A disk in memory, for nodes whose data need not outlast the test."""
 
-from __future__ import annotations
-
 import errno
 import os
 import threading

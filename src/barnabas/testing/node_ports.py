@@ -3,8 +3,6 @@
 A test node uses the real ports, except that its disk may be in memory and its clock may be virtual.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

@@ -1,6 +1,7 @@
 """Pytest fixtures that provide brokers, a Connect worker and a schema registry. They need no import."""
 
-from __future__ import annotations
+# pytest reads the fixtures' signatures, so the classes that are imported late are in quotes.
+# ruff: noqa: UP037
 
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -100,7 +101,7 @@ def kafka_clock() -> Literal["machine", "virtual"]:
 @pytest.fixture(scope="session")
 def kafka(
     kafka_config: Mapping[str, object], kafka_clock: Literal["machine", "virtual"]
-) -> Iterator[Broker]:
+) -> "Iterator[Broker]":
     """One `Broker` shared by all tests, set up by `kafka_config` and `kafka_clock`.
 
     Example:
@@ -168,7 +169,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.fixture
-def kafka_topic(kafka: Broker, request: pytest.FixtureRequest) -> str:
+def kafka_topic(kafka: "Broker", request: pytest.FixtureRequest) -> str:
     """The name of a new one-partition topic on `kafka`, prefixed with the test name (`request`).
 
     Example:
@@ -185,7 +186,7 @@ def kafka_topic(kafka: Broker, request: pytest.FixtureRequest) -> str:
 @pytest.fixture
 def fresh_kafka(
     kafka_config: Mapping[str, object], kafka_clock: Literal["machine", "virtual"]
-) -> Iterator[Broker]:
+) -> "Iterator[Broker]":
     """A new, empty `Broker` for one test, set up by `kafka_config` and `kafka_clock`.
 
     Example:
@@ -199,7 +200,7 @@ def fresh_kafka(
 
 
 @pytest.fixture
-def kafka_cluster(kafka_config: Mapping[str, object]) -> Iterator[Cluster]:
+def kafka_cluster(kafka_config: Mapping[str, object]) -> "Iterator[Cluster]":
     """A three-node `Cluster` for one test, set up by `kafka_config`, on the machine's clock.
 
     Example:
@@ -213,7 +214,7 @@ def kafka_cluster(kafka_config: Mapping[str, object]) -> Iterator[Cluster]:
 
 
 @pytest.fixture
-def connect_worker(fresh_kafka: Broker) -> Iterator[ConnectWorker]:
+def connect_worker(fresh_kafka: "Broker") -> "Iterator[ConnectWorker]":
     """A `ConnectWorker` on `fresh_kafka` for one test. It starts without connectors.
 
     Example:
@@ -229,7 +230,7 @@ def connect_worker(fresh_kafka: Broker) -> Iterator[ConnectWorker]:
 
 
 @pytest.fixture
-def schema_registry() -> Iterator[RegistryThread]:
+def schema_registry() -> "Iterator[RegistryThread]":
     """A new, empty schema registry for one test, at its `url`. It needs the extra `registry`.
 
     It keeps its schemas in memory, and needs no broker.

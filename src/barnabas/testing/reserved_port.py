@@ -4,8 +4,6 @@ The operating system may give any unused ephemeral port to an outgoing connectio
 restarts can therefore find its port taken, unless another socket has kept the port bound.
 """
 
-from __future__ import annotations
-
 import socket
 import weakref
 

@@ -1,7 +1,5 @@
 """Creates and deletes topics directly on a node in this process, without a client."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.metadata.controller.topic_deletion import delete_topics

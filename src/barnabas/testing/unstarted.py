@@ -3,8 +3,6 @@
 Python would otherwise warn that they were never awaited, possibly during a later test.
 """
 
-from __future__ import annotations
-
 import gc
 import inspect
 from collections.abc import Coroutine

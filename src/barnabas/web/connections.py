@@ -9,8 +9,6 @@ A silent connection is closed after `SILENT_MS`. If the server is nearly full, t
 the longest are closed sooner, so that they can't shut others out.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, MutableMapping
 from contextlib import asynccontextmanager

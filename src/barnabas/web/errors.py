@@ -1,7 +1,5 @@
 """The errors of an HTTP service's start and of its guard."""
 
-from __future__ import annotations
-
 
 class CannotStart(Exception):
     """A service can't start with the given settings."""

@@ -6,8 +6,6 @@ So h11 still decides every unusual case, and httptools' gaps don't matter: it sk
 request that offers HTTP/2, as Java's client does, and it keeps headers and trailers of any size.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, cast
 

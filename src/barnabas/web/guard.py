@@ -1,7 +1,5 @@
 """Decides whether a request may reach a service's routes: by its page, its Host and its login."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache

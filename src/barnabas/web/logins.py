@@ -15,8 +15,6 @@ arrived. The exception is a flood: if `_MAX_WAITING` requests already wait for a
 refused for the third time in a row, further ones are refused at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

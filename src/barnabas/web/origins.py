@@ -5,8 +5,6 @@ So a login does not protect a service from pages. Browsers mark such requests wi
 and Sec-Fetch-Site, which a page can't forge.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Final

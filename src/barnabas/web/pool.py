@@ -4,8 +4,6 @@ A login's clients are made at its first request. They are closed when they have 
 `IDLE_MS`, or earlier if they are idle and another login needs their place.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Logs why requests are refused, since senders often drop the reason. The rate is bounded."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping

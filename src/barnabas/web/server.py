@@ -1,7 +1,5 @@
 """Listens, and serves an ASGI application with uvicorn on the caller's event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -4,8 +4,6 @@ asyncio's default pool has few threads. A service that hangs would take them all
 requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 Apache Kafka skips the requests' tags, and responds without them.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Only stable versions are listed (`unstable.api.versions.enable=false`). The last row is Barnabas's.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cached_property
 from importlib import import_module

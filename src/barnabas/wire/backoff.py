@@ -1,7 +1,5 @@
 """Exponential backoff (KIP-580): the delay doubles up to a limit, with a jitter of 20 %."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 _JITTER_PERCENT = 20

@@ -1,7 +1,5 @@
 """What clients and the controller's balancer exchange, in tagged fields that Apache Kafka skips."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -7,8 +7,6 @@ Whatever the bytes are, decoding raises only `ProtocolError`. Asking for a versi
 doesn't have raises `UnsupportedVersion`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import Any, Protocol, TypeVar, cast
 

@@ -9,8 +9,6 @@ There are three kinds of exception:
 The codes, their names and which are retriable follow the class `Errors` of Apache Kafka 4.4.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final
 

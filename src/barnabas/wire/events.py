@@ -20,8 +20,6 @@ whether its appends were stored. The exceptions are those in `NOTHING_STORED`:
 - POLICY_VIOLATION: the log has lost its oldest events, so no version can be known.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.wire.errors import ErrorCode

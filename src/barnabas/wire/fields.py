@@ -6,8 +6,6 @@ definitions that the general codec in `wire/` uses. Only they know the layout of
 Each compiled unit that uses this module gets a copy of its own (`Unit.linked` in `native.py`).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, TypeVar, final
 
 from librt.strings import BytesWriter, read_i16_be, read_i32_be, write_i16_be, write_i32_be

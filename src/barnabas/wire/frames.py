@@ -6,8 +6,6 @@ remaining bytes directly into the frame's buffer, which saves a copy.
 The server has its own framing, because its limits depend on who is connected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from io import BytesIO
 from typing import Final

@@ -8,8 +8,6 @@ The client id is a non-compact string in every version. Tagged fields in headers
 because Kafka 4.4 defines none.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from struct import error as StructError
 from typing import Final, NamedTuple

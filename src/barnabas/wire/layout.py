@@ -1,7 +1,5 @@
 """The layout of a struct in one version: its fields, their encoding, and its smallest size."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from functools import cache

@@ -4,8 +4,6 @@ Array counts have one more limit, which needs no constant. The elements must fit
 bytes, given the smallest size of an element in that message and version.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MAX_STRING_BYTES: Final = 32_767

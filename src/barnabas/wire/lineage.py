@@ -33,8 +33,6 @@ Ids must not be reused either, since the parent may have issued more of them aft
 departure. After a restore or a rollback, counters therefore skip ahead to `first_unused_id`.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple

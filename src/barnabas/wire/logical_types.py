@@ -1,7 +1,5 @@
 """The names and units of Connect's and Debezium's logical types, for Connect and SQL."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 CONNECT: Final = "org.apache.kafka.connect.data."

@@ -1,7 +1,5 @@
 """The base class of the generated messages, and the field descriptions that the codec reads."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Final, NamedTuple
 
 NEVER: Final = 32767

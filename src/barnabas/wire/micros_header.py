@@ -8,8 +8,6 @@ such field to the field's complete value in microseconds. The precision is resto
 field still holds the same millisecond.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence

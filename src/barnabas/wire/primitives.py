@@ -4,8 +4,6 @@ The generated codecs and the record code inline the one-byte case, and call thes
 longer values.
 """
 
-from __future__ import annotations
-
 from typing import TypeAlias
 
 from barnabas.wire.errors import ProtocolError

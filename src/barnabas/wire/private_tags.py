@@ -4,8 +4,6 @@ Their numbers are far above those that Kafka assigns. In a message object they a
 `Message.unknown_tags`.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -10,8 +10,6 @@ For speed, the whole message becomes one Python function:
 The source code is built only from the classes' `FIELDS` tables, never from received data.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Any, Final

@@ -8,8 +8,6 @@ Share groups use the tag numbers 16,100 to 16,199, two of which are in `private_
 ignore a payload that is too short.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct

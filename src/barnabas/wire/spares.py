@@ -1,7 +1,5 @@
 """Reuses the buffers of large frames on connections that receive many of them."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from typing import Final

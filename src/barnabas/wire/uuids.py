@@ -1,7 +1,5 @@
 """Converts Kafka's UUIDs between 16 raw bytes and text (22 characters of URL-safe base64)."""
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import Final
 

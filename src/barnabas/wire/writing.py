@@ -4,8 +4,6 @@ It mirrors `reading.py`. Each message becomes one Python function, with nested s
 Adjacent fixed-size fields are packed in one call, together with the length byte that follows them.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Generator
 from typing import Any, Final

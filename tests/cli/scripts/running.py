@@ -1,7 +1,5 @@
 """Runs one of Kafka's scripts in this process."""
 
-from __future__ import annotations
-
 import io
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """`barnabas scripts install`."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

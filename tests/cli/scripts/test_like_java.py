@@ -1,7 +1,5 @@
 """Each command line gives the exit code and the output that Java's tool gives."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from contextlib import ExitStack

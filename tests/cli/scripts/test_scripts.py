@@ -1,7 +1,5 @@
 """What the comparison with Java can't show: waiting, signals, logins, old spellings and bad input."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import subprocess

@@ -1,8 +1,6 @@
 """One script through all calls of `sync.Admin`, for any node with the id 1: what it finds is plain, and
 free of what differs from run to run. One test checks it, and another compares two nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, replace
 from typing import Any

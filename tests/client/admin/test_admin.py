@@ -1,7 +1,5 @@
 """`sync.Admin` through all its calls against the real node (`barnabas.testing.Broker`)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Our Admin: one script against our node and against a real Apache Kafka finds the same."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The two Admins: settings, life, and that the blocking one is the asyncio one."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

@@ -1,7 +1,5 @@
 """What becomes of the items of an administrative call."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.admin.errors import AdminError, item_text

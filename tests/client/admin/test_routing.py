@@ -1,8 +1,6 @@
 """Which node is asked about what, and what is asked again: two nodes in the simulator that say what
 they are told to."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.admin.api import Admin

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+from annotationlib import Format
 
 import pytest
 
@@ -42,7 +43,10 @@ ARGUMENTS = {
     "Iterable[NewTopic]": [types.NewTopic("t")],
 }
 """By a parameter's name or annotation. Any other parameter takes a list of names."""
-SIGNATURES = {n: inspect.signature(f) for n, f in inspect.getmembers(Admin, inspect.isfunction)}
+SIGNATURES = {
+    n: inspect.signature(f, annotation_format=Format.STRING)
+    for n, f in inspect.getmembers(Admin, inspect.isfunction)
+}
 CALLS = {n: s for n, s in SIGNATURES.items() if "timeout_ms" in s.parameters and n[0] != "_"}
 
 

@@ -1,7 +1,5 @@
 """Two nodes in the simulator that say what they are told to, and an Admin that asks them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from barnabas.client.admin.api import Admin

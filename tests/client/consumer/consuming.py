@@ -1,7 +1,5 @@
 """Records and settings for the consumer's tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

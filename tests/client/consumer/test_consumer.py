@@ -1,7 +1,5 @@
 """`barnabas.Consumer` and `barnabas.sync.Consumer` against the test broker and Apache Kafka."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import threading

@@ -1,7 +1,5 @@
 """How consumers end: the listener still commits, loops end, an event of a rebalance is committed."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """What a consumer read, or wants to commit, is not there any more: retention, elections, deleted topics."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

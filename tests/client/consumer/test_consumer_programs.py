@@ -1,7 +1,5 @@
 """What happens to a blocking consumer's whole program: it forks, it is interrupted."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import textwrap

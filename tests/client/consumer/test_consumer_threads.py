@@ -1,7 +1,5 @@
 """Threads that share a blocking consumer: no commit passes what another one has in its hands."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

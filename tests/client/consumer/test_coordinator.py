@@ -1,7 +1,5 @@
 """Connections to a group's coordinator: none is left behind."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

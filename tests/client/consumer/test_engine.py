@@ -1,7 +1,5 @@
 """The consumer's engine against a node in the simulator: beginnings that fail, changes that cross."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

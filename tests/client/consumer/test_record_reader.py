@@ -1,7 +1,5 @@
 """The record reader: order, what counts as processed, and lost partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from types import SimpleNamespace

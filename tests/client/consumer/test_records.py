@@ -1,7 +1,5 @@
 """A consumed batch: the same whichever way it was read, as lists, buffers or Arrow."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """What may be committed, and the errors of a consumer that lost partitions."""
 
-from __future__ import annotations
-
 import sys
 from threading import Event, Lock, Thread
 from unittest.mock import Mock

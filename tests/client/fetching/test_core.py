@@ -1,7 +1,5 @@
 """The fetcher's rules: what is asked for, what is handed out, and what stays hidden."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.config import FetchConfig

@@ -1,7 +1,5 @@
 """Which node is read from: a leader and a follower in the simulator."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pytest

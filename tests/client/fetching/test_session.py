@@ -1,7 +1,5 @@
 """Incremental fetch sessions (KIP-227): what a request has to mention."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.fetching.session import Asked, FetchSession

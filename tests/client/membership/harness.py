@@ -1,7 +1,5 @@
 """Drives one membership core by hand: what it wants done, and answers to it."""
 
-from __future__ import annotations
-
 from typing import TypeVar
 
 from barnabas.client.membership.classic import ClassicMember

@@ -1,7 +1,5 @@
 """The assignors' rules."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

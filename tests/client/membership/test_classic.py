@@ -1,7 +1,5 @@
 """A classic member, rule by rule (Kafka's AbstractCoordinator and ConsumerCoordinator)."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.errors import ClientError

@@ -1,7 +1,5 @@
 """A KIP-848 member, rule by rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.membership.consumer import ConsumerMember

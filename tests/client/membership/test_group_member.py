@@ -1,7 +1,5 @@
 """Groups with a protocol of the caller's own, and consumers with an assignor of their own."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Subscriptions, assignments and the sticky assignors' user data, as Kafka's Java client has them."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.membership.protocol import (

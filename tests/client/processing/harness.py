@@ -1,7 +1,5 @@
 """Lanes with records that are easy to name."""
 
-from __future__ import annotations
-
 from barnabas.client.consumer.records import Event
 from barnabas.client.processing.completed_ranges import NOTHING, CompletedRanges
 from barnabas.client.processing.key_scheduler import (

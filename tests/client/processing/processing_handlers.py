@@ -1,7 +1,5 @@
 """Handlers for processes, which import them by name; and a program that is killed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """A program that processes records and is killed again and again: what both of our targets must hold."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """What the tests of `Consumer.process` share: settings, records, dead letters."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from barnabas import Consumer

@@ -1,7 +1,5 @@
 """What is done behind a committed offset goes through a commit's metadata."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

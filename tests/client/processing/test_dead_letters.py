@@ -1,7 +1,5 @@
 """The headers of dead letters."""
 
-from __future__ import annotations
-
 from barnabas.client.consumer.records import Event
 from barnabas.client.processing.dead_letters import (
     MAX_MESSAGE_CHARS,

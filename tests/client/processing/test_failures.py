@@ -1,7 +1,5 @@
 """What becomes of a record that failed: one test for each rule."""
 
-from __future__ import annotations
-
 import pickle
 from datetime import timedelta
 

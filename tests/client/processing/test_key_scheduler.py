@@ -1,7 +1,5 @@
 """The rules of `KeyScheduler`, one test each."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.processing.completed_ranges import BITS_SPAN, RUNS_FIT, CompletedRanges, decode

@@ -5,8 +5,6 @@ crashes. What the committed offsets and their metadata say is done has to be don
 more than may be in flight; a key's records are worked on in order, one at a time.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import settings

@@ -1,7 +1,5 @@
 """`Consumer.process` against the test broker and Apache Kafka: order, retries, dead letters, rebalances."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import threading

@@ -1,7 +1,5 @@
 """`Consumer.process`: retries, dead letters, handlers in processes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

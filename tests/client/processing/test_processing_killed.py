@@ -1,7 +1,5 @@
 """A process that is killed again and again: nothing is lost, and no more repeated than was in flight."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`Consumer.process` on our node and on a real Apache Kafka: order, kills, retries, dead letters."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Produces while a topic's `max.message.bytes` is lowered."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from random import Random

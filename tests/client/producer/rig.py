@@ -1,7 +1,5 @@
 """The producer's core without a network."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from barnabas.client.config import ProducerConfig

@@ -1,7 +1,5 @@
 """How records are gathered: by size, partition and key, one by one and many at once."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Columns of Arrow are sent and read back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any

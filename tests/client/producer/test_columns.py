@@ -1,7 +1,5 @@
 """Each kind of column gives the lists that it holds, and a bad one is refused before any is sent."""
 
-from __future__ import annotations
-
 from array import array
 from datetime import date
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """Batches built from encoded records are byte for byte those built from records."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

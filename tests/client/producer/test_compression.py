@@ -1,7 +1,5 @@
 """Batches that are compressed on another thread: which, their results, and the notifications."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The producer's rules, one by one: when batches go out, in which order, and what failures do."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """Hashes of keys: Java's and librdkafka's."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.producer.partitioner import Partitioner

@@ -1,7 +1,5 @@
 """A record has its own headers' bytes, even if they compare equal to those of the record before."""
 
-from __future__ import annotations
-
 import asyncio
 from array import array
 from collections.abc import Callable

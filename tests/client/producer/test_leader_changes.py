@@ -1,7 +1,5 @@
 """A producer's batches when leadership moves: what the old leader may have appended, and what is behind."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.errors import DeliveryFailed

@@ -1,7 +1,5 @@
 """What users of other clients write, and what they expect of it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from itertools import islice

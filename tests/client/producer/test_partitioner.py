@@ -1,7 +1,5 @@
 """Partitions are chosen as Kafka's default partitioner chooses them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

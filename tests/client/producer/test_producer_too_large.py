@@ -1,7 +1,5 @@
 """A topic's `max.message.bytes` is lowered while producers run: batches are cut, nothing is lost."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

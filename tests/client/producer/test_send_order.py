@@ -1,7 +1,5 @@
 """Every way to send keeps a record's place, whether it fits in an open batch or not."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

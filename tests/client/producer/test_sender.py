@@ -1,7 +1,5 @@
 """The sender against a node in the simulator: topics to come, many at once, faults, error reports."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

@@ -1,7 +1,5 @@
 """The sender when callers and nodes misbehave: nothing hangs, nothing is lost in silence."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

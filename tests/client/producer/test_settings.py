@@ -1,7 +1,5 @@
 """Settings by Kafka's names: what is taken, what is refused, and what follows from what."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

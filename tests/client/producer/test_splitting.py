@@ -1,7 +1,5 @@
 """Batches that are too large for the node (KIP-126): one test per rule, and a model of it all."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest

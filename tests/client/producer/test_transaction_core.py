@@ -1,7 +1,5 @@
 """A producer's transaction: what may be done when, and what errors leave possible."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.config import ProducerConfig

@@ -1,7 +1,5 @@
 """A re-drive that fails for some letters does not repeat the others."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.admin import NewTopic

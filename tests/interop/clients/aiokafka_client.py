@@ -1,7 +1,5 @@
 """aiokafka: administration, producers with every codec and acks, a consumer by assignment."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """`barnabas.Consumer` as a member of a group."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from contextlib import suppress

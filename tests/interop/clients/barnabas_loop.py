@@ -1,7 +1,5 @@
 """Read-process-write loops of our own client, as `clients.confluent_loop` has one."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 from collections.abc import Callable

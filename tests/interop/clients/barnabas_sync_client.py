@@ -1,7 +1,5 @@
 """`barnabas.sync.Consumer` as a member of a group."""
 
-from __future__ import annotations
-
 import sys
 
 from barnabas import CommitRefused

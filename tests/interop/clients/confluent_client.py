@@ -1,7 +1,5 @@
 """confluent-kafka (librdkafka) as a member of a group; its tour is tests/server/clients/test_librdkafka.py."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any

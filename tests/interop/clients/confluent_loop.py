@@ -5,8 +5,6 @@ The settings are those of `clients.member`, with `topic` to read from, `sink` to
 that it came from, and so do the notes say it.
 """
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

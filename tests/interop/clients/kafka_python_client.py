@@ -1,7 +1,5 @@
 """kafka-python: administration, producers with every codec and acks, a consumer by assignment."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager

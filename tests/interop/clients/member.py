@@ -6,8 +6,6 @@ The settings are JSON: `client` (the name in the history), `group`, `topic`, `as
 when they are handed out, then their commit, assignments when the client tells of them.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

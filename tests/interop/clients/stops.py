@@ -6,8 +6,6 @@ that its standard input lists in JSON, each with the codec that is asked for; `r
 the count that is asked for and prints their records as JSON. Bytes are hexadecimal, or null.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from typing import Any, NamedTuple

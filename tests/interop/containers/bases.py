@@ -1,7 +1,5 @@
 """Stand-ins for `python:3.14` and `python:3.14-slim`, since tests reach no registry of images."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ The containers of a test share that network. 127.0.0.2 stands for the address at
 ports and other containers arrive: a server on localhost alone does not answer there.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shlex

@@ -1,7 +1,5 @@
 """The services of `posted.yaml`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import yaml

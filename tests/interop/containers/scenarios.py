@@ -1,7 +1,5 @@
 """What is asked of the image on either base."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack, contextmanager
 

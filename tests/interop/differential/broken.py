@@ -1,7 +1,5 @@
 """Requests with one thing wrong: each field of a valid one in turn, and the bytes of the whole."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Mapping
 from typing import Any

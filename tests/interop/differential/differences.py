@@ -4,8 +4,6 @@ A difference is a matter, not a field: it may show in several fields of an answe
 and does not occur any more fails the test.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import NamedTuple

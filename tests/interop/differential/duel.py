@@ -1,7 +1,5 @@
 """Both nodes asked the same, and what differs between their answers."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Iterator

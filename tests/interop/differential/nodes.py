@@ -1,7 +1,5 @@
 """The two nodes: each with the same server.properties but for ports and directories."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

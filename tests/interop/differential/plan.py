@@ -1,7 +1,5 @@
 """Which requests are sent: every valid one in every version, and each with one thing wrong."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from barnabas.server.handlers import DECODED, RAW

@@ -5,8 +5,6 @@ A symbol stands for a topic's id (`topic_id("t")`), a member's id (`"<group>"`) 
 one request makes is new.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass, field

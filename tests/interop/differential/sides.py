@@ -1,7 +1,5 @@
 """One node of the two: it puts its own ids in place of symbols, and symbols in place of its ids."""
 
-from __future__ import annotations
-
 import re
 from contextlib import closing
 from typing import Any

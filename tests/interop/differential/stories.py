@@ -1,7 +1,5 @@
 """Requests in a row that change what is there, and looks at all of it afterwards."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -3,8 +3,6 @@
 Each is one tree for all versions: what a version does not have is left out of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Valid requests of the group protocol of KIP-848 (see `valid`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

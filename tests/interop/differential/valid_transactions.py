@@ -1,7 +1,5 @@
 """Valid requests of every API about transactions (see `valid`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

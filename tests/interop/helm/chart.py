@@ -1,7 +1,5 @@
 """Runs Helm on the chart. It gets no kubeconfig but the test's own, so it reaches no cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

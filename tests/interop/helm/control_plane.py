@@ -3,8 +3,6 @@
 By itself it has no scheduler and no kubelet, so pods are created and never run. `kubelet.py` adds them.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

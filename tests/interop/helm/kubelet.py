@@ -4,8 +4,6 @@ FOLDER has `images.tar`. A kubelet takes the machine for its own, so this one ge
 read-only /proc/sys and no cgroups, as a kubelet without root does. Its network has only loopback.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

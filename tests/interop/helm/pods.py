@@ -4,8 +4,6 @@ Only places change: mounts become folders, and each port of a pod becomes one of
 interface. A host name must be one that a rendered Service gives and the rendered certificate has.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -3,8 +3,6 @@
 With the faults `isolate` and `cut` it has to run in a network namespace of its own (`network.py`).
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import signal

@@ -10,8 +10,6 @@ producer's last batch as a repeat. librdkafka's producer would end there, and Ja
 until its time-out, so those two then have only one request in flight.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -4,8 +4,6 @@ The calling process must be alone in a network namespace of its own (`ISOLATED`)
 touches the machine's network, and all of it ends with the process. Clients run beside the bridge.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -5,8 +5,6 @@ of each client, all in one consumer group, copy it to a sink. A reader follows w
 there. In the end both topics are read once more from the start.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 import threading

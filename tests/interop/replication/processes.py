@@ -4,8 +4,6 @@ Every node is broker and controller, and is set up as on a machine of its own: a
 a format, a start.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

@@ -1,7 +1,5 @@
 """What the interop tests of share groups have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from confluent_kafka import (

@@ -3,8 +3,6 @@
 Each line is JSON: the event, the record's number, and the machine's monotonic time.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,7 +1,5 @@
 """Real ZooKeeper servers, and brokers of ours or of Apache Kafka 3.9 that run on them."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

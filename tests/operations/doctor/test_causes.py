@@ -1,7 +1,5 @@
 """The first thing that the doctor prints about a cluster in trouble is the cause."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

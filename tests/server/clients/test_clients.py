@@ -1,7 +1,5 @@
 """Each client's tour through the node."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.interop.kafka import Node

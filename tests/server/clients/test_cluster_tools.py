@@ -1,7 +1,5 @@
 """Kafka's own tools for quorum, features, reassignments, elections and the cluster, unchanged."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """What one client writes every other reads, byte for byte: keys, values, headers, timestamps, codecs."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable

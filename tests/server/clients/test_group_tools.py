@@ -1,7 +1,5 @@
 """Apache Kafka's own tools, unchanged, on groups: what they show, reset and delete."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

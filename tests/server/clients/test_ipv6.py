@@ -1,7 +1,5 @@
 """Other people's clients over IPv6: an address in brackets to begin with, and the one they are told."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

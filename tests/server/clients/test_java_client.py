@@ -1,7 +1,5 @@
 """The Java 4.4.0 clients: Admin, producer and consumer, by a program that checks for itself."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.interop.kafka import Node, java_tool

@@ -1,8 +1,6 @@
 """Apache Kafka Connect: two distributed workers share connectors and tasks in a group of their own
 protocol type; one of them is killed, and the other goes on with all of it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.error

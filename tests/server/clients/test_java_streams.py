@@ -1,7 +1,5 @@
 """A word count with Java's Kafka Streams: its state, its repartition topic, its transactions."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import subprocess

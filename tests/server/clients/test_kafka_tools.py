@@ -1,7 +1,5 @@
 """Apache Kafka's own command line tools, unchanged, against the node and against its files."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

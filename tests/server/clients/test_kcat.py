@@ -1,7 +1,5 @@
 """kcat, the C client of many people's first contact: metadata, codecs, offsets, look-up by time."""
 
-from __future__ import annotations
-
 import json
 import time
 

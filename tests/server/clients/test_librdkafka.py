@@ -1,7 +1,5 @@
 """confluent-kafka (librdkafka): administration, idempotent producers, consumers by assignment."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -3,8 +3,6 @@
 kcat stands for every client: it connects to what it was told, and nowhere else.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Apache Kafka's own tools, unchanged, on transactions."""
 
-from __future__ import annotations
-
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 

@@ -1,7 +1,5 @@
 """Runs Kafka's command line tools against a node."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.interop.kafka import Node, java_tool

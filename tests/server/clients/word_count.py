@@ -1,7 +1,5 @@
 """The input and the output of Java's word count."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """A node's config for the tests of this folder."""
 
-from __future__ import annotations
-
 from barnabas.server.config.broker import BrokerConfig, default_properties
 
 

@@ -1,7 +1,5 @@
 """Makes a node keep state until it refuses."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from barnabas.wire.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Plain requests about groups and their configs."""
 
-from __future__ import annotations
-
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse

@@ -5,8 +5,6 @@ broker config behind it, and set while the node runs and the topic is in use, fo
 for this one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import TypeVar
 

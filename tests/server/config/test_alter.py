@@ -1,7 +1,5 @@
 """What brokers take at run time."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.config.alter import validate_broker_configs

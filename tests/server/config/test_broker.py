@@ -1,7 +1,5 @@
 """A node's configuration as a whole: precedence, listeners, rules between configs."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.config.broker import BrokerConfig, default_properties

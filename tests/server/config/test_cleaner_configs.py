@@ -1,7 +1,5 @@
 """Configs of compaction, seen on the topic, in the node's file, and changed while the node runs."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Made-up names in configs and quotas fill neither the node nor an answer."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 Each step is answered with the same error code by both, and leaves the same descriptions behind.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ every described entry with its value, source, type and synonyms. What we refuse 
 not built yet) is not in these steps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any

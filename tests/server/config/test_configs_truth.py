@@ -1,7 +1,5 @@
 """Our config tables, parser and checks against the ConfigDefs in Apache Kafka's jars."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import random

@@ -1,7 +1,5 @@
 """Configs of consumer groups (KIP-848): of the node, and of single groups."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

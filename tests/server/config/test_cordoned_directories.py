@@ -1,7 +1,5 @@
 """Directories that get no new partitions (KIP-1066)."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Entries of DescribeConfigs: values, sources, synonyms."""
 
-from __future__ import annotations
-
 from barnabas.server.config import definitions
 from barnabas.server.config.describe import (
     ConfigSource,

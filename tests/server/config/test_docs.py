@@ -1,7 +1,5 @@
 """The page on configuration says what the code does."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Broker configs changed while a node runs: which level wins, what stays, what is refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire.errors import ErrorCode

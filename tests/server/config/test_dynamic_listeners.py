@@ -1,7 +1,5 @@
 """Listeners that come and go while a node runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.errors import ClientError

@@ -6,8 +6,6 @@ run time acts without a restart as `runtime:NAME`. The marks are read from the s
 part of the tests can be run alone; a test of `make interop` or `make release-test` does not count.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Configs of groups and of the topic that holds their offsets."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.records.batch import iter_batches

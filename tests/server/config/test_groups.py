@@ -1,7 +1,5 @@
 """Checks of group configs and of subscriptions to clients' metrics."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.config.groups import validate_client_metrics_configs, validate_group_configs

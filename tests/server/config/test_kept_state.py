@@ -1,7 +1,5 @@
 """What clients can make a node keep is bounded, comes free again, and is still counted after a start."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """What the metadata log keeps, and when it writes snapshots."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire.messages.incremental_alter_configs_request import (

@@ -1,7 +1,5 @@
 """Configs of the node as a whole: who it is, where it listens, how much it takes and gives."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 

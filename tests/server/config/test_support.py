@@ -1,7 +1,5 @@
 """What a node does with the file of an operator."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas import properties

@@ -1,7 +1,5 @@
 """Topic configs that work, seen on the topic, in the node's file, and changed while the node runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.records.batch import read_header

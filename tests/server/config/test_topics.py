@@ -1,7 +1,5 @@
 """Topic configs: validation, effective values, the mode of acknowledgement."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.config.log_config import LogConfig

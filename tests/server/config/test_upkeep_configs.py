@@ -1,7 +1,5 @@
 """When a node looks after its logs: retention runs, checkpoints, producers that are forgotten."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.log import names

@@ -1,7 +1,5 @@
 """Reading, checking and writing single values."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

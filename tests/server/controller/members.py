@@ -1,7 +1,5 @@
 """A broker that a test plays towards the controller."""
 
-from __future__ import annotations
-
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.node import Node
 from tests.server.metadata.cluster import CLUSTER_ID

@@ -1,7 +1,5 @@
 """What operators do to a running cluster, through brokers that are not the controller."""
 
-from __future__ import annotations
-
 import json
 import logging
 from functools import partial

@@ -1,7 +1,5 @@
 """Automatic topic creation, and the logging of its failures."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Changes of many topics are decided part by part, and answered as if they were decided at once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

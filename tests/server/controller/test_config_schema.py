@@ -1,7 +1,5 @@
 """The controller's config changes with the real definitions."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.config.broker import BrokerConfig, default_properties

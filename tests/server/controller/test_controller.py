@@ -1,7 +1,5 @@
 """The controller's timers and a broker's life cycle, with whole nodes in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -4,8 +4,6 @@ Both are a quorum of one with static voters. Ids, times, offsets and ports are n
 of errors are not compared; every other field of every answer is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """The controller's side of forwarding, and requests between nodes that make no sense."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

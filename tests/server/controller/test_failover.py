@@ -1,7 +1,5 @@
 """Three nodes in this process: kills, restarts and cut links under load."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Nodes that cannot join a cluster say why."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """A leader that may have been replaced acknowledges only what its successor has."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The controller's APIs beside topics and configs, in every version, as a client sees them."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

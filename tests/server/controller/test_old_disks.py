@@ -1,7 +1,5 @@
 """Elections go by what the replicas hold, because a disk may be an old copy."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import permutations
 

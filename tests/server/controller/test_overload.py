@@ -1,7 +1,5 @@
 """Nodes that are slow together keep each other. A death is still noticed as soon as before."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from random import Random

@@ -1,7 +1,5 @@
 """Metadata that went back in time is refused, and after `recover-metadata` nothing is given out twice."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

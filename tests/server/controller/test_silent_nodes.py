@@ -1,7 +1,5 @@
 """How soon a node that is frozen, cut off or without power is replaced, in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A topic with very many partitions holds up neither other clients nor a stop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

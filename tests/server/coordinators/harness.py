@@ -1,7 +1,5 @@
 """The coordinators' runtime over a toy shard and a fake log."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS, ensure_topic

@@ -1,7 +1,5 @@
 """A member of a classic group that repeats its requests, by hand."""
 
-from __future__ import annotations
-
 from barnabas.server.controller.internal_topics import CONSUMER_OFFSETS
 from barnabas.server.coordinators.group_coordinator import GroupCoordinator
 from barnabas.server.coordinators.groups.records.offset_commit_value import OffsetCommitValue

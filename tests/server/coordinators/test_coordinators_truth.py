@@ -5,8 +5,6 @@ written again, by its serializer and, where one record is all that it takes, fro
 makes of it. What Kafka wrote is what we wrote, and what we read.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Size limits of clients' regular expressions."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.core.expressions import (

@@ -1,7 +1,5 @@
 """Heartbeats and commits that repeat take the fast path, with the same responses."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from types import SimpleNamespace

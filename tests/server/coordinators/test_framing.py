@@ -1,7 +1,5 @@
 """Coordinator records as bytes and back."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.core.framing import (

@@ -1,7 +1,5 @@
 """Loading a shard: whole, and a little at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The partition of a group or transactional id, against values of Java's String.hashCode."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.core.placement import java_hash, partition_for

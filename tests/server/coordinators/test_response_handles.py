@@ -1,7 +1,5 @@
 """A question to a coordinator, and what stays when it fails."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import weakref

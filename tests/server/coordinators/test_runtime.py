@@ -1,7 +1,5 @@
 """The runtime of coordinators, with a shard that keeps one number for each name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

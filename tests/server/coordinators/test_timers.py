@@ -1,7 +1,5 @@
 """Timers of coordinators, against a naive list of deadlines."""
 
-from __future__ import annotations
-
 from random import Random
 
 from barnabas.server.coordinators.core.effects import TimerKey

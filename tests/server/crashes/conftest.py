@@ -1,7 +1,5 @@
 """Fixtures of the tests with failing disks."""
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 from collections.abc import Iterator

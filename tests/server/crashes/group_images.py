@@ -1,7 +1,5 @@
 """Commits and transactions, and the check of each disk that a power cut leaves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

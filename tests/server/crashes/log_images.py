@@ -1,7 +1,5 @@
 """Operations on a log, and the check of each disk that a power cut leaves."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

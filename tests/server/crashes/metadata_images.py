@@ -1,7 +1,5 @@
 """A metadata log with snapshots, and the check of each disk that a power cut leaves."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.log.errors import LogDamaged, StorageError

@@ -1,7 +1,5 @@
 """Operations on a node, and the check of each disk that a power cut leaves."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A scripted life of a node over its wire, with a journal of what was acknowledged."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TypeVar
 

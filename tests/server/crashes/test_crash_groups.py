@@ -1,8 +1,6 @@
 """Every disk that a power cut may leave while offsets and transactions are committed: a fresh node
 has what was acknowledged, and of a transaction all or nothing (G3, T2, T5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.testing.sim import CrashLimits

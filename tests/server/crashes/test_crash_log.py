@@ -1,7 +1,5 @@
 """Every disk that a power cut may leave of a log, per operation: opened, checked, opened again."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.server.crashes.log_images import (

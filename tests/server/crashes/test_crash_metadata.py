@@ -1,8 +1,6 @@
 """Every disk that a power cut may leave of a metadata log that writes snapshots and drops what lies
 before them: it starts, and knows everything that was answered."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata_store.kraft.metadata_files import (

@@ -1,8 +1,6 @@
 """Every disk that a power cut may leave of a whole node, per operation: a fresh node starts on it
 and serves what was promised."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.server.crashes.node_images import (

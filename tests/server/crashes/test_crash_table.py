@@ -1,7 +1,5 @@
 """Many crash images of each operation are opened, and each class of fault occurs among them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 

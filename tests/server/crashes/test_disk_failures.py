@@ -1,7 +1,5 @@
 """A failing disk under the real process: it says so, stops acknowledging, and loses nothing."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

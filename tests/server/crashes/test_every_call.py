@@ -5,8 +5,6 @@ Page-cache mode gets a fifth of the kills.
 The data lies in memory where that is possible: `kill -9` leaves the page cache alone, and the syncs
 of a disk would take most of the time."""
 
-from __future__ import annotations
-
 import itertools
 import tempfile
 from collections import Counter

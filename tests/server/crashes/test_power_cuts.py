@@ -3,8 +3,6 @@
 The volume has a volatile cache, and librdkafka says what was acknowledged.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 

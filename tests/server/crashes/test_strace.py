@@ -1,7 +1,5 @@
 """The real process, killed by strace at the N-th write, sync or rename: nothing acknowledged is lost."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from random import Random
 

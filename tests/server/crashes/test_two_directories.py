@@ -1,7 +1,5 @@
 """One of two log directories fails under the real process: the other serves on, nothing is lost."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A node under strace, and one crash of it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

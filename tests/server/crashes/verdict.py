@@ -1,7 +1,5 @@
 """After a crash: what a restarted node must still know (invariants P4 to P6, P9 to P11)."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from barnabas.host.files.disk import HostDisk

@@ -4,8 +4,6 @@ Wall-clock figures are for `make bench`; this count is the same on every machine
 when a change makes a hot path longer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Raw Events requests to simulated nodes, and a model of what a store must hold."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from barnabas.server.log.names import KEY_RUN

@@ -1,7 +1,5 @@
 """Whatever would delete or forge a store's events is refused, and a topic's limits apply."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.admin import AdminError

@@ -1,7 +1,5 @@
 """The key index can always be thrown away, and never gives a wrong version."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

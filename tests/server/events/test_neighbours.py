@@ -1,7 +1,5 @@
 """Stores beside the other features, on nodes with real sockets and files."""
 
-from __future__ import annotations
-
 import os
 import signal
 import urllib.request

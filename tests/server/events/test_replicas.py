@@ -1,7 +1,5 @@
 """Stores in simulated clusters: failovers, moves, and brokers that do not serve stores."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

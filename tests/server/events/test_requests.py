@@ -1,7 +1,5 @@
 """What one node answers to Events requests."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The index's files, against a sorted list."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Fills partitions and builds Fetch requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from barnabas.wire.messages.fetch_request import (

@@ -1,7 +1,5 @@
 """A Fetch whose records are not in memory takes a while, and others go on."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

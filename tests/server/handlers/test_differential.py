@@ -5,8 +5,6 @@ that the seed picks; `make release-test` sends all. What differs must be listed 
 is listed must differ.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import chain, filterfalse

@@ -1,7 +1,5 @@
 """What tests/interop/differential asks: every API needs valid requests there."""
 
-from __future__ import annotations
-
 from barnabas.server.handlers import DECODED, RAW
 from barnabas.wire.apis import API
 from tests.interop.differential import plan

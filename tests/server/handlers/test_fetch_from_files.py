@@ -1,7 +1,5 @@
 """A Fetch of much leaves from the log's files, and arrives as it was produced."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every handler file says what it serves, and that is what the API table says."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

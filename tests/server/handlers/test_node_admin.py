@@ -1,7 +1,5 @@
 """Topics, partitions, configs and descriptions, as a client sees them, in every version."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire.errors import ErrorCode

@@ -3,8 +3,6 @@
 Each of these was found by tests/interop/differential, which asks a real one the same.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Configs by the kind of their resource: names, permissions, the levels of loggers."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Fetch, ListOffsets and OffsetForLeaderEpoch, as a client sees them."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """A Produce of very many partitions, which is carried out in slices, decides as a small one does."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.records.builder import build_batch

@@ -1,7 +1,5 @@
 """Produce, as a client sees it: one rule of Kafka's a test."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any

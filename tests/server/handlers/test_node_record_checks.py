@@ -1,7 +1,5 @@
 """By default a node checks every produced record, whatever the batch's size and codec."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """DeleteRecords, DescribeLogDirs and DescribeProducers, in every version and for every error."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Large answers to Fetch end with a whole batch."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """One node for all hostile tests that need a real process."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

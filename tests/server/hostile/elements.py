@@ -1,7 +1,5 @@
 """Requests with one very long array, for every decoder."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

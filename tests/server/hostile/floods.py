@@ -1,7 +1,5 @@
 """What the tests of floods share."""
 
-from __future__ import annotations
-
 import contextlib
 
 from barnabas.wire.messages.fetch_request import FetchPartition, FetchRequest, FetchTopic

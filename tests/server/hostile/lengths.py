@@ -1,7 +1,5 @@
 """An encoder of its own that can lie: any length or count of a message is replaced on the way."""
 
-from __future__ import annotations
-
 import struct
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """What a broker listener serves, and a request for each of it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from barnabas.server.handlers import DECODED, RAW

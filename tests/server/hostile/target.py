@@ -1,7 +1,5 @@
 """The real server process that the hostile tests attack, and the honest client that watches it."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

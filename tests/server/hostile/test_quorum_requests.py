@@ -1,8 +1,6 @@
 """Well-formed requests of the quorum's APIs with absurd values, against simulated controllers: each is
 answered, no node stops, and the quorum goes on committing."""
 
-from __future__ import annotations
-
 import copy
 import struct
 from collections.abc import Iterator

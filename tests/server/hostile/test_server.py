@@ -1,7 +1,5 @@
 """Bad frames, headers and bodies against the real process: the right answer or a closed connection."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from collections.abc import Iterator

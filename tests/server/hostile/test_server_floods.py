@@ -1,7 +1,5 @@
 """Too much of everything against the real process: half frames, arrays, answers that nobody reads."""
 
-from __future__ import annotations
-
 import os
 import signal
 import struct

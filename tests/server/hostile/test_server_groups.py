@@ -1,8 +1,6 @@
 """Members and producers that mean harm against the real process: Kafka's error codes, bounded
 memory, and an honest group beside them that is served."""
 
-from __future__ import annotations
-
 import select
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack

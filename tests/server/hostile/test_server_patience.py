@@ -1,7 +1,5 @@
 """Clients that take their time, in numbers: what they cost, and whom they hold up."""
 
-from __future__ import annotations
-
 import resource
 import struct
 import threading

@@ -1,7 +1,5 @@
 """Bad record batches in Produce against the real process: Kafka's error code for each."""
 
-from __future__ import annotations
-
 import gzip
 import struct
 from collections.abc import Callable, Iterator

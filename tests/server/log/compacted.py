@@ -1,7 +1,5 @@
 """A compacted log that is driven step by step, and what is seen of it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from random import Random

@@ -1,7 +1,5 @@
 """A log with something in it, for tests of what becomes of it."""
 
-from __future__ import annotations
-
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.log import Log
 from barnabas.testing.sim import SimDisk

@@ -3,8 +3,6 @@
 An independent second writing of the index rules: nothing of `barnabas.server.log` is used.
 """
 
-from __future__ import annotations
-
 import struct
 
 from barnabas.ports import Disk

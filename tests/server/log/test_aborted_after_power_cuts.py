@@ -1,7 +1,5 @@
 """Which transactions were aborted only a segment's own index tells: no power cut may take it alone."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 

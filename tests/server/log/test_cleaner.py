@@ -1,7 +1,5 @@
 """Compaction of a log: what stays of it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TypeVar
 

@@ -1,7 +1,5 @@
 """Compaction concurrent with reads, retention, truncation and shutdown."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Which log is cleaned next, and up to where."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The map from key to offset, and transactions as a cleaning meets them."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

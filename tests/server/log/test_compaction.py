@@ -1,7 +1,5 @@
 """Compaction by a real node: in a process of its own, which ends with the node."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

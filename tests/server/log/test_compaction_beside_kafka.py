@@ -1,7 +1,5 @@
 """One log, compacted by Apache Kafka and by our node: both keep the same, and read each other's."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import time

@@ -1,7 +1,5 @@
 """A checkpoint and a roll write the producer snapshot of the same offset, on different threads."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from barnabas.server.log import flush

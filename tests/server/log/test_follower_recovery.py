@@ -1,7 +1,5 @@
 """What a follower's log knows after a crash: its epochs, and whether it has lost committed records."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.log import names

@@ -1,7 +1,5 @@
 """Where the last whole batch before a position begins, from the part of an index that was read lately."""
 
-from __future__ import annotations
-
 import random
 
 from barnabas.ports import File

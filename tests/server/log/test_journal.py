@@ -1,7 +1,5 @@
 """The journal: which rounds go there, and what a start after a power cut makes of it."""
 
-from __future__ import annotations
-
 import errno
 import re
 from itertools import product

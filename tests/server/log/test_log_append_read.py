@@ -1,7 +1,5 @@
 """Appending, rolling, indexing and reading of one log."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """The formats of the log's files, byte by byte."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.ports import File

@@ -1,7 +1,5 @@
 """Retention and checkpoints."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Creation, truncation and deletion of logs."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

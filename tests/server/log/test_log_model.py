@@ -4,8 +4,6 @@ Each seed draws sizes, rates and a history of appends, reads, cuts, retention, c
 stops, killed processes and power cuts at any disk operation.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field
 from random import Random

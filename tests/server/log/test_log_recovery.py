@@ -1,7 +1,5 @@
 """Opening directories as crashes, Kafka and bit rot leave them."""
 
-from __future__ import annotations
-
 import struct
 from binascii import crc32
 from contextlib import suppress

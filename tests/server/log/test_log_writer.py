@@ -1,7 +1,5 @@
 """The writer's rounds: what is written when, what is durable when, and what happens on failure."""
 
-from __future__ import annotations
-
 import errno
 from typing import cast
 

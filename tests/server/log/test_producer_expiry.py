@@ -1,7 +1,5 @@
 """A producer expires by the time of its last write, whatever timestamps its records have."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A node's log layer without a node: manager, writer and a disk, driven step by step."""
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterator

@@ -1,7 +1,5 @@
 """Counts what a node's work leaves behind: reference cycles, and live objects."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections import Counter, defaultdict, deque

@@ -3,8 +3,6 @@
 Some are ended by their client. The others are left to expire.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import cache

@@ -3,8 +3,6 @@
 The client is a bare socket, so that all objects of the product in this process are the node's.
 """
 
-from __future__ import annotations
-
 import hashlib
 import socket
 import ssl

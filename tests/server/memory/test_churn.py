@@ -4,8 +4,6 @@ Each kind is churned twice with the collector off. The first round fills the cac
 second, no garbage may be in a cycle, and no class or container may have grown with the churn.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

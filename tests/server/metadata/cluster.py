@@ -1,7 +1,5 @@
 """A small cluster as the controller sees it, for tests of decisions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Registration, heartbeats, fencing, elections and ISR (KIP-631, KIP-841, KIP-966)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """AlterClientQuotas: what becomes of each entity, and which records are written."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

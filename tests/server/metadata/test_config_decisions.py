@@ -1,7 +1,5 @@
 """IncrementalAlterConfigs, AlterConfigs, and placement of replicas."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """ElectLeaders: which replica becomes leader, and the errors when none can."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata.controller import decision as limits

@@ -1,7 +1,5 @@
 """UpdateFeatures: which levels may be set, and what that writes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

@@ -1,7 +1,5 @@
 """Replay of every record type, and images written back."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata import record_types as r

@@ -1,7 +1,5 @@
 """AlterPartition, and who may lead after a broker has lost its disk."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.placement.steps import finish

@@ -1,7 +1,5 @@
 """Metadata that Apache Kafka wrote opens here, and what is written here opens there."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

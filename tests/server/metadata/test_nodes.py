@@ -1,7 +1,5 @@
 """No placement, plan or series of reassignments leaves two replicas on a node."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from random import Random

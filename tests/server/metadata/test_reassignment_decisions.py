@@ -1,7 +1,5 @@
 """AlterPartitionReassignments and ListPartitionReassignments."""
 
-from __future__ import annotations
-
 from itertools import combinations, product
 
 import pytest

@@ -1,7 +1,5 @@
 """Names of metadata.version levels, and what comes with them."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata.features import (

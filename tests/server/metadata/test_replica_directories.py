@@ -1,7 +1,5 @@
 """AssignReplicasToDirs: where a broker says its replicas are."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata import record_types as r

@@ -1,7 +1,5 @@
 """Framing, snapshots, bootstrap and transactions of the metadata log."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.records.batch import iter_batches, write_crc

@@ -1,7 +1,5 @@
 """The controller's decisions about delegation tokens and the registration of controllers."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata.controller import tokens

@@ -1,7 +1,5 @@
 """CreateTopics, DeleteTopics, CreatePartitions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A metadata log on a simulated host."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

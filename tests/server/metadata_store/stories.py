@@ -1,7 +1,5 @@
 """The metadata quorum of real nodes in a calm simulated world."""
 
-from __future__ import annotations
-
 from barnabas.server.metadata.controller.decision import Decision
 from barnabas.server.metadata.features import KRAFT_VERSION
 from barnabas.server.metadata.record_types import ConfigRecord

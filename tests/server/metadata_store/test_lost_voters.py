@@ -1,7 +1,5 @@
 """Voters that have lost their disks neither found a new cluster nor erase the old one."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The metadata log of a quorum of one, on a simulated disk."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

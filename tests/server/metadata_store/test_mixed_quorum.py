@@ -1,7 +1,5 @@
 """Controllers of ours and of Apache Kafka in one quorum, each kind leading in turn."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The metadata quorum of real nodes in a calm simulated world: one story for each rule."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """The driver's order: what must be durable first, timers, answers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from barnabas.server.metadata_store.kraft.quorum_driver import QuorumDriver

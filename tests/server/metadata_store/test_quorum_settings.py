@@ -1,7 +1,5 @@
 """What each setting of the quorum changes, compared with its default."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

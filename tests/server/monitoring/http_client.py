@@ -1,7 +1,5 @@
 """The least HTTP client: bytes out, everything back until the server closes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import NamedTuple
 

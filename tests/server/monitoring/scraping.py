@@ -1,7 +1,5 @@
 """Requests pages from the monitor of a simulated node."""
 
-from __future__ import annotations
-
 from tests.server.calm import Session
 from tests.server.monitoring.http_client import Answer, get
 

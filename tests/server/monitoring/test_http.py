@@ -1,7 +1,5 @@
 """The small HTTP server, in the simulator and against bytes that mean harm."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Metrics and health of a node."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

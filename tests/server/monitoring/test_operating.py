@@ -1,7 +1,5 @@
 """What an operator sees of a node from outside: its port for metrics and health."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

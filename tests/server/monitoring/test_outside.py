@@ -1,7 +1,5 @@
 """The test broker from outside: clients of other languages use it as any node."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.testing import Broker

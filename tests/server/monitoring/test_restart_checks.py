@@ -1,7 +1,5 @@
 """When a node counts as in sync, and when it may stop."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Iterator

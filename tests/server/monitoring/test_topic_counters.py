@@ -1,7 +1,5 @@
 """What a node counts of its topics and requests."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

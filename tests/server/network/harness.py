@@ -1,7 +1,5 @@
 """Connections over a fake transport and a fake clock."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 

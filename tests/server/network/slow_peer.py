@@ -1,7 +1,5 @@
 """A client on a slow link, and large requests for it."""
 
-from __future__ import annotations
-
 from barnabas.ports import Transport
 from barnabas.records.builder import build_batch
 from barnabas.wire.headers import request_frame

@@ -1,7 +1,5 @@
 """Frames, order of answers and back-pressure of one connection."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Responses to a client that has sent EOF."""
 
-from __future__ import annotations
-
 import struct
 
 from barnabas.server.requests.limits import BACKLOG_FRAMES, MEMBER_GONE_MS, REQUESTS_AT_ONCE

@@ -1,7 +1,5 @@
 """Connections that are too many, or come too fast."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

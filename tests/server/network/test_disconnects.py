@@ -1,7 +1,5 @@
 """Whatever a client was waiting for when it went, the memory of its frames comes back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """How many requests of one connection begin in one turn of the loop."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

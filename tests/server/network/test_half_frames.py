@@ -1,7 +1,5 @@
 """300 half frames that promise 90 MB each: a node of ours serves on, a real Kafka does not."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Frames that wait for memory, clients that hold it, limits on connections."""
 
-from __future__ import annotations
-
 import struct
 from functools import partial
 

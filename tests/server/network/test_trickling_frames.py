@@ -1,7 +1,5 @@
 """Requests that arrive a few bytes at a time."""
 
-from __future__ import annotations
-
 from barnabas.server.requests.limits import EXPECTED_BYTES
 from tests.server.network.harness import METADATA, Server, frame
 

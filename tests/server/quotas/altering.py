@@ -1,7 +1,5 @@
 """Changes a node's quotas."""
 
-from __future__ import annotations
-
 from barnabas.wire.messages.alter_client_quotas_request import (
     AlterClientQuotasRequest,
     EntityData,

@@ -1,7 +1,5 @@
 """A client whose requests count towards a quota."""
 
-from __future__ import annotations
-
 from typing import Any, TypeVar
 
 from barnabas.client.config import ClientConfig

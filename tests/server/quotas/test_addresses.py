@@ -1,7 +1,5 @@
 """One text for each address."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.quotas.addresses import canonical_address

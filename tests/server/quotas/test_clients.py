@@ -1,7 +1,5 @@
 """Which limit applies to a client, which clients share it, and eviction."""
 
-from __future__ import annotations
-
 from math import inf, nan
 
 import pytest

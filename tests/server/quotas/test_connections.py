@@ -1,7 +1,5 @@
 """How fast clients may connect."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

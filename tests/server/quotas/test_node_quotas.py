@@ -1,7 +1,5 @@
 """Quotas over the wire: described and altered in every version."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata.controller.decision import Decision

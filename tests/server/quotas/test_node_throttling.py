@@ -1,7 +1,5 @@
 """Quotas at work: answers that come at once, and sockets that are not read (KIP-219)."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

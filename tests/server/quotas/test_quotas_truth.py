@@ -1,7 +1,5 @@
 """Quotas: the same requests and the same load to a real Apache Kafka and to ours."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rates and buckets against naive models of Kafka's own (`SampledStat`, `Rate`, `TokenBucket`)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

@@ -1,7 +1,5 @@
 """What a muted connection does, whose time is counted, and what its memory does to others."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from collections.abc import Generator

@@ -1,7 +1,5 @@
 """Helpers for tests of replication on `barnabas.testing.Cluster`."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Three processes under kill -9, SIGSTOP and cut links, with three clients and the history checker."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The data path's Fetch responses are what the general codec reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.datapath.handlers.fetch_codec import encode

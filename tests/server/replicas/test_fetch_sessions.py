@@ -1,7 +1,5 @@
 """Fetch sessions (KIP-227): epochs, order, what is looked at, eviction."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

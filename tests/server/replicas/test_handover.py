@@ -1,7 +1,5 @@
 """A leader that cannot do its job hands over, and no follower drops committed records for it."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """A node as the follower of a leader that the test plays, well-behaved or not."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.records.batch import CONTROL_BIT, write_crc

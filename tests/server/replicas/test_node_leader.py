@@ -1,7 +1,5 @@
 """A node as the leader of a follower that the test plays, well-behaved or not."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """What happens to Produce requests while they wait for a follower that has too much to copy."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial

@@ -1,7 +1,5 @@
 """Which files a node serves for a partition, and which it does not."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.log.checkpoints import encode_partition_metadata, replace_file

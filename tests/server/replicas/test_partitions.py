@@ -1,7 +1,5 @@
 """A partition's acknowledgements: each completes exactly when its offset is reached."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Replication between real nodes in this process: failover, truncation, the ISR, moves, lost disks."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 

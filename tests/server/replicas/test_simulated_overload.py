@@ -1,8 +1,6 @@
 """Clusters under lasting overload keep their replicas and their pace. `tests/sim/overload_run.py`
 lists the rules, and `tests/planted/in_overload.py` shows that these runs see them broken."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.testing.sim import SimWorld

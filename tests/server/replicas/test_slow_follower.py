@@ -1,7 +1,5 @@
 """A follower on a slow link."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.testing.sim import FaultPlan, SimWorld

@@ -1,7 +1,5 @@
 """A small request makes no large answer: a name repeated a thousand times is answered once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests that name more than anybody needs are not carried out: the connection is closed."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.client.errors import ConnectionLost

@@ -1,7 +1,5 @@
 """No handler that only reads gets a large answer past the gate, whether it knows of that or not."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

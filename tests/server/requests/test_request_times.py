@@ -1,7 +1,5 @@
 """Where the time of a request went, and the lines about slow ones."""
 
-from __future__ import annotations
-
 import logging
 
 import pytest

@@ -1,7 +1,5 @@
 """Large responses to small requests are built one at a time, and shared."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Leaves large responses unread."""
 
-from __future__ import annotations
-
 from barnabas.server.datapath.network.request import Request
 from barnabas.server.requests.limits import UNSENT_BYTES
 from barnabas.server.requests.response_limiter import (

@@ -1,7 +1,5 @@
 """Counts the work that one turn of the loop does."""
 
-from __future__ import annotations
-
 from collections.abc import Sized
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Large requests hold the loop for a slice at a time: elements are counted, never time."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Authorizers that a test controls."""
 
-from __future__ import annotations
-
 from barnabas.security.acls import CLUSTER_NAME, Acl, PatternType, Permission
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.server.authorization.principal import Principal

@@ -4,8 +4,6 @@ Shared by the test of our node in a simulated world and by the one that asks a r
 same, so that the error codes below are Kafka's and not what we think they are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests about groups, from a principal without rights (see `denials`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """What the tables of denials are made of."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, TypeAlias
 

@@ -3,8 +3,6 @@
 The expected codes are those that tests/server/security/test_node_authorization.py holds our node to.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every API in every version denies a principal without rights, and changes nothing."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.handlers import DECODED, RAW

@@ -1,7 +1,5 @@
 """A share group member that sends single requests to a simulated node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from barnabas.wire.messages import share_acknowledge_request as acknowledging

@@ -1,7 +1,5 @@
 """A share coordinator's shard without a node: it keeps its records, and can be pruned and reloaded."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Origin

@@ -1,7 +1,5 @@
 """Other people's share consumers, and Kafka's share tools, against our node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 

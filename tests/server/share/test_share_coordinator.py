@@ -1,7 +1,5 @@
 """The share coordinator's shard: merging, fencing, snapshots and pruning."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

@@ -4,8 +4,6 @@ Their requests depend on sessions and on state that is initialized in the backgr
 as one story on a pair of nodes of its own.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from pathlib import Path

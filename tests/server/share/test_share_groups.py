@@ -1,7 +1,5 @@
 """Share groups on three simulated brokers while brokers and workers are killed."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from random import Random

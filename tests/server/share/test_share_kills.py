@@ -1,7 +1,5 @@
 """Three real nodes and three real workers, and SIGKILL for all of them in turn."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

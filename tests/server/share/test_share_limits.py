@@ -1,7 +1,5 @@
 """Rights on topics, quotas and memory limits of share groups."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 

@@ -1,7 +1,5 @@
 """Share groups in the group coordinator: assignment, epochs, records, and the assignor."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

@@ -1,7 +1,5 @@
 """Share groups on one simulated node, and the effects of their configs."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The share partition: acquisition, acknowledgement, limits, delays, and histories with failovers."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

@@ -1,7 +1,5 @@
 """A share group's settings come from its own configs, then from the node's."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.config.groups import validate_group_configs

@@ -1,7 +1,5 @@
 """Kafka and our node take turns on one directory, and each continues the other's share group."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

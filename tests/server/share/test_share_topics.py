@@ -1,7 +1,5 @@
 """Share groups on topics that are transactional, compacted, trimmed, grown, recreated or tiered."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

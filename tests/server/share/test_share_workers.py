@@ -1,7 +1,5 @@
 """A share partition with workers: blame, delays, what was given up, and bounded state."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.monitoring.metrics.share import share

@@ -1,7 +1,5 @@
 """Restarts a simulated broker on damaged files."""
 
-from __future__ import annotations
-
 import asyncio
 
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest

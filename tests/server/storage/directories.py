@@ -1,7 +1,5 @@
 """A node with two log directories, and where its partitions are."""
 
-from __future__ import annotations
-
 from barnabas.wire.messages.describe_log_dirs_request import DescribeLogDirsRequest
 from barnabas.wire.messages.describe_log_dirs_response import DescribeLogDirsResponse
 from tests.server.calm import Session

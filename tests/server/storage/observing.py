@@ -1,7 +1,5 @@
 """What a simulated node serves and logs."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.server.calm import Session

@@ -1,7 +1,5 @@
 """A replicated topic in a simulated cluster."""
 
-from __future__ import annotations
-
 import asyncio
 
 from barnabas.testing.sim import SimWorld

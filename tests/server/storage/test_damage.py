@@ -1,7 +1,5 @@
 """Damage at rest is found and repaired, and readers never pass over it in silence."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import product

@@ -1,7 +1,5 @@
 """A full volume is an ordinary state: writes are refused, and everything else goes on."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

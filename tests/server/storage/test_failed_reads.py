@@ -1,7 +1,5 @@
 """A read that fails in a recovery, a truncation or a repair costs one replica, and only for a while."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 

@@ -1,7 +1,5 @@
 """Directories that `barnabas format` makes: what is in them, and that a node starts on them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest

@@ -1,7 +1,5 @@
 """Copies of nodes leave their originals alone, and only a recorded deletion deletes a folder."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """A node on files that were copied one by one, as `tar` does, while their node took records."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

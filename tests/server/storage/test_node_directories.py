@@ -1,7 +1,5 @@
 """Several log directories: placement, a failed, a missing, a new one, and the way back."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.log.directory import BadDirectory

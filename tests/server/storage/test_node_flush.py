@@ -1,7 +1,5 @@
 """When data is synced in page-cache mode: flush.messages, flush.ms and their names for the node."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.wire.messages.incremental_alter_configs_request import (

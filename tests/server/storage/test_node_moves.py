@@ -1,7 +1,5 @@
 """AlterReplicaLogDirs: a replica moves to another log directory while it is written to."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

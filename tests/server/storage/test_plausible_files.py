@@ -1,8 +1,6 @@
 """Indexes, checkpoints and old copies that look right and are not. One node has them, and no reader
 and no other replica may suffer."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 

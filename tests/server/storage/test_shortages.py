@@ -1,7 +1,5 @@
 """Running out of a resource breaks nothing: the node says which, holds back, and goes on when it is back."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

@@ -1,7 +1,5 @@
 """`barnabas format` beside Kafka's StorageTool: the same content, and each node starts on either's."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

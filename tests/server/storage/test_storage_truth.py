@@ -3,8 +3,6 @@
 Both hold the same bytes. Only the names of directories and the space of volumes may differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

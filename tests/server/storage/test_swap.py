@@ -1,7 +1,5 @@
 """Directories that change hands: what Kafka wrote our node serves and extends, and back again."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

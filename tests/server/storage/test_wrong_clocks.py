@@ -1,7 +1,5 @@
 """No single clock deletes data, and compaction waits for replicas that are away."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """A tiered topic from its first record to its deletion, with real clients and a real store."""
 
-from __future__ import annotations
-
 import random
 
 from barnabas.admin import OffsetSpec

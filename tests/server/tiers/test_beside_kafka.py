@@ -1,7 +1,5 @@
 """The same tiered log in Barnabas and in Apache Kafka with `LocalTieredStorage` gives the same answers."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """An object store belongs to one cluster, and each history of it is served only its own records."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

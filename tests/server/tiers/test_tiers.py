@@ -1,7 +1,5 @@
 """Tiered storage in simulated clusters. `tests/planted/in_tiers.py` has the bugs that these catch."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Versions of one small application, in a simulated world."""
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import timedelta

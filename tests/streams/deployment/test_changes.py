@@ -1,7 +1,5 @@
 """A changed topology goes on with the right state, or is refused with advice that works."""
 
-from __future__ import annotations
-
 import re
 from collections import UserList
 

@@ -1,7 +1,5 @@
 """`barnabas streams check`, and the commands that refusals name, on Barnabas and Apache Kafka."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

@@ -1,7 +1,5 @@
 """Edits of a deployed program: none that is harmless is refused, and each other one is reported."""
 
-from __future__ import annotations
-
 import runpy
 
 import pytest

@@ -1,7 +1,5 @@
 """State stays with the code that computed it, however the program around it is rearranged."""
 
-from __future__ import annotations
-
 import operator
 import re
 from dataclasses import dataclass, replace

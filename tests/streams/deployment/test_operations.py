@@ -1,7 +1,5 @@
 """Restores, missing rights and a machine's own problems, on real nodes."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """A reset, and a first start, leave the topics of applications with similar names alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.cli.admin.resets import parse_reset

@@ -1,7 +1,5 @@
 """State gets each record once, whatever happens to offsets and topics."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 

@@ -1,7 +1,5 @@
 """Hashes are stored in manifests, so they must be the same in every Python and for every start."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import zipapp

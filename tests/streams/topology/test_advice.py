@@ -1,7 +1,5 @@
 """Each mistake in a topology gets advice, and the program that follows it gives the right result."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """Enumeration of crashes, and the canary: bugs planted in a toy store must be found."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

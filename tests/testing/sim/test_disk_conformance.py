@@ -2,8 +2,6 @@
 behave alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """One suite for every `ports.Network`: uvloop, asyncio's own loop, and the simulated one."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable, Coroutine

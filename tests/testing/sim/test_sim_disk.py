@@ -1,7 +1,5 @@
 """The simulated disk: what survives which crash, faults, crash points, snapshots."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """The simulated event loop: asyncio's primitives, virtual time, seeded order, refusals."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import os

@@ -1,7 +1,5 @@
 """Faults of the simulated network, and pauses and crashes of hosts, as peers see them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import replace

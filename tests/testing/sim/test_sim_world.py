@@ -1,7 +1,5 @@
 """Whole worlds: same seed, same run; a correct server passes, a planted bug is found."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

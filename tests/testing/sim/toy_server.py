@@ -1,7 +1,5 @@
 """A toy store behind a network, with clients that retry: a world to test worlds with."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,7 +1,5 @@
 """A tiny store over `ports.Disk` with bugs that can be planted: the harness must find each."""
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Callable

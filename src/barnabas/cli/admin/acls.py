@@ -1,7 +1,5 @@
 """`barnabas acls`: list, add and remove ACLs."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import asdict

@@ -1,7 +1,5 @@
 """The options that change configs: --set, --delete, --append and --subtract."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 

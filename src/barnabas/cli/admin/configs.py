@@ -1,7 +1,5 @@
 """`barnabas configs`: list, describe and alter the configs of any kind of resource."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 import click

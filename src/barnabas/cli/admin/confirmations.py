@@ -4,8 +4,6 @@ Each prompt first says how much would be lost. There is no prompt unless stdin i
 scripts are never blocked.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 

@@ -1,7 +1,5 @@
 """`barnabas cluster connections`."""
 
-from __future__ import annotations
-
 import click
 import msgspec
 

@@ -1,7 +1,5 @@
 """`barnabas groups`: inspect and delete groups, and export or reset their offsets."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator
 

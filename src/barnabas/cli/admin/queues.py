@@ -4,8 +4,6 @@ A queue is a topic of jobs, a share group of workers, and a dead letter topic. A
 when the group will not deliver it again although no worker has accepted it.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any, Final
 

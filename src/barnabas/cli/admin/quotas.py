@@ -1,7 +1,5 @@
 """`barnabas quotas`: list, set and delete client quotas."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 

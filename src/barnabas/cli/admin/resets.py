@@ -4,8 +4,6 @@ The user gives a position (--to), a number of records to move by (--shift), or a
 (--file).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`barnabas topics purge` and `barnabas topics producers`, which work on partitions' contents."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """`barnabas topics`. The subcommands `purge` and `producers` are in `topic_records.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Sequence
 from typing import Any
 

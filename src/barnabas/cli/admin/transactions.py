@@ -1,7 +1,5 @@
 """`barnabas transactions`: list, describe and abort transactions, and find hanging ones."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, astuple
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """`barnabas users`: list, set and delete SCRAM credentials."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """`barnabas apply`."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from typing import Any

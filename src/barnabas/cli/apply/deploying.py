@@ -1,7 +1,5 @@
 """Turns the options of `barnabas apply` into the deployment of an application."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

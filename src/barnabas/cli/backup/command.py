@@ -1,7 +1,5 @@
 """`barnabas backup`: create, list and verify."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import AbstractContextManager, nullcontext, suppress

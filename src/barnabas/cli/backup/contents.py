@@ -1,7 +1,5 @@
 """Selects the topics to restore, and describes what a backup contains and what it lacks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase

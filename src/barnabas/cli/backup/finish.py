@@ -4,8 +4,6 @@ A restore turns retention and tiering off, and stores each topic's original conf
 (`backup/pauses.py`). This command applies those configs and deletes the `Pause`.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """Code that the backup commands share: their options, the choice of a backup, and errors."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import threading

@@ -5,8 +5,6 @@ backup records its folder's mount point in the user's state directory. Only the 
 checked, so a folder that was merely emptied is accepted, and so is another drive mounted there.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from contextlib import suppress

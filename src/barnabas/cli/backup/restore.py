@@ -4,8 +4,6 @@ This module has the command and the restore into a running cluster. `new_cluster
 kind.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import cache
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The commands and options of `barnabas bench`. The measurements are in `runs.py`."""
 
-from __future__ import annotations
-
 import click
 
 from barnabas.cli.bench.runs import Production, Result, consume, round_trips

@@ -1,7 +1,5 @@
 """The three measurements of `barnabas bench`: producing, consuming and end-to-end latency."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

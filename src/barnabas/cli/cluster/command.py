@@ -1,7 +1,5 @@
 """`barnabas cluster`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """`barnabas cluster decommission` and `unregister`: remove a node from its cluster permanently."""
 
-from __future__ import annotations
-
 import click
 
 from barnabas.cli.cluster.options import NODE_ID, max_moves_option, throttle_option

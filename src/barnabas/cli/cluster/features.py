@@ -1,7 +1,5 @@
 """`barnabas cluster features`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 

@@ -1,7 +1,5 @@
 """Options that several commands of `barnabas cluster` share."""
 
-from __future__ import annotations
-
 import click
 
 throttle_option = click.option(

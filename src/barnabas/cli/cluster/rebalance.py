@@ -1,7 +1,5 @@
 """`barnabas cluster rebalance` and `barnabas cluster elect-leaders`."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import click

@@ -1,7 +1,5 @@
 """`barnabas cluster add-controller` and `remove-controller`: the voters of a dynamic quorum."""
 
-from __future__ import annotations
-
 import click
 
 from barnabas.cli.cluster.options import NODE_ID

@@ -1,7 +1,5 @@
 """Builds the settings of any kind of client from `--command-config FILE` and `-X name=value`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Final, Literal, TypeAlias

@@ -1,7 +1,5 @@
 """A click group that imports a command only when it runs, to keep startup fast."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Any, cast
 

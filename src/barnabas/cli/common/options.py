@@ -1,7 +1,5 @@
 """Options that several commands share, parsers for their values, and examples for help texts."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Container, Iterable

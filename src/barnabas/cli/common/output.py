@@ -1,7 +1,5 @@
 """Prints results to stdout: tables for people, and JSON or YAML for programs."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Sequence

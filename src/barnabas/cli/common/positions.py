@@ -1,7 +1,5 @@
 """Parses the positions in `--from`, `--until`, `--before` and `--to`."""
 
-from __future__ import annotations
-
 from barnabas.cli.common.output import note
 from barnabas.client.positions import Anchor, Start, parse_start
 from barnabas.operations.exits import Exit, Failure

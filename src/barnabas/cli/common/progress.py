@@ -1,7 +1,5 @@
 """Progress bars on stderr, for work that takes longer than a second."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """The option --schema-registry, and a registry client whose errors are explained to the user."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final

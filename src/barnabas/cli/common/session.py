@@ -1,7 +1,5 @@
 """Connects to a cluster and runs a command's async work on a new event loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar

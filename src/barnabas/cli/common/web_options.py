@@ -1,7 +1,5 @@
 """The options that the commands of the registry, the console and the gateway share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click

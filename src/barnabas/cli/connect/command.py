@@ -1,7 +1,5 @@
 """`barnabas connect`: run a worker, and manage connectors over its REST API."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reads connector and worker configs from properties, JSON and YAML files."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple

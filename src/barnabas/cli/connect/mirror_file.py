@@ -4,8 +4,6 @@ The connectors and the offsets topic get the same names as in Java, so a flow re
 `connect-mirror-maker.sh` stopped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import permutations
 from typing import Final

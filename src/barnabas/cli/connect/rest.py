@@ -1,7 +1,5 @@
 """The commands' client of Connect's REST API, and where they find a cluster's worker."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

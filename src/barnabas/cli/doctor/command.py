@@ -1,7 +1,5 @@
 """`barnabas doctor`: runs the checks, prints the findings and chooses the exit code."""
 
-from __future__ import annotations
-
 import os
 
 import click

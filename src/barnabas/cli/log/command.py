@@ -1,7 +1,5 @@
 """`barnabas log`."""
 
-from __future__ import annotations
-
 import json
 import mmap
 import os

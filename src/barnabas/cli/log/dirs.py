@@ -1,7 +1,5 @@
 """`barnabas log dirs`."""
 
-from __future__ import annotations
-
 import click
 
 from barnabas.cli.common.options import bootstrap_option, examples, output_option

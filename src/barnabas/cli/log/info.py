@@ -1,7 +1,5 @@
 """`barnabas log info`."""
 
-from __future__ import annotations
-
 import os
 
 import click

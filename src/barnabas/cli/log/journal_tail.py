@@ -4,8 +4,6 @@ A node appends new batches to its log directory's journal first, and writes them
 later. So the segments of a running or crashed node may lack their newest batches.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple

@@ -9,8 +9,6 @@ Stray records are in segment files that belong to no topic. `adopt records` prod
 topic.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import closing

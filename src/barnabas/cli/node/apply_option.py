@@ -1,7 +1,5 @@
 """The `--apply` option of `start`. Without a file it imports nothing, to keep a node small."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 import click

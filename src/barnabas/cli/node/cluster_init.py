@@ -1,7 +1,5 @@
 """`barnabas cluster init`."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

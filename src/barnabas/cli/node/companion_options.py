@@ -1,7 +1,5 @@
 """The options of `start` and `cluster up` that also run the console, the registry and the gateway."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -1,7 +1,5 @@
 """`barnabas container`: the image's entry point, health check and start scripts."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs the command of the registry, the gateway or a Connect worker with the settings of a container."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import click

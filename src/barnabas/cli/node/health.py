@@ -1,7 +1,5 @@
 """`barnabas health`: calls a node's HTTP health checks, for container engines and scripts."""
 
-from __future__ import annotations
-
 import asyncio
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection

@@ -1,7 +1,5 @@
 """`barnabas random-uuid`."""
 
-from __future__ import annotations
-
 import click
 
 from barnabas.cli.common.options import examples

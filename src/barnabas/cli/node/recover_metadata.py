@@ -1,7 +1,5 @@
 """`barnabas recover-metadata`: lets stopped brokers start from restored metadata."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`barnabas start`. It imports as little as possible, to keep startup fast."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

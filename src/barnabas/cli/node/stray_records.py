@@ -1,7 +1,5 @@
 """Reads the committed records of segment files that belong to no topic. The files are not changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`barnabas zookeeper import`: take over a stopped cluster whose metadata is in ZooKeeper."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing

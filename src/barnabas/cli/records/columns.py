@@ -4,8 +4,6 @@ A column is numeric only if all its non-empty cells are numbers with the same de
 `007` therefore keeps a column of codes as text, and no column gets two types.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

@@ -1,7 +1,5 @@
 """`barnabas consume`: its options, and the choice of a consumer and an output format."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping
 

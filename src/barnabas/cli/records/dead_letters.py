@@ -1,7 +1,5 @@
 """Parses the filters of `barnabas dlq`, and converts dead letters for JSON output."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

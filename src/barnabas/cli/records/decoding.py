@@ -1,7 +1,5 @@
 """Decodes keys and values for `consume`, and defines the options that choose their formats."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 import click

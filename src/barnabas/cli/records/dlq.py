@@ -1,7 +1,5 @@
 """`barnabas dlq`: list and show dead letters, and redrive them (send them back to a topic)."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Encodes keys and values with schemas from the registry for `produce`, and defines the options."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -11,8 +11,6 @@ A "piece" is the input between two delimiters, usually one line. `Splitter` cuts
 pieces, and a reader turns each piece into a record.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`barnabas history`: print the events of one key of an event store."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from datetime import UTC, datetime

@@ -10,8 +10,6 @@ The first two cut the stream into pieces, such as lines, and a `Reader` from `fo
 record of each piece.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

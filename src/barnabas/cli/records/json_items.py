@@ -4,8 +4,6 @@ The scanner tracks only brackets and strings, so a file of any size needs little
 then validates each item. Whitespace is removed, but numbers and strings stay exactly as written.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`barnabas produce`: its options, and the choice of a parser for the input."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import dataclass, fields, replace

@@ -8,8 +8,6 @@ committed every second, before partitions are revoked, and at the end. A crash c
 output, but never loses any.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

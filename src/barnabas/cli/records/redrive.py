@@ -1,7 +1,5 @@
 """The editors with which `barnabas dlq redrive` changes a value before it is sent back."""
 
-from __future__ import annotations
-
 import subprocess
 
 import click

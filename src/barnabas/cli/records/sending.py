@@ -1,7 +1,5 @@
 """Runs the producer of `barnabas produce`: validates the input, then sends its records."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress

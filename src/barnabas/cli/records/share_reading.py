@@ -3,8 +3,6 @@
 A record is accepted only after it has been written to stdout.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Reads standard input or a file in chunks, without blocking the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

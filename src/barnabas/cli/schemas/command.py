@@ -1,7 +1,5 @@
 """The commands and options of `barnabas schemas`. Export and import are in `transfer.py`."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Reads schema files and exports, in any Unicode encoding and with any line endings."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

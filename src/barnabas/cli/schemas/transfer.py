@@ -1,7 +1,5 @@
 """Exports and imports a registry's schemas, with their ids, versions, references and settings."""
 
-from __future__ import annotations
-
 import graphlib
 import json
 import re

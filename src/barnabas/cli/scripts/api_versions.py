@@ -3,8 +3,6 @@
 Unlike the other scripts, it does not wait for a broker to come up, because Java's version doesn't.
 """
 
-from __future__ import annotations
-
 from barnabas import __version__
 from barnabas.cli.scripts.connecting import target, with_cluster
 from barnabas.cli.scripts.flags import Flags

@@ -1,7 +1,5 @@
 """The script `kafka-cluster`, which shows a cluster's id and brokers, or unregisters a broker."""
 
-from __future__ import annotations
-
 from argparse import Namespace
 
 from barnabas.cli.scripts.connecting import Target, given_properties, with_admin

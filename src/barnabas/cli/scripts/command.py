@@ -3,8 +3,6 @@
 pip does not install these names, because they could hide Kafka's real scripts on the PATH.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The script `kafka-configs`, which describes and alters configs, quotas and SCRAM passwords."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -5,8 +5,6 @@ serves only to block until the broker responds. Barnabas's clients fail immediat
 add the wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -1,7 +1,5 @@
 """The script `kafka-console-consumer`. It commits a record's offset only after printing it."""
 
-from __future__ import annotations
-
 import math
 import re
 import sys

@@ -1,7 +1,5 @@
 """The script `kafka-consumer-perf-test`. It measures Barnabas's consumer, in a group."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 

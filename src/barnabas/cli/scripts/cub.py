@@ -1,7 +1,5 @@
 """A replacement for `cub`, a tool in Confluent's images that waits until a service is ready."""
 
-from __future__ import annotations
-
 import asyncio
 from argparse import Namespace
 from collections.abc import Callable

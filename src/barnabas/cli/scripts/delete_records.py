@@ -1,7 +1,5 @@
 """The script `kafka-delete-records`. As in Java, a partition's error leaves the exit code at 0."""
 
-from __future__ import annotations
-
 from barnabas.cli.scripts.connecting import target, with_admin
 from barnabas.cli.scripts.flags import CONNECTION, Flags
 from barnabas.cli.scripts.json_files import PartitionEntry, read_partitions

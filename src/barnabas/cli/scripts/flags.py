@@ -5,8 +5,6 @@ other arguments are ignored. Older releases also took a unique prefix of a flag,
 `kafka-cluster` and `kafka-storage` use argparse4j, which is a port of `argparse`.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import textwrap

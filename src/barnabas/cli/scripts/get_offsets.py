@@ -1,7 +1,5 @@
 """The script `kafka-get-offsets`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 from typing import Final, NamedTuple

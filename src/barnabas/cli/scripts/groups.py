@@ -4,8 +4,6 @@ As in Java, the exit code is 0 even if the operation fails. Only an invalid comm
 another code.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.cli.scripts import group_offsets

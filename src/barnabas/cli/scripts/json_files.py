@@ -1,7 +1,5 @@
 """Reads the JSON files in which Kafka's scripts take lists of partitions."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypeAlias, TypeVar
 
 import msgspec

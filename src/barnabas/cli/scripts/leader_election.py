@@ -1,7 +1,5 @@
 """The script `kafka-leader-election`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.cli.scripts.connecting import target, with_admin

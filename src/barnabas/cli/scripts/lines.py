@@ -1,7 +1,5 @@
 """Converts lines to records and back, with the properties of Java's console tools."""
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Runs one script. As in Java's tools, every failure has the exit code 1."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -1,7 +1,5 @@
 """The script `kafka-metadata-quorum`."""
 
-from __future__ import annotations
-
 import json
 from argparse import Namespace
 

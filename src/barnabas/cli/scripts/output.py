@@ -1,7 +1,5 @@
 """Prints lines and errors in the form of Java's tools."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple, TextIO

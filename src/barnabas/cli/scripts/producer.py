@@ -3,8 +3,6 @@
 As in Java, a record that fails is only logged. With --sync, the failure ends the script.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

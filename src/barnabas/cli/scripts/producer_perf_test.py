@@ -1,7 +1,5 @@
 """The script `kafka-producer-perf-test`. It measures Barnabas's producer, as `bench produce` does."""
 
-from __future__ import annotations
-
 import os
 import re
 from argparse import Namespace

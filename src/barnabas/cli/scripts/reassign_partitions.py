@@ -1,7 +1,5 @@
 """The script `kafka-reassign-partitions`. `--generate` uses the planner of `cluster rebalance`."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Mapping

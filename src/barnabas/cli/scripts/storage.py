@@ -3,8 +3,6 @@
 It uses the code of `barnabas format`, `barnabas log info` and `barnabas random-uuid`.
 """
 
-from __future__ import annotations
-
 import os
 from argparse import Namespace
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The script `kafka-topics`, which creates, lists, describes, alters and deletes topics."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final

@@ -5,8 +5,6 @@ An application's "manifest" is the record of its deployed topology that it keeps
 application's internal topics.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Finds the application or topology in a user's Python file or module."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.util
 import sys

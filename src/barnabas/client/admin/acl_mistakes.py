@@ -3,8 +3,6 @@
 Nodes accept these ACLs, as Kafka does, so the command line and the console check them first.
 """
 
-from __future__ import annotations
-
 import re
 from ipaddress import ip_address
 from typing import Final

@@ -1,7 +1,5 @@
 """Administration of ACLs (KIP-140)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import IntEnum

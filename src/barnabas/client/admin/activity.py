@@ -1,7 +1,5 @@
 """Requests for the reports of `wire/activity.py`, for the command line and the console."""
 
-from __future__ import annotations
-
 import msgspec
 
 from barnabas.client.admin.base import check

@@ -1,7 +1,5 @@
 """`barnabas.Admin`, for asyncio. Its calls come from one mixin per subject."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from types import TracebackType

@@ -8,8 +8,6 @@ A move ends as soon as all replicas are in sync. Only a partition with a replica
 therefore be moving, and describing a cluster without one takes no further request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Requests to the controller's balancer, for the command line and the console."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

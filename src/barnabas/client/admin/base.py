@@ -1,7 +1,5 @@
 """What the mixins of `Admin` have in common."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.client.admin.calls import Calls

@@ -4,8 +4,6 @@ Calls that are built from several of them, such as `create_queue`, are written a
 `Admin` can then inherit those too, without an import cycle.
 """
 
-from __future__ import annotations
-
 from barnabas.client.admin.acls import Acls
 from barnabas.client.admin.cluster import ClusterCalls
 from barnabas.client.admin.configs import Configs

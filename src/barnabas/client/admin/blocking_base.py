@@ -1,7 +1,5 @@
 """The base of `barnabas.sync.Admin`, which runs the asyncio Admin in a background thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping
 from types import TracebackType
 from typing import Any, Self, TypeVar, Unpack

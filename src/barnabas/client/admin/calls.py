@@ -6,8 +6,6 @@ each node, concurrently. `CallProgress` records the result of each item. Items w
 error go into the next round, after a backoff.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import (

@@ -1,7 +1,5 @@
 """Administration of the cluster itself: brokers, quorum, features."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Administration of configs: of topics, brokers, their loggers, groups and client metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """Administration of users' SCRAM credentials (KIP-554)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum

@@ -5,8 +5,6 @@ compacted records, and brokers delete only entire segments. Anything that cannot
 reported as unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, TypeVar
 

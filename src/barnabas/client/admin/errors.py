@@ -1,7 +1,5 @@
 """`AdminError`, the single exception that reports every failed item of an admin call."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Administration of groups: committed offsets, and the removal of groups and members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 

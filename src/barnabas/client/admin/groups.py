@@ -1,7 +1,5 @@
 """Administration of groups: listing and describing them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Finds the topics that a login may not describe. Listings leave them out without a word."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from barnabas.client.admin.api import Admin

@@ -5,8 +5,6 @@ the log. It is zero if none of them holds a record (`probes.py`). An unknown lag
 zero. `operations/lag_watch.py` finds the reasons for a lag.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal, NamedTuple

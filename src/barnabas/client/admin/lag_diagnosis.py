@@ -14,8 +14,6 @@ partitions can stand still for minutes. While it commits old records it is *busy
 "catching up". A partition is "stuck" only if its member is not busy.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Waits until new topics can be used."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

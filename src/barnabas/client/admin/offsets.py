@@ -1,7 +1,5 @@
 """Looks up the start and end offsets of partitions, and offsets by timestamp (ListOffsets)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 

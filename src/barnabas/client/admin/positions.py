@@ -1,7 +1,5 @@
 """Reads the offsets of groups and partitions, for lags and resets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.client.admin.basic import BasicAdmin

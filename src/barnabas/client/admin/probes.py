@@ -4,8 +4,6 @@ Offsets alone can't show whether a record waits. A group that has read everythin
 before transaction markers, aborted records or the gaps of compaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Tracks whether each item of an admin call has succeeded, has failed or is pending. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Hashable, Iterable, Mapping
 from typing import Final, Generic, TypeVar
 

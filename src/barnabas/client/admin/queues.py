@@ -8,8 +8,6 @@ itself to the group's `BY_TOPIC` list, which is atomic, and the list's first ent
 group's `DEAD_LETTERS`. That entry is removed once the group's offsets show whose topic this is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Administration of client quotas (KIP-546)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum

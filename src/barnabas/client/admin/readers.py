@@ -1,7 +1,5 @@
 """Finds the groups that would see records twice if dead letters were sent back to their topic."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Set
 from typing import Final

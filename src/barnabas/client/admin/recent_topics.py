@@ -1,7 +1,5 @@
 """Remembers the topics that an Admin has just created, which brokers learn of with a delay."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Administration of replicas: leader elections and reassignments."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

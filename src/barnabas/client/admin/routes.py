@@ -3,8 +3,6 @@
 There are routes to any node, the controller, a coordinator, a leader, and a broker given by id.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Generic, TypeVar

@@ -1,7 +1,5 @@
 """Parses an Admin's settings, given as a dict with Kafka's names or as keyword arguments."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 

@@ -1,7 +1,5 @@
 """Administration of share groups (KIP-932): their members, and their progress in each partition."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 

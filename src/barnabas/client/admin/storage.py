@@ -1,7 +1,5 @@
 """Administration of stored data: deleting records, log directories, and producer state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Administration of streams groups (KIP-1071), and the description of a group of any type."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from barnabas.client.admin.base import allowed, failure, strings

@@ -1,7 +1,5 @@
 """Administration of delegation tokens (KIP-48)."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterable
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Describes topics by name with DescribeTopicPartitions, which returns pages (KIP-966)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Administration of transactions: listing, describing and aborting them (KIP-664)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """`barnabas.Consumer`: the asyncio API."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The constructor, type parameters and metrics that the asyncio and the blocking consumer share."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping

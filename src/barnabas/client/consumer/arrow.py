@@ -1,7 +1,5 @@
 """Converts a batch to Arrow columns. Importing this module requires pyarrow."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any

@@ -7,8 +7,6 @@ partition, which keeps commits from passing those records until the thread relea
 `docs_from` expands each docstring of the form "As `barnabas.Consumer.method`." to the full text.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Lets the threads of a blocking consumer take turns at its `RecordReader`, and wait for records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial

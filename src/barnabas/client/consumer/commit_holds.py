@@ -5,8 +5,6 @@ committed offset cannot move past a hold. The thread releases its holds when it 
 records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from barnabas.client.consumer.subscription_state import AssignedPartition, CommitRefused

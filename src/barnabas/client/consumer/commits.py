@@ -29,8 +29,6 @@ Three rules keep a commit from storing a wrong offset:
   records of the new topic.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A consumer's settings, under Kafka's names and with Kafka's defaults unless stated otherwise."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from barnabas.client.config import PARTITION_FETCH_BYTES, FetchConfig

@@ -4,8 +4,6 @@ JoinGroup and SyncGroup block until the other members are ready, so they have th
 and heartbeats and commits continue meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import TypeVar

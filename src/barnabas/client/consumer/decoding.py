@@ -1,7 +1,5 @@
 """Applies a consumer's deserializers to the keys and values of events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -27,8 +27,6 @@ A position that is out of range is reset only when the application has processed
 it. The reset would otherwise discard records that were fetched but not yet returned.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping

@@ -5,8 +5,6 @@ markers, to aborted records, or to records that compaction removed. So the recor
 counted, in windows that grow backwards from the end.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping, Sequence
 

@@ -8,8 +8,6 @@ Those changes are queued and passed to the `Owner` one at a time, by a separate 
 revocation therefore delays later changes, but not heartbeats.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from collections import deque

@@ -1,7 +1,5 @@
 """Applies `auto.offset.reset`, when a partition has no committed offset or is out of range."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Advances a partition's position record by record, without a lock or Python code per record."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import compress, repeat
 from operator import length_hint

@@ -5,8 +5,6 @@ or a revocation changes the token, so the application's thread discards the stal
 never has to remove any from the queue.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Protocol, final

@@ -1,7 +1,5 @@
 """Reads fixed ranges of offsets with a blocking consumer, outside any group."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Mapping
 from itertools import groupby
 from typing import Final

@@ -8,8 +8,6 @@ object that its partition had when the run was queued. A seek or a revocation ch
 token, and runs with the old one are discarded (see `subscription_state.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice

@@ -1,7 +1,5 @@
 """What the consumer returns: single events, or whole batches as columns."""
 
-from __future__ import annotations
-
 import sys
 from array import array
 from bisect import bisect_left
@@ -133,7 +131,7 @@ class Batch:
             array("q", records.offsets()), array("q", records.timestamps()), keys, values
         )
 
-    def to_arrow(self) -> pyarrow.RecordBatch:
+    def to_arrow(self) -> "pyarrow.RecordBatch":  # noqa: UP037
         """The records as Arrow's columns topic, partition, offset, timestamp, key, value and headers.
 
         Needs pyarrow.

@@ -1,7 +1,5 @@
 """Runs a consumer's engine in its own thread, for both the asyncio and the blocking API."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

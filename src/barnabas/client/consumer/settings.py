@@ -1,7 +1,5 @@
 """Parses a consumer's settings, given as a dict with Kafka's names or as Python keywords."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields

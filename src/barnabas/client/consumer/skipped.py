@@ -8,8 +8,6 @@ The count is a difference of offsets, which transactions and compaction make too
 be had within `LOOKUP_MS`, nothing is said, and the reader goes on.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections import Counter

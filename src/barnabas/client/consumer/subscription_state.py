@@ -28,8 +28,6 @@ When threads share a consumer, each one puts a hold on the first offset that it 
 `abandoned`, and limits commits until a seek goes back to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final, TypeAlias, TypeVar

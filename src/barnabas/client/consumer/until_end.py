@@ -6,8 +6,6 @@ a reader also waits for the partitions that it lacks: until it gets them, their 
 reach the end, or a session timeout has shown that their owner lives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Mapping
 from functools import partial
 from typing import Final

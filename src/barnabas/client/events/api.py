@@ -1,7 +1,5 @@
 """`barnabas.events.EventStore`, for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Mapping
 from functools import partial

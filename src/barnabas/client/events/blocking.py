@@ -1,7 +1,5 @@
 """`barnabas.sync.EventStore`, which runs the asyncio store in a background thread."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Self, Unpack
 

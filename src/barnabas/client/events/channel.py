@@ -10,8 +10,6 @@ with its result, with an error that a retry can't cure, or at its deadline.
 Invariant: `Call.unanswered` counts the attempts that may have been executed, but have no result.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from copy import copy

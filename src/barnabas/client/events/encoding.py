@@ -1,7 +1,5 @@
 """Checks the arguments of an event store's calls, and applies its serializers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, TypeAlias
 

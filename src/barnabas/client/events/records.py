@@ -1,7 +1,5 @@
 """What an event store takes, returns and raises."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from barnabas.client.errors import ClientError

@@ -5,8 +5,6 @@ right after the expected version. So if there may have been one, a conflict is n
 the events at that place are read, and their id tells whose they are.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
 

@@ -36,8 +36,6 @@ topic is added to `stale_topics`, whose metadata the caller refreshes. Errors th
 are also raised by `take_run`, after all buffered batches have been taken.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, final

@@ -4,8 +4,6 @@ Requests are sent by `pump`, which the fetcher's user must call again after each
 `poll` does that itself.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Looks up offsets with ListOffsets, by time or by one of the special timestamps below."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

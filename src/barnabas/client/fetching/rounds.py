@@ -4,8 +4,6 @@ A round visits only the partitions that `FetchCore.changes` names, and all of th
 of the metadata. Connecting, errors and large responses are left to the `Fetcher`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol, final

@@ -5,8 +5,6 @@ epoch and the same type of timestamp. Control batches are hidden, as are aborted
 read_committed (KIP-98), but they belong to a run, because the position must move past them.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final, final
 

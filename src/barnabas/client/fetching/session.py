@@ -6,8 +6,6 @@ epoch has changed, and those that are no longer wanted. After an error or a lost
 node's state is unknown, so the next request starts a new session.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from barnabas.client.config import FetchConfig

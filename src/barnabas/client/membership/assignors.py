@@ -4,8 +4,6 @@ Only the leader's result counts, so other clients in the group need not compute 
 user data and the cooperative rules match Kafka's Java client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Protocol
 

@@ -19,8 +19,6 @@ and starts a rebalance when they change, because the coordinator of a classic gr
 topics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from barnabas.client.errors import ClientError

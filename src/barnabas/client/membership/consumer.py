@@ -34,8 +34,6 @@ A target names topics by id. Partitions of an unknown id are added later, when `
 the topic's name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.client.errors import broker_error, error_code

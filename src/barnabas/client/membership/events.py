@@ -15,8 +15,6 @@ reply to each of these effects with exactly one event:
 Times are monotonic milliseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias

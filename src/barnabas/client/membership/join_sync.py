@@ -40,8 +40,6 @@ Invariants:
   attempts without an assignment, its JoinGroup requests are at least `retry.backoff.ms` apart.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from enum import Enum

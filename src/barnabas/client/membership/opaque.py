@@ -4,8 +4,6 @@ The caller supplies the metadata and computes the assignments, both as bytes. `j
 the protocol.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from barnabas.client.membership.events import (

@@ -4,8 +4,6 @@ The formats are ConsumerProtocolSubscription and ConsumerProtocolAssignment, eac
 version number. The sticky assignors' user data has the same format as in Kafka's Java client.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from struct import Struct

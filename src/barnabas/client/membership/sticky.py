@@ -5,8 +5,6 @@ differ by at most one. Otherwise each unowned partition goes to the least loaded
 topic. Partitions then move one at a time, for as long as that evens out the loads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from barnabas.client.membership.protocol import (

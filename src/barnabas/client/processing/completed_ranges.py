@@ -12,8 +12,6 @@ barnabas1b:BASE64   one bit per offset, the lowest first; 1 means finished
 ```
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from collections.abc import Iterable

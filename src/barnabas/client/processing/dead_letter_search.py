@@ -1,7 +1,5 @@
 """Finds the dead letter topics of a cluster, by their names and by their first records."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

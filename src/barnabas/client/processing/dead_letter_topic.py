@@ -4,8 +4,6 @@ Progress is stored as the committed offsets of a group that is named after the t
 metadata lists the later offsets that were sent back too, encoded by `completed_ranges`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Callable, Container, Iterable, Mapping, Sequence
 from typing import NamedTuple

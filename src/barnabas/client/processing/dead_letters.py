@@ -5,8 +5,6 @@ different prefix. A tool that knows Connect's headers therefore only needs one m
 dead letters are not mistaken for a connector's. Numbers are decimal text, as Connect writes them.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import NamedTuple
 

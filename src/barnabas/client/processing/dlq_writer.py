@@ -1,7 +1,5 @@
 """Writes failed records to the dead letter topic."""
 
-from __future__ import annotations
-
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.consumer.records import Event

@@ -1,7 +1,5 @@
 """Decides what happens to a record whose handler failed. No I/O."""
 
-from __future__ import annotations
-
 import inspect
 import math
 from collections.abc import Callable

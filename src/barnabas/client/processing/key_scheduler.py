@@ -29,8 +29,6 @@ finish and be committed. When it is lost or repositioned (`end`), their results 
 They still block their lanes until they end, so that records of one key never run concurrently.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush

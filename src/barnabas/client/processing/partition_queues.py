@@ -3,8 +3,6 @@
 `Consumer.process` uses this in the application's thread, instead of `RecordReader`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Container, Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The arguments of `process`, validated, and the limits that follow from them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any

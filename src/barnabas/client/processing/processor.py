@@ -29,8 +29,6 @@ Without a group or without auto-commit it starts none, and finished records stop
 records, so that a later call continues from them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine, Iterable
 from contextlib import suppress

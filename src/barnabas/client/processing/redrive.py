@@ -1,7 +1,5 @@
 """Redrives dead letters: sends them back to the topics that they came from."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ Only a record that is given up is logged as an error. It is also sent to Sentry.
 be repeated needs nobody's attention.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -7,8 +7,6 @@ The grace time, in this file, is how long a stopping `process` waits for running
 `stopping`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import deque

@@ -31,8 +31,6 @@ killed the handler's child processes too, which is not the record's fault.
 keeps the calling thread free to handle signals.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Creates an OpenTelemetry span for each call of a `process` handler."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import wraps

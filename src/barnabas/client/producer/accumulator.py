@@ -29,8 +29,6 @@ The accumulator sends nothing. It sets `needs_drain` when the sender should look
 before its timer fires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """`barnabas.Producer`: the producer for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The constructor, type parameters and metrics that the asyncio and the blocking producer share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, TypeVar, Unpack
 

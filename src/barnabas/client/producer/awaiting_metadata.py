@@ -1,7 +1,5 @@
 """Records that wait for the metadata of their topic. They count against `buffer.memory`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """A producer's batch for one partition, and its delivery state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from enum import Enum
 from functools import partial

@@ -4,8 +4,6 @@ It uses the same `Sender` as the asyncio producer. An `Engine` (`blocking_engine
 sender on an event loop in a background thread.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager

@@ -8,8 +8,6 @@ The engine's thread is woken only if something becomes due sooner. It empties th
 looks for batches to send, so the records of a linger period wait there until that ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Sequence

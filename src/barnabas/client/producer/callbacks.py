@@ -4,8 +4,6 @@ That thread has no event loop, because Django's ORM refuses to run in a thread t
 callback that blocks delays later callbacks, but not the producer.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Matches the entries of a Produce response to batches, and requests producer ids."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from barnabas.client.cluster import Cluster

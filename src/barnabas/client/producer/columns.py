@@ -4,8 +4,6 @@ Columns are recognised by their module and attributes, without importing either 
 converted one part at a time, so it never exists as Python objects all at once.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable, Iterator, Sequence
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Compresses large batches in threads, so that the event loop can take more records meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

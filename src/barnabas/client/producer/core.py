@@ -37,8 +37,6 @@ position in the queue and its sequence numbers, and the split does not count as 
 record that is too large fails.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -1,7 +1,5 @@
 """The results of `send` (one record) and of `send_many` (many)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import suppress

@@ -5,8 +5,6 @@ next batch that will be due. It runs again on that timer, after each response or
 when an append makes a batch due. What is rare or has to wait is left to the `Sender`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol, final
 

@@ -1,7 +1,5 @@
 """Applies a producer's serializers to keys and values."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ without a key. Free records go to one "sticky" partition until it has received a
 move to another. Partitions with more queued batches are chosen less often (KIP-480, KIP-794).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from itertools import accumulate

@@ -1,7 +1,5 @@
 """The objects that the producer's codec writes a request from, and reads a response into."""
 
-from __future__ import annotations
-
 from typing import final
 
 from librt.strings import BytesWriter

@@ -3,8 +3,6 @@
 From Produce version 8 on, the response gives a reason for each invalid record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from barnabas.wire.errors import ErrorCode, KafkaError

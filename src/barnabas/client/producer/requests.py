@@ -1,7 +1,5 @@
 """Sends Produce requests and reports their responses to the core."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

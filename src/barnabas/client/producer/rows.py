@@ -1,7 +1,5 @@
 """The records of one `send_many` as columns: validated, measured and split into chunks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from operator import index
 from typing import Any, Final, NamedTuple

@@ -3,8 +3,6 @@
 That is metadata, producer ids, connections and failures. The `Dispatcher` sends the batches.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Parses client settings, given as a dict with Kafka's names or as keyword arguments."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from difflib import get_close_matches
 from functools import lru_cache

@@ -3,8 +3,6 @@
 A sent batch keeps only its encoded bytes, so the records are decoded and then encoded again.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.client.producer.batches import ProducerBatch

@@ -1,7 +1,5 @@
 """OpenTelemetry spans for the records that a producer sends."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager

@@ -29,8 +29,6 @@ is then FAILED, with `undecided` set. If a later abort finds that the commit had
 `committed`, and the caller gets `AlreadyCommitted`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 from typing import Final

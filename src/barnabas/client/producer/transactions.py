@@ -3,8 +3,6 @@
 `transaction_core.py` has the states, and decides which calls are allowed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar

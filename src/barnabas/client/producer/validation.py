@@ -1,7 +1,5 @@
 """Checks and normalises the arguments of `send`: topic, partition, timestamp and columns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import compress, count, repeat
 from operator import is_

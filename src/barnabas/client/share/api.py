@@ -1,7 +1,5 @@
 """`barnabas.ShareConsumer`: the asyncio API."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable

@@ -4,8 +4,6 @@
 text.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from types import TracebackType

@@ -34,8 +34,6 @@ Most decisions are made in `_turn`, which runs on the engine's event loop after 
 Application threads only change the queues and `waiting`, and then schedule a turn.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Coroutine, Iterable

@@ -3,8 +3,6 @@
 Each reason is logged immediately, and then once a minute.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.ports import Clock

@@ -5,8 +5,6 @@ their locks. A record therefore costs little more memory and time than its event
 acknowledgement chosen for a record (see `verdicts`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

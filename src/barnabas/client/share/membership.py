@@ -4,8 +4,6 @@ Several members may have the same partition, so an assignment takes effect immed
 revocation. A member that is fenced simply joins again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

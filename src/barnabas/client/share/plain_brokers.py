@@ -9,8 +9,6 @@ A job is a record of a share group, and a verdict is the acknowledgement chosen 
 `verdicts.py`).
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from contextlib import suppress

@@ -24,8 +24,6 @@ never runs a record twice at the same time.
 `processing/stopping.py` describes how `process` stops, and the grace time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A share consumer's events and acknowledgement ranges, and the decoding of its fetches."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, repeat

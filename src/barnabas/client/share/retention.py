@@ -3,8 +3,6 @@
 The job is still postponed, because raising `retention.ms` in time saves it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 These are the engine's thread, and the calls that never wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping

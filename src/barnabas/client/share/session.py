@@ -20,8 +20,6 @@ they may be the same request. Lock renewals are sent separately. Requests are pi
 its epoch just as it is written to the connection, so the broker receives the epochs in order.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """A share consumer's settings, under Kafka's names."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any, Final, NamedTuple

@@ -7,8 +7,6 @@ The assignment shows which partitions are certainly ready to be read. If an unas
 returns an error, it rests: it is left out for `REST_MS`, and the error is not reported.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Final

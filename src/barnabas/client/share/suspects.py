@@ -10,8 +10,6 @@ while it then also declines (releases) any suspect that arrives while it is busy
 therefore cannot keep the rest of the worker idle.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -4,8 +4,6 @@ A due time is a header, so any client can write one. The share consumer that get
 postpones it, which uses no attempt.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import datetime, timedelta
 from typing import Final

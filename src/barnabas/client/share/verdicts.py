@@ -1,7 +1,5 @@
 """The acknowledgements that a share consumer can send, called verdicts. No I/O."""
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from barnabas.client.processing.dead_letters import describe_error

@@ -4,8 +4,6 @@ The program's STATE messages become Connect's offsets. `programs.py` runs the pr
 when a state is stored.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

@@ -5,8 +5,6 @@ describes the values that a column can store unchanged. Values are checked again
 Arrow gets them. The parameter `java` asks for the output that Java's sinks produce.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Only the columns that `csv.types` names are converted. Types are never guessed.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Sequence

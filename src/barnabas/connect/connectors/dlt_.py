@@ -1,7 +1,5 @@
 """Loads topics into any destination of dlt: BigQuery, Snowflake, Redshift, ClickHouse and others."""
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

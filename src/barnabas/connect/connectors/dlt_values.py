@@ -8,8 +8,6 @@ first field that maps to it, and other fields are refused. The owners are record
 which dlt stores with the data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final

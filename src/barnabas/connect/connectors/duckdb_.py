@@ -7,8 +7,6 @@ Before each write, the task checks that the stored offsets are still those that 
 another task has moved them, it raises `Superseded` and resumes from the new ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Final

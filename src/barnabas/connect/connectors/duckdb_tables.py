@@ -1,7 +1,5 @@
 """Describes, alters and writes the tables of an open DuckDB file, for the DuckDB sink."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Kafka's file source and sink: one line of UTF-8 text is one record."""
 
-from __future__ import annotations
-
 import codecs
 import os
 import stat

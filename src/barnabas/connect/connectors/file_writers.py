@@ -1,7 +1,5 @@
 """Detects whether a file is still open for writing, in which case its last line may be incomplete."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from typing import IO, Final

@@ -24,8 +24,6 @@ the file has not changed since it was read. A file with `failed` or `refused` is
 of its rows are not in Kafka.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

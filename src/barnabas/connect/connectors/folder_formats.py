@@ -1,7 +1,5 @@
 """Reads CSV, JSON Lines and Parquet files in chunks of rows."""
 
-from __future__ import annotations
-
 import gzip
 import re
 import zlib

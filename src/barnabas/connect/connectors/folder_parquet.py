@@ -7,8 +7,6 @@ Connect's time types count milliseconds, so microseconds and nanoseconds get Deb
 file with values more precise than the unit is refused, so that no digits are lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from datetime import UTC
 from decimal import Decimal

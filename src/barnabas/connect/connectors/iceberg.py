@@ -11,8 +11,6 @@ No record is therefore stored twice.
 `iceberg_table.py` writes a table, and `iceberg_layout.py` decides the layout of a new one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Interprets the Java Iceberg sink's settings for a table: partitioning, id columns and types."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from functools import reduce

@@ -4,8 +4,6 @@ The table's properties hold the next offset of each partition, and are committed
 rows. `forms.Iceberg` lists what differs in the Java form.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 

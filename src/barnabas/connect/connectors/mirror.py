@@ -37,8 +37,6 @@ task therefore keeps measuring a partition until it has been quiet for a few sec
 the last sync exact.
 """
 
-from __future__ import annotations
-
 import time
 import zlib
 from collections.abc import Iterable, Mapping, Sequence

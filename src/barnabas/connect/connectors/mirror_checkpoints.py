@@ -9,8 +9,6 @@ Neither connector stores a position. The checkpoint connector reads all the sync
 starts.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """The settings and clients that MirrorMaker 2's three connectors share."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack

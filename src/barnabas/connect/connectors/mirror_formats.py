@@ -4,8 +4,6 @@
 one of the source's topics. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left
 from dataclasses import dataclass

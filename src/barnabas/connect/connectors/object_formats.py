@@ -5,8 +5,6 @@ differs between files. The first type that a column gets is therefore saved in t
 used for later files.
 """
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -13,8 +13,6 @@ No record is therefore stored twice, even if time-based rotation divides the rec
 objects the second time.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import NamedTuple

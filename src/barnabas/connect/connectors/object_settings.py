@@ -1,7 +1,5 @@
 """The settings of the object store sink, which are those of Confluent's S3 sink."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

@@ -15,8 +15,6 @@ added number.
 `forms.ObjectStore` lists what differs in the Java form.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import time

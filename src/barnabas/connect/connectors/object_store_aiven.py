@@ -1,7 +1,5 @@
 """The object store sink with the settings, object names and formats of Aiven's S3 sink."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Sequence

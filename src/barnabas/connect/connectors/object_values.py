@@ -3,8 +3,6 @@
 It also converts a value to a newer version of its schema, for `schema.compatibility`.
 """
 
-from __future__ import annotations
-
 import bz2
 import hashlib
 import zlib

@@ -5,8 +5,6 @@ data pages, so only the footer has to change. The footer is a `FileMetaData` of 
 Thrift's compact protocol. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from io import BytesIO
 from typing import Any, Final, TypeAlias

@@ -1,7 +1,5 @@
 """Chooses the folder of the object store for each record, like the S3 sink's partitioners."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

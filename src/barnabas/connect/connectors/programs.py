@@ -8,8 +8,6 @@ Kafka. After a crash, the records since the last stored state are sent again, so
 least once.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

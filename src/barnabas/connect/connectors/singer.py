@@ -1,7 +1,5 @@
 """Connectors that run any Singer tap as a source, and any Singer target as a sink."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import groupby
 from typing import Any, Final

@@ -3,8 +3,6 @@
 `Store` wraps a store from `host.object_stores`, and translates its errors to Connect's.
 """
 
-from __future__ import annotations
-
 import base64
 import errno
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ Syslog has no acknowledgements and can't replay messages, so the source has no o
 that are not yet in Kafka when the task crashes are lost.
 """
 
-from __future__ import annotations
-
 import errno
 import selectors
 import socket

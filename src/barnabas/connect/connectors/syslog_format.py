@@ -1,7 +1,5 @@
 """Parses syslog messages (RFC 3164 and 5424) and their framing on TCP (RFC 6587). Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo

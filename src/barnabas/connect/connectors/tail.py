@@ -25,8 +25,6 @@ A program may go on writing to a file after its rotation. A rotated file therefo
 it has been quiet for `rotate.wait.ms`.
 """
 
-from __future__ import annotations
-
 import codecs
 import glob
 import json

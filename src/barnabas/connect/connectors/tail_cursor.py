@@ -8,8 +8,6 @@ cursor if it has the same bytes in both places. An offset stores a digest of the
 the log's name.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import time

@@ -5,8 +5,6 @@ A "log" is a path that the globs match. A rotated file is assigned to a log by i
 the log's target if the log is a link, or in one of `rotated.folders`.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import re

@@ -34,8 +34,6 @@ succeeds.
 If a match is in doubt, the scan prefers repeating lines to skipping them.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

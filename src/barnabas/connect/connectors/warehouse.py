@@ -12,8 +12,6 @@ unchanged value. An "orphan" is a patch whose row does not exist. It holds back 
 offset for a while, as `exact/orphans.py` explains.
 """
 
-from __future__ import annotations
-
 import time
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -4,8 +4,6 @@ Attributes of Connect's schemas that Avro lacks are stored as `connect.*` proper
 form* (`output.form=java`), schemas are translated as Confluent's converter translates them.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """The class that converters extend."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, ClassVar
 

@@ -1,7 +1,5 @@
 """Debezium's BinaryDataConverter, for an outbox whose payloads are serialized already."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from barnabas.connect.config import Config, Setting, parsed

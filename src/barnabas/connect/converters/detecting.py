@@ -11,8 +11,6 @@ judged by its own bytes, so the result does not depend on the records around it:
 4. A key that is a JSON string is a bad record where it is used (see `quoted_keys.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Kafka's SimpleHeaderConverter, which stores header values as text."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Translates Connect's values and schemas to and from the JSON that JsonConverter uses."""
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -3,8 +3,6 @@
 Attributes of Connect's schemas that JSON Schema lacks are stored as `connect.*` keywords.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

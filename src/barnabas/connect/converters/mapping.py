@@ -5,8 +5,6 @@ so a value that doesn't fit its schema raises a `DataError` that names the field
 never quote the value, because they end up in logs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import date, datetime, time
 from decimal import Decimal

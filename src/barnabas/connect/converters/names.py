@@ -3,8 +3,6 @@
 Fields get the same names that Confluent's converters give them.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 from urllib.parse import quote_plus

@@ -6,8 +6,6 @@ Date, Time and Timestamp map to Google's `Date`, `TimeOfDay` and `Timestamp`, an
 Confluent's converter translates them.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable, Mapping

@@ -5,8 +5,6 @@ or the name of a logical type. These are stored in the `params` of Confluent's f
 `field_meta`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Such a key may mean its text with or without the quotes. `detecting.py` marks it
 all built-in code that stores or transforms keys calls `check_key`. Other sinks are not affected.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.connect.errors import MismatchError

@@ -4,8 +4,6 @@ It implements Confluent's settings and wire format, in which the schema id prece
 *Java form* is the output with `output.form=java`, which matches that of Confluent's converters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar, Final, TypeAlias, TypeVar
 

@@ -1,7 +1,5 @@
 """The converters for strings, bytes, booleans and numbers. They write the same bytes as Kafka's."""
 
-from __future__ import annotations
-
 import codecs
 import struct
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A client may send a request to any worker. If only the leader, or the worker tha
 handle it, the handler raises `ForwardRequired` and the request is forwarded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hmac
 import json

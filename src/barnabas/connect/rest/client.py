@@ -1,7 +1,5 @@
 """Sends requests to a worker's REST API, for the command line and for other workers."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

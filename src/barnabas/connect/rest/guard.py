@@ -3,8 +3,6 @@
 It checks the login, and refuses requests from web pages whose origin is not allowed.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

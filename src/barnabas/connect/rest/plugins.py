@@ -1,7 +1,5 @@
 """Builds the response bodies of the routes under `/connector-plugins`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Serves the REST API with uvicorn, on the worker's event loop."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager

@@ -12,8 +12,6 @@ round the leader learns what work every member holds, and plans what to assign a
   Nothing is revoked for the sake of balance during the wait.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Set
 from dataclasses import dataclass

@@ -11,8 +11,6 @@ Work that is abandoned is read again. So a bad record is *held* until its task k
 it, and only then gets its dead letter, its count and its line in the log.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 `in_thread` goes the other way: it lets the worker's event loop call a function that may block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable

@@ -12,8 +12,6 @@ logger-cluster-LOGGER   a log level for all workers
 session-key             the key that signs requests between workers
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable, Mapping, Sequence

@@ -6,8 +6,6 @@ collects every problem instead of raising the first, so that the REST API can re
 A *form* is a value of the setting `output.form`, which `output_forms` explains.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

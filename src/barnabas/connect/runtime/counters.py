@@ -1,7 +1,5 @@
 """A task's counts and activity, for the metrics and for the command line's progress table."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from barnabas.connect.connector import Context

@@ -7,8 +7,6 @@ id. A file that is there but not locked therefore proves that its member's proce
 This only saves time, so a folder that can't be written or a refused request is ignored.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from contextlib import ExitStack, suppress

@@ -19,8 +19,6 @@ it has run, but the form is unknown            barnabas, with a warning
 Connectors are imported only when they are inspected, because they need optional libraries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from functools import partial

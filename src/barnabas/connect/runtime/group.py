@@ -34,8 +34,6 @@ the group would not learn of that, so `lease` limits how long it goes on.
 `protocol` encodes the messages.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence, Set
 from contextlib import AsyncExitStack

@@ -8,8 +8,6 @@ Two kinds of setting are removed, and reported as unused:
 A name that no client knows is kept, so that the client refuses it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import lru_cache

@@ -3,8 +3,6 @@
 Only that exact layout is parsed. Nothing in the file is executed, and no class is looked up.
 """
 
-from __future__ import annotations
-
 import io
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Starts a worker together with its REST server."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Coroutine

@@ -11,8 +11,6 @@ The lease has heartbeats of its own. The member's pause during a rebalance, and 
 coordinator until the session is over, although another node has long taken over.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Callable

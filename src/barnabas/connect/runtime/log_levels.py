@@ -1,7 +1,5 @@
 """Reads and sets log levels for `/admin/loggers`, with log4j's names for the levels."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any, Final
 

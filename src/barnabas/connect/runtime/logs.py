@@ -3,8 +3,6 @@
 Each of those stores reads and writes a `KeyedLog`, which is a compacted topic, a file or memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The metrics of the connectors and tasks that run on one worker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from barnabas.connect.connector import SinkContext, SourceContext

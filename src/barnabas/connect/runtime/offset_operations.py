@@ -1,7 +1,5 @@
 """Reads, alters and resets a connector's offsets for the REST API (KIP-875)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any

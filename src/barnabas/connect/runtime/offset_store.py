@@ -5,8 +5,6 @@ topic or file of such records is held in memory as an `OffsetTable`. The worker 
 table. A connector that sets `offsets.storage.topic` has a second table, which takes precedence.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Their results are the bodies of Kafka Connect's responses. Only the leader chang
 any other worker those operations raise `ForwardRequired`, and the REST API forwards the request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager

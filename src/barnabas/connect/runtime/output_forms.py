@@ -14,8 +14,6 @@ all tasks use the same one. If the evidence can't be read because of a transient
 connector's start is retried (`FormUndecided`) rather than the form guessed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final

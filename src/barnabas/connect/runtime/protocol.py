@@ -10,8 +10,6 @@ through SyncGroup. `group` explains how the workers use them. The layouts, of ve
 connector itself.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Set
 from typing import Any, Final, NamedTuple

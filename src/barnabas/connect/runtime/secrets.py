@@ -4,8 +4,6 @@ Every value that a config provider returns is remembered, and so is every litera
 config. `Secrets.redact` removes them from text before it is logged or shown.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -9,8 +9,6 @@ have written newer records. It has lost them in these cases:
   that yet, so the task asks if its last confirmation is older than a heartbeat interval.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping

@@ -24,8 +24,6 @@ although `flush` would succeed. So it is asked only if it has no buffer, or `Sal
 Before each `put` and `flush`, `sink_membership.py` checks that the task may still write.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from bisect import bisect_left

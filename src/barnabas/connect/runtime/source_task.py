@@ -35,8 +35,6 @@ previous holder of its transactional id. Finally it checks that it has not been 
 the meantime.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Mapping, Sequence

@@ -9,8 +9,6 @@ The group has the same id as that of Java's MirrorMaker, but a different protoco
 therefore never admits Java's processes and ours at the same time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from contextlib import AsyncExitStack
 from typing import Final

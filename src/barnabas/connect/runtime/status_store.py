@@ -3,8 +3,6 @@
 The topic holds the state of each connector and task, and the topics that each connector has used.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any, NamedTuple

@@ -12,8 +12,6 @@ A connector runs as an asyncio task that generates the task configs. A task runs
 the module `task` describes its states.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import wait

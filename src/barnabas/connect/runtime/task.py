@@ -32,8 +32,6 @@ and the supervisor publishes the last one. A thread can't be killed. If it does 
 clients and keeps it from committing offsets.
 """
 
-from __future__ import annotations
-
 import gc
 import threading
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Finds and creates the topics that the worker and its connectors need."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from barnabas import Admin

@@ -10,8 +10,6 @@ is not the leader sends its task configs and fencing requests to the leader's RE
 those requests with the *session key*, which the leader publishes in the config topic.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Mapping, Sequence, Set

@@ -3,8 +3,6 @@
 It has Kafka Connect's worker settings, and additional ones that limit what connectors may do.
 """
 
-from __future__ import annotations
-
 import shlex
 import site
 from collections.abc import Iterable, Mapping

@@ -16,8 +16,6 @@ record is written below it. Doubted ends, and the ends of a topic whose id has c
 at the next `store`.
 """
 
-from __future__ import annotations
-
 import threading
 from contextlib import suppress
 from functools import partial

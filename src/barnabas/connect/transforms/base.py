@@ -1,8 +1,7 @@
 """The base classes of transforms and predicates, and decorators that make them from functions."""
 
-from __future__ import annotations
-
 import inspect
+from annotationlib import Format
 from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, Final, TypeVar
 
@@ -116,7 +115,9 @@ def from_function(function: Callable[..., Any]) -> type:
     Each parameter after the record becomes a setting. For example, `max_length` becomes
     `max.length`.
     """
-    parameters = list(inspect.signature(function).parameters.values())[1:]
+    # An annotation may name a class that is imported only for type checkers.
+    signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+    parameters = list(signature.parameters.values())[1:]
     settings = [_setting(parameter) for parameter in parameters]
 
     def configure(self: Any) -> None:

@@ -4,8 +4,6 @@ Java's Cast lets a number overflow, and reads any unknown text as false. This Ca
 `DataError` in both cases.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Debezium's ExtractNewRecordState, which replaces a change event by the row's new state."""
 
-from __future__ import annotations
-
 from typing import Any, Final, NamedTuple
 
 from barnabas.connect import forms

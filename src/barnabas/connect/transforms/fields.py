@@ -1,7 +1,5 @@
 """Kafka's transforms that add, remove, move and mask fields."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from datetime import date, datetime, time

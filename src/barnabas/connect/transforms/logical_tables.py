@@ -1,7 +1,5 @@
 """Debezium's ByLogicalTableRouter, which routes the shards of one logical table to one topic."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 from barnabas.connect.change_events import avro_name, is_change_event

@@ -1,7 +1,5 @@
 """Debezium's EventRouter, which turns each row inserted into an outbox table into a message."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from decimal import Decimal

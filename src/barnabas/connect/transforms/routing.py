@@ -1,7 +1,5 @@
 """Kafka's predicates, and its transforms that route or drop records or change their headers."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

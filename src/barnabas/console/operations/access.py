@@ -1,7 +1,5 @@
 """The console's operations on ACLs, SCRAM users and quotas."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import TypeVar
 

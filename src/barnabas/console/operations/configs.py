@@ -1,7 +1,5 @@
 """The console's operations on the configs of topics and brokers."""
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType

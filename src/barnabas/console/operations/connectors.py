@@ -1,7 +1,5 @@
 """The console's operations on connectors. They call the REST API of a Connect worker."""
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Awaitable, Callable

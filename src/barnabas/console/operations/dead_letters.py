@@ -3,8 +3,6 @@
 To *redrive* a dead-letter record is to send it back to the topic that it came from.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from functools import partial

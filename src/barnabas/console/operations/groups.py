@@ -1,7 +1,5 @@
 """The console's operations on groups: members, lag, offset resets and deletion."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The console's operation on an event store: one key's history, a page at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Annotated, Final

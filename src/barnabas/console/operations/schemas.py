@@ -1,7 +1,5 @@
 """The console's operations on the subjects of the schema registry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, TypeVar

@@ -1,7 +1,5 @@
 """The console's operations on topics and their records."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated
 

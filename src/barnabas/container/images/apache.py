@@ -1,7 +1,5 @@
 """The image apache/kafka. Its KAFKA_* variables are configs that override a mounted file. Pure."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

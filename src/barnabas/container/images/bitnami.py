@@ -3,8 +3,6 @@
 Its KAFKA_CFG_* variables are configs. Other variables set up logins and TLS.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from shlex import quote as shell_word

@@ -4,8 +4,6 @@ As in those images, the server listens on every address. Only the gateway always
 login or TLS setting that cannot be honoured fails the start, so no server is opened by mistake.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ It reads variables as Apache's image does. Its start consists of three scripts (
 and launch), which some services edit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

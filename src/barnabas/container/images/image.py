@@ -5,8 +5,6 @@ run, and each image's module fills in a part of it. The name comes from a servic
 The modules inspect the container only through `Container`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol

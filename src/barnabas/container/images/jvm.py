@@ -3,8 +3,6 @@
 These are the JAAS file and the TLS settings for ZooKeeper.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -11,8 +11,6 @@ applies. It also applies to a node without data, unless it can lose records. Oth
 is safe, and the user has to decide.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Mapping

@@ -11,8 +11,6 @@ programs, so the evidence counts in this order:
 4. The variables of exactly one other program.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple

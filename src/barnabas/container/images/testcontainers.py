@@ -5,8 +5,6 @@ waits for a line of Kafka's log. Some modes first start ZooKeeper in the backgro
 failure ends nothing. So that script leaves a file, and the node refuses to wait for ZooKeeper.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.container.images.image import Container, refusal

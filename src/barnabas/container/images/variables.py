@@ -6,8 +6,6 @@ one variable changed. If the result is the same, the variable is reported. A rep
 any value may be a secret.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final

@@ -4,8 +4,6 @@ It accepts host names and ports instead of listeners, takes values from shell co
 topics.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -3,8 +3,6 @@
 All certificates and keys are passed as PEM text.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass, field

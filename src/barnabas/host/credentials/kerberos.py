@@ -1,7 +1,5 @@
 """The client's side of SASL GSSAPI (RFC 4752), over the system's Kerberos library."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from barnabas.extras import install_hint

@@ -1,7 +1,5 @@
 """Builds TLS contexts from key stores and trust stores in PEM, PKCS12 or JKS. Every call may block."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

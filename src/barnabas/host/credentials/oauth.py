@@ -1,11 +1,10 @@
 """OAuth over HTTP: fetches access tokens for clients, and validates tokens for nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json
 import threading
+from annotationlib import Format
 from base64 import b64encode, urlsafe_b64decode
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -97,7 +96,7 @@ def _call(settings: SaslSettings) -> tuple[str, int, Mapping[str, str]]:
     try:
         result = (
             callback(settings.callback_config)
-            if inspect.signature(callback).parameters
+            if inspect.signature(callback, annotation_format=Format.STRING).parameters
             else callback()
         )
         result = asyncio.run(result) if inspect.iscoroutine(result) else result

@@ -5,8 +5,6 @@ client and every other node. The checks are Kafka's (KIP-226, KIP-978), plus one
 certificate's validity dates. All calls block.
 """
 
-from __future__ import annotations
-
 import ssl
 import threading
 from contextlib import suppress

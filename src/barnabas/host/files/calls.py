@@ -10,8 +10,6 @@ between systems:
 Every function here may raise `OSError`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -1,7 +1,5 @@
 """The `ports.Disk` of a real machine: operations on paths and directories."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """The `ports.File` of a real machine: positional reads and writes, and syncs."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Sequence

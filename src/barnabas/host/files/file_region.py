@@ -1,7 +1,5 @@
 """A region of a file that `sendfile` passes to a socket without a copy in this process."""
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import Final

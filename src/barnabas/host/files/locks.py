@@ -1,7 +1,5 @@
 """File locks that exclude other processes, including an Apache Kafka broker."""
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

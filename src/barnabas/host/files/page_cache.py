@@ -1,7 +1,5 @@
 """Checks whether a range of a file is in the page cache, with cachestat(2) from Linux 6.5."""
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import sys

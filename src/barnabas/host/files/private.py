@@ -1,7 +1,5 @@
 """Writes the files that hold passwords and keys."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from pathlib import Path

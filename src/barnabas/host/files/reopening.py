@@ -17,8 +17,6 @@ A file that is deleted or replaced while in use becomes an *orphan*. It is kept 
 when their directory is next listed.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -9,8 +9,6 @@ round fsyncs each file, and then flushes each drive once: by Apple's fcntl(2), t
 was fsynced on the device. Nothing in a round is durable, or in any order, before the round returns.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

@@ -3,8 +3,6 @@
 On Windows, Python's `os` lacks these calls or gives them a different meaning.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

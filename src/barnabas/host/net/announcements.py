@@ -3,8 +3,6 @@
 `barnabas dev` gives each program a folder in `STREAMS_FOLDER`, and gives their parent to the console.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ listens on 0.0.0.0, and the reverse, and one of the two then gets the other's lo
 those systems a connection is tried first. What a stopped server leaves behind accepts none.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import sys

@@ -4,8 +4,6 @@ It uses the standard library's `http.client`. It has no connection pool, and doe
 redirects, proxies or cookies.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 import threading

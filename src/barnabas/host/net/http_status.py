@@ -1,7 +1,5 @@
 """What every HTTP server of a service reports about itself, so that the same alerts cover all."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

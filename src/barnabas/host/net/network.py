@@ -24,8 +24,6 @@ flight. On 20 connections with five in flight each, it handles 77,000. That cost
 request, mostly for the two system calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

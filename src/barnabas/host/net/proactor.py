@@ -10,8 +10,6 @@
   the protocol has paused reading or closed the connection. `Paced` holds those bytes back.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

@@ -1,7 +1,5 @@
 """An HTTP server with a thread for each connection, for code that must work without extras."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

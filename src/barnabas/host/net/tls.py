@@ -36,8 +36,6 @@ OpenSSL's output, and finally reports a pending EOF. These rules hold:
   it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 import threading

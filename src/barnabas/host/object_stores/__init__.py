@@ -3,8 +3,6 @@
 Begin with `open_object_store`, which chooses between `folder.py` and `cloud.py` by URL.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

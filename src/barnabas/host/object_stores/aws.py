@@ -6,8 +6,6 @@ roles need botocore (the extra `s3`). Without botocore, obstore tries the other 
 chain.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """S3, Google Cloud Storage and Azure Blob Storage, through obstore (the extra `cloud`)."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -7,8 +7,6 @@ obstore raises the same class for most failures, so the HTTP status and the caus
 its message.
 """
 
-from __future__ import annotations
-
 import errno
 import html
 import re

@@ -5,8 +5,6 @@ therefore either complete or absent. Temporary files are in `.partial/`, which i
 of a key.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

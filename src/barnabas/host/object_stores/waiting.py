@@ -1,7 +1,5 @@
 """A wrapper for an object store that retries calls during an outage."""
 
-from __future__ import annotations
-
 import errno
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Starts `barnabas` commands as child processes that stop when their parent dies."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

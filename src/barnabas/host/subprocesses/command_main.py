@@ -6,8 +6,6 @@ group need not wait for a session to time out. SIGTERM and SIGKILL follow if tha
 A second request to stop ends the waiting.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -5,8 +5,6 @@ constructor with `args`. For most classes that define a constructor, that fails 
 message. It also drops the traceback, and error trackers need frames, not text.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable
 from contextlib import suppress

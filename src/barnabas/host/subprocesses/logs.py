@@ -9,8 +9,6 @@ A record keeps its structure: a message that is a dict, its arguments, its extra
 exception. Formatters such as structlog's run in the parent, and need them.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Shields a child process from its parent's Ctrl-C, and lets it detect the parent's death."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Any, Final

@@ -13,8 +13,6 @@ socket. It takes calls back by reading their tickets first, which works even if 
 dead. It therefore knows exactly which calls have started.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import pickle

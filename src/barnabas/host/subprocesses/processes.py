@@ -19,8 +19,6 @@ call that it was running then fails. Its other calls are queued again, including
 finished but were not yet reported. Dead and retired processes are replaced when there is work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import pickle

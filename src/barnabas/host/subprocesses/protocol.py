@@ -3,8 +3,6 @@
 A frame is a four-byte length followed by the data.
 """
 
-from __future__ import annotations
-
 import pickle
 import sys
 from collections.abc import Callable, Iterator

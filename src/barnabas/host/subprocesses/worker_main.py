@@ -7,8 +7,6 @@ If the parent dies, this process must exit immediately. Its jobs write to a dire
 only the parent holds.
 """
 
-from __future__ import annotations
-
 import os
 import pickle
 import signal

@@ -5,8 +5,6 @@ the GIL, so it gets a process. Processes are started on demand, and exit after `
 job. For each process, a thread in the parent communicates with it over pipes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Reads and raises the limit on this process's open file descriptors."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from typing import Final

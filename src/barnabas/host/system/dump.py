@@ -8,8 +8,6 @@ The signal handler must not read other threads' stacks. It does not hold the GIL
 their frames meanwhile, and the process would crash.
 """
 
-from __future__ import annotations
-
 import asyncio
 import faulthandler
 import logging

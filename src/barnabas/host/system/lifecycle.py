@@ -1,7 +1,5 @@
 """Helps a client to clean up when its process ends, and to detect exit and signal handlers."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import signal

@@ -1,7 +1,5 @@
 """Reads the operating system's limits on this process, and budgets its file descriptors."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The resource usage of this process."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """Reports the service's state to systemd (sd_notify(3), Type=notify)."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Mapping

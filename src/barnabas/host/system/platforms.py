@@ -1,7 +1,5 @@
 """The features that are unavailable on some operating systems (see docs/platforms.md)."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final, Literal, TypeAlias
 

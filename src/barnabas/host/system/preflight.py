@@ -3,8 +3,6 @@
 To time syncs, it writes one small file in each directory that it inspects, and then removes it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """Builds the commands that messages suggest, in this system's shell syntax: sh or PowerShell."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 

@@ -1,7 +1,5 @@
 """Standard input and output, which behave differently on Windows."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import io

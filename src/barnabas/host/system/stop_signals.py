@@ -7,8 +7,6 @@ A signal is deferred only if it has its default handler. A handler that the prog
 or during a block, is left alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -4,8 +4,6 @@ The process dies at once with its supervisor. A killed node therefore frees its 
 one process does, and is fenced as quickly.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pickle

@@ -4,8 +4,6 @@ The first broker has the node's id, directories, ports and vote. Each further on
 the id and `PORT_STEP` to every port, and has a folder `broker.ID` in each of the node's directories.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ on a command line and no further port is opened. The first frame is a `Launch`. 
 pair: a request's name, and its argument or result. The child logs to the node's standard error.
 """
 
-from __future__ import annotations
-
 import asyncio
 import pickle
 from contextlib import suppress

@@ -11,8 +11,6 @@ It holds the metrics port and no other, because a dead broker is fenced when its
 - **Stopping.** The first broker stops last, because the others may need its vote to hand over.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -6,8 +6,6 @@ its builds. A build gets its name by a rename, after its files are synced, so a 
 never found. Without a usable cache, a temporary folder takes its place.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

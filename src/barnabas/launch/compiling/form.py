@@ -1,7 +1,5 @@
 """Tells users whether Barnabas runs compiled, and if not, why and how to mend that."""
 
-from __future__ import annotations
-
 from barnabas.native import NO_BUILD, NO_SOURCES, SWITCHED_OFF
 from barnabas.server import datapath
 

@@ -1,7 +1,5 @@
 """Runs mypyc and the C compiler on one unit, within this process's limits of CPU and memory."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

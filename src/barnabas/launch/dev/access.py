@@ -4,8 +4,6 @@ The security files stay outside of the node's own folder. A node that finds them
 for good, but here the same data runs with and without `--secure`.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import re

@@ -1,7 +1,5 @@
 """Names all that `barnabas dev` keeps in its data folder. `--data` may name one with other files."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Final

@@ -6,8 +6,6 @@ A member is dead if that connection has closed when one of our programs ended. A
 terminal keeps its connection, even while it is paused, and so it is never removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections import deque

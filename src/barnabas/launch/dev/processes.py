@@ -5,8 +5,6 @@ A process is described by a `Run`, which includes the stamps of its sources. It 
 as it has stopped, without waiting for the others.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Chooses the `python` and the `barnabas` that the programs' commands find."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -7,8 +7,6 @@ A change of a file only wakes the session. It then works out again what should r
 they are now. A missed or repeated event therefore changes nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

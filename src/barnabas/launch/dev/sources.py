@@ -5,8 +5,6 @@ from the same project. Data files don't count, because a program may write them 
 then restart for ever. Imports that are made by name at run time can't be seen.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 import warnings

@@ -1,7 +1,5 @@
 """Notices the connectors that have failed, and starts them again without stopping the others."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import closing, suppress

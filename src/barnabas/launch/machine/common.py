@@ -12,8 +12,6 @@ ways, against the common file as it was at the last run:
 Deleting a setting is a change like any other. Notes name no values, which may be secrets.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from typing import Final

@@ -4,8 +4,6 @@ Each service has its own account, login and certificate. So a connector or a que
 files cannot get the node's, which are those of a super user.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -7,8 +7,6 @@ An operator's edit reaches a new machine if all the others have it, and outlives
 `ClusterFolder.notes` names the edits that were copied, and those that were not.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """The machines and ids of a cluster, as `cluster.json` keeps them from one run to the next."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Sequence

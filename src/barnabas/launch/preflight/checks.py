@@ -1,7 +1,5 @@
 """Checks this machine, and what a node would do here with its properties."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks a node's configuration for unknown names, unsupported settings and risky values. Pure."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator, Mapping

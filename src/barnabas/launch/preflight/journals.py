@@ -1,7 +1,5 @@
 """Checks whether a node would refuse to start because of a log directory's journal."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 
 from barnabas.server.log.journal_restore import refusal

@@ -1,7 +1,5 @@
 """Checks the facts collected about this machine: disks, clock, limits and versions. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from barnabas.host.system.preflight import ClockFacts, DiskFacts, LimitFacts

@@ -3,8 +3,6 @@
 The records depend only on the backup and the topic ids, so every node builds the same ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ The backup of a cluster with logins is never restored as an open cluster, unless
 --no-secure. `node_restore.py` writes the files.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Sequence

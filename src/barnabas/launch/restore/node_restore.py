@@ -14,8 +14,6 @@ nodes consistent:
   formatted instead of restored therefore cannot become leader with its empty logs.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -4,8 +4,6 @@ Retention and tiering are not set at first. They are kept in a `Pause` until
 `barnabas backup finish` applies them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads the sections that `barnabas.yaml` adds to the file of `apply`. docs/dev.md has the format."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePath

@@ -4,8 +4,6 @@ Nobody can confirm anything then, so a plan with risks is refused. A refusal nev
 a file that has drifted from the cluster must not turn a restart into an outage.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -1,7 +1,5 @@
 """Reads from a connector's settings which topics it uses. Where they don't tell, it asks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -8,8 +8,6 @@ and gets other rights only after a confirmation.
 Files are written before their logins exist, so a run that fails midway loses no password.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial

@@ -4,8 +4,6 @@ Scalars stay text, because YAML's own types would turn `no` into false, `010` in
 90. Errors quote no values, because a misplaced one may be a password.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection

@@ -5,8 +5,6 @@ change, deletions come after additions, and a run that fails midway can be repea
 comparing again, which also makes it safe for several to apply the same file at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, replace

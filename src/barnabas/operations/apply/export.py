@@ -1,7 +1,5 @@
 """Describes a cluster as a file. Applying it to that cluster changes nothing, even with pruning."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The folder with a file of client settings for each program. It holds the only copy of a password."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path

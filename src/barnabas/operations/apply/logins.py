@@ -1,7 +1,5 @@
 """Gives an application's logins to the cluster's plan, to programs and to connectors."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ Nothing that the file leaves out is changed, unless `prune` is set. Even then on
 sections are pruned, and never what the cluster, its services or the caller depend on.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Describes what a queue lacks in the words of a plan, and keeps `--prune` away from queues."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from shlex import quote
 

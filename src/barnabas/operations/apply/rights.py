@@ -7,8 +7,6 @@ Streams names its own topics, so it needs the prefix `APP-`. That prefix may als
 other topics and applications, such as `APP-2`. The login is denied those.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Reads the file of `barnabas apply` into a `Spec`. docs/command-line.md has the format."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

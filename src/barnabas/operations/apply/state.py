@@ -1,7 +1,5 @@
 """Reads what a cluster has. Only the sections asked for are read, so the rest needs no rights."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Finds an application's file, and reads the `.env` beside it."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

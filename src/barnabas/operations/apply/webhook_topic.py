@@ -3,8 +3,6 @@
 It is compacted. A key is a webhook's name, and a value is the `Webhook` in JSON, with its secrets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final

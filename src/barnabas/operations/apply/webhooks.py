@@ -1,7 +1,5 @@
 """Reads the section `webhooks` of an application's file. docs/gateway.md has the format."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from typing import Final

@@ -8,8 +8,6 @@ Each step reads the cluster to see what is left to do, and keeps no state of its
 decommission can be interrupted and run again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 from typing import NamedTuple

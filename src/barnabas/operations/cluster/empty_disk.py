@@ -3,8 +3,6 @@
 Each round reads the cluster to see what is left, so it can be interrupted and run again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final

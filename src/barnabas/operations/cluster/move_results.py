@@ -1,7 +1,5 @@
 """Finds out how moves have ended. The controller only stops listing them, whatever the reason."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import Enum, auto
 from typing import Final, NamedTuple

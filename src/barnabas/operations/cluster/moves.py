@@ -1,7 +1,5 @@
 """Carries out moves of replicas between brokers, for the operations that plan them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from barnabas.client.admin.api import Admin

@@ -1,7 +1,5 @@
 """Reassignments for which the operator chooses the brokers, as with Kafka's script."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from barnabas.client.admin.api import Admin

@@ -8,8 +8,6 @@ In a compacted topic the bytes may differ, because each replica compacts indepen
 must have the same last committed value on all replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from struct import Struct
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads a cluster's health for `cluster describe` and `doctor`: partitions, brokers and quorum."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ The cluster keeps running meanwhile, so the comparison has to allow for new writ
 compaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Adds and removes the voters of a dynamic quorum."""
 
-from __future__ import annotations
-
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.cluster import QuorumDescription, QuorumReplica
 from barnabas.client.cluster import Cluster

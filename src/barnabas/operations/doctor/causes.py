@@ -4,8 +4,6 @@ These are the conditions that brokers report about themselves, a lost controller
 down or unreachable, and wrong clocks. `running.py` reports their effects on partitions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from math import ceil
 from statistics import median_low

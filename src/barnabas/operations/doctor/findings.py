@@ -1,7 +1,5 @@
 """The doctor's findings. Each has a severity, a description and a suggested fix."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import NamedTuple
 

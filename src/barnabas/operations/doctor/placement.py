@@ -3,8 +3,6 @@
 A command in the advice names exactly the topics of its finding, and never lowers their replicas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

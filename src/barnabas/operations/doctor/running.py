@@ -1,7 +1,5 @@
 """Turns the survey of a running cluster into findings. Causes are yielded before their effects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks whether listeners have logins, encryption and ACLs, and when certificates expire."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 

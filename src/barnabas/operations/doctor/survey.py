@@ -4,8 +4,6 @@ The cluster may be in any state, so every request has a short timeout. If a brok
 only the facts about that broker are missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import replace

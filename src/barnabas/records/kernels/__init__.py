@@ -29,8 +29,6 @@ matches the sources (as after any edit, until `make kernels`), or if BARNABAS_KE
 `native.py` makes the choice when this package is imported.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.native import KERNELS

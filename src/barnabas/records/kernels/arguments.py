@@ -1,7 +1,5 @@
 """Checks the keys, values and headers that are passed to `send`, and copies mutable ones."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 The result has the same bytes as `builder.build_batch` would give.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from struct import Struct
 from typing import Final, TypeAlias

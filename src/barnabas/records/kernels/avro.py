@@ -5,8 +5,6 @@ caller then gives the same record to fastavro, which decides its value or its er
 `serialization/avro_plans.py` makes the plans, and says where they differ from fastavro.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, final
 

@@ -5,8 +5,6 @@ of its header in a buffer, usually the whole request, so that nothing is copied.
 neither accepted nor refused here, `records/validate.py` decides about it.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from librt.strings import read_i16_be, read_i32_be, read_i64_be

@@ -5,8 +5,6 @@ by x to the power of `8 * n`, and adds the CRC of the new bytes. A polynomial is
 the coefficient of x to the power of 0 in the highest bit.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from librt.strings import read_i32_be

@@ -4,8 +4,6 @@ Each function expects exactly `count` records that fill the data, and raises `Co
 otherwise. Any negative length means null, as in Kafka. The attributes of a record are ignored.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, TypeAlias, final
 
 from librt.strings import BytesWriter, write_i64_le

@@ -4,8 +4,6 @@ When this is compiled, arguments must have exactly their declared types. A `byte
 accepted as `bytes`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, final
 
 from librt.strings import BytesWriter

@@ -4,8 +4,6 @@ Both formats state a size for each block. So the bound, and the end of a frame, 
 operations for each block, which holds up to 128 KiB (zstd) or 64 KiB and more (lz4).
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from struct import error as StructError
 from typing import Final

@@ -3,8 +3,6 @@
 No multiplication here has a result of more than 63 bits, so none overflows an `i64`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from librt.strings import read_i32_le

@@ -8,8 +8,6 @@ It accepts the same formats as Kafka does for magic 2:
 * zstd, with one or several frames.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Callable
 from io import BytesIO

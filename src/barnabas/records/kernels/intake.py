@@ -9,8 +9,6 @@ caller refers to it, so it is freed at once unless the caller keeps it. It has t
 raising its error makes a cycle through the traceback.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol, final

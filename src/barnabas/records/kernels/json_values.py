@@ -1,7 +1,5 @@
 """The checks of JSON values that Streams makes for every record."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

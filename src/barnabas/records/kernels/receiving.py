@@ -4,8 +4,6 @@ Live traffic has a batch for every few records, so no object is made for a batch
 batches are concatenated, still encoded, and an index says where the fields of each one are.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Container
 from struct import Struct

@@ -5,8 +5,6 @@ untouched for `client/producer/accumulator.py`. So the order of records and the 
 on both paths.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
 from barnabas.records.kernels.decoding import Headers

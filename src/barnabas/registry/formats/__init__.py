@@ -13,8 +13,6 @@ other modules support these:
 The library for a format is imported when the format is first used.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from contextlib import suppress

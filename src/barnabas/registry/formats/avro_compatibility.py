@@ -3,8 +3,6 @@
 The `avro` library has such a checker too, but it does not say which field is at fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 

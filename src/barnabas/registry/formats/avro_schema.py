@@ -1,7 +1,5 @@
 """Avro schemas, parsed by Apache Avro's library and printed as its Java library prints them."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from decimal import Decimal

@@ -38,8 +38,6 @@ These rules keep the proof correct and finite:
   `InvalidSchema` when it runs out.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from collections.abc import Iterable, Iterator

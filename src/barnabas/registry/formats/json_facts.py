@@ -6,8 +6,6 @@ Invariant: every value that the schema allows satisfies its `Facts`. A fact that
 is left out and never guessed, because a wrong fact could let a breaking change pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from decimal import ROUND_CEILING, Decimal
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@
 constrain data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
 from functools import cached_property

@@ -3,8 +3,6 @@
 A `$ref` is resolved only within the schema and its registered references. Nothing is downloaded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from decimal import localcontext

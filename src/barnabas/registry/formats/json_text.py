@@ -3,8 +3,6 @@
 The depth of nesting is limited, and numbers keep all their digits.
 """
 
-from __future__ import annotations
-
 import re
 from decimal import Decimal
 from typing import Any, Final

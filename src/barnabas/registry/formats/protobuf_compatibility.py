@@ -3,8 +3,6 @@
 Messages are matched by name, and their fields by number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from copy import deepcopy
 from typing import Any, Final

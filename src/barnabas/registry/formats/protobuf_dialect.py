@@ -8,8 +8,6 @@ A `mask_*` function hides a construct that protoc would refuse. The matching `un
 restores it in the compiled file.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Container, Iterator

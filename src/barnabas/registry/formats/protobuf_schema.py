@@ -4,8 +4,6 @@ An import must name one of the schema's references or a well-known file. It is n
 path.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable

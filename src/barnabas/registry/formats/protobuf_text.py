@@ -1,7 +1,5 @@
 """Prints a FileDescriptorProto as .proto text, in the layout that Confluent's registry returns."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, TypeAlias

@@ -5,8 +5,6 @@ The child runs this same file as a program. The file imports nothing from Barnab
 child starts quickly.
 """
 
-from __future__ import annotations
-
 import atexit
 import faulthandler
 import marshal

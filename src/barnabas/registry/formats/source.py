@@ -1,7 +1,5 @@
 """The input and output types that the parsers of all schema formats share."""
 
-from __future__ import annotations
-
 import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ counting from the end, accept an int of any size, and allocate as much memory as
 claims.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, TypeAlias

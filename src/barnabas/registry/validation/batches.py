@@ -8,8 +8,6 @@ No valid prefix is the start of another one, so `all_accepted` only needs to com
 function that reads a batch raises `CorruptRecord` if the batch is malformed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """Checks whether a schema id belongs to the subject that a topic requires."""
 
-from __future__ import annotations
-
 from barnabas.registry.records import Version
 from barnabas.registry.state import RegistryState
 from barnabas.registry.validation.batches import described, id_or_guid

@@ -4,8 +4,6 @@ A schema or a value can make these checks arbitrarily slow, so a broker runs the
 process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache, partial

@@ -4,8 +4,6 @@ The login in the settings belongs to their `schema.registry.url`. It is never se
 registry that the caller names instead.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 The module also has the types that it returns, and `difference`, which compares two schemas.
 """
 
-from __future__ import annotations
-
 import difflib
 from contextlib import suppress
 from dataclasses import replace

@@ -3,8 +3,6 @@
 It is meant for tools, which know neither the schema nor the format in advance.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

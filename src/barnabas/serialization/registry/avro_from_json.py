@@ -1,7 +1,5 @@
 """Encodes JSON text as Avro, for `from_json.SchemaEncoder`."""
 
-from __future__ import annotations
-
 import datetime
 import io
 import re

@@ -5,8 +5,6 @@ removed field stays, and an added one without a default is null. Only `_Merger._
 from the newest version.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from typing import Any, Final
 

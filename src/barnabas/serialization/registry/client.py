@@ -1,7 +1,5 @@
 """`RegistryClient`: queries a schema registry and caches its responses."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable, Collection, Hashable, Sequence
 from dataclasses import replace

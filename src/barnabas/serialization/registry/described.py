@@ -3,8 +3,6 @@
 It writes and reads the schema id in front of the data, and caches the parsed schemas.
 """
 
-from __future__ import annotations
-
 from typing import Final, Generic, TypeVar
 
 from barnabas.serialization.base import Context

@@ -4,8 +4,6 @@ The JSON has the format that the command `consume` prints, with bytes in base64 
 8601.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math

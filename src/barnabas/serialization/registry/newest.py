@@ -6,8 +6,6 @@ types, so the newest version is the last that has a type of this name. Keys stay
 No value may change on the way. A match that the schemas suggest but don't prove is in `assumed`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The .proto files that a schema may import without a reference, and Confluent's field options."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import cache

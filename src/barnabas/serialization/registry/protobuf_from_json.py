@@ -4,8 +4,6 @@ The Protobuf library's JSON parser rounds numbers and skips invalid characters i
 scalar is checked here first.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Iterator, Sequence

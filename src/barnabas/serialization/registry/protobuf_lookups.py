@@ -5,8 +5,6 @@ records wait for it only briefly. Until it succeeds they are read by number, and
 background. Deserializers with the same client share this state, so an outage costs them one wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy

@@ -5,8 +5,6 @@ each message. Here that happens once. A value that the mapping cannot express is
 so that a message which parses is always readable, whichever of its fields are asked for.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 from collections.abc import Callable, Container

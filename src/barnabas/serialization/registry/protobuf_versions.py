@@ -8,8 +8,6 @@ are matched by name, and a number identifies a renamed field unless the message'
 A consumer's class reads by number, except for the fields that have moved.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Only the class `Rest` does I/O.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

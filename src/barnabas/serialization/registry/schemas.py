@@ -1,7 +1,5 @@
 """The types for the schemas in a registry, and the errors of the registry client."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Builds a registry client from a Kafka client's settings, named as in Confluent's clients."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Chooses the subject of a schema, and the version that a serializer writes with."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Literal, NamedTuple, TypeAlias, TypedDict
 

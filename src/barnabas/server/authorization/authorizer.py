@@ -1,7 +1,5 @@
 """The authorization check that every handler makes before it acts."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from barnabas.security.operations import Operation, ResourceType

@@ -1,7 +1,5 @@
 """Principals: the identity of a connection (KIP-11)."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -5,8 +5,6 @@ ACL, and without a matching allow ACL the operation is denied. If a resource has
 `allow.everyone.if.no.acl.found` decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Address, IPv6Network

@@ -3,8 +3,6 @@
 It also looks up the definition of a config for each type of resource.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import IntEnum
 from typing import NoReturn

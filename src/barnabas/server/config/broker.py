@@ -1,7 +1,5 @@
 """`BrokerConfig`: the parsed and validated configuration of one node, with typed getters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import cast
 

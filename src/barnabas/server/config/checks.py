@@ -4,8 +4,6 @@ Each rule is a function that yields error messages. The rules are those of Kafka
 `KafkaConfig.validateValues` and from the coordinators' config classes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 

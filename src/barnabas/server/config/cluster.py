@@ -1,7 +1,5 @@
 """Builds node properties for clusters on one machine: `barnabas cluster up` and test clusters."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from barnabas.server.config import own

@@ -7,8 +7,6 @@ Most functions take `names`, which selects the configs to describe. None or an e
 selects all. `overrides` are the configs that are set on the resource itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ implements it. A test requires each description to have at most 90 characters an
 stop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ A value set for one broker takes precedence over a value set for all brokers. Bo
 over the static file, and the default comes last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, MutableMapping
 from typing import Final, cast
 

@@ -1,7 +1,5 @@
 """Parses `listeners`, `advertised.listeners` and `listener.security.protocol.map`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Validates the configs of groups and of client metrics subscriptions."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """`ConfigKey`, the definition of one config, and the types of its fields."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple, TypeAlias
 
 ConfigType: TypeAlias = Literal[

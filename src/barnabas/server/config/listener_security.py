@@ -7,8 +7,6 @@ A setting is looked up under these names, and the first that is set wins:
 3. `CONFIG`
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import suppress

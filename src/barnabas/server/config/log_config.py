@@ -1,7 +1,5 @@
 """`LogConfig`: the effective topic configs that a partition's log needs."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from barnabas.server.config.schema_validation import SchemaRule

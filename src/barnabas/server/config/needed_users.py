@@ -1,7 +1,5 @@
 """Finds the users in a node's config that `barnabas apply` must not delete or lock out."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from barnabas.security.errors import SecurityConfigError

@@ -8,8 +8,6 @@ directory. It can therefore still start with a properties file or a directory th
 configs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final

@@ -1,7 +1,5 @@
 """Validates the tiered storage configs of a node and of a topic."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, cast
 

@@ -1,7 +1,5 @@
 """The topic configs that make a leader check records against the schema registry."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, Literal, NamedTuple
 

@@ -5,8 +5,6 @@ specifies. Settings that have no effect by design, or that only tune a feature t
 are accepted silently. A stock `server.properties` therefore starts without warnings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple, TypeAlias, cast
 

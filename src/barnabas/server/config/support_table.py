@@ -1,7 +1,5 @@
 """Lists the configs that a node implements, and the reason why each other one has no effect."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

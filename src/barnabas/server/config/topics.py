@@ -6,8 +6,6 @@ broker's value is looked up in this order: dynamic for this broker, dynamic for 
 default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import fields
 from functools import partial

@@ -4,8 +4,6 @@ The rules are those of Kafka's `ConfigDef`: texts are trimmed, lists are split a
 include both ends.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TypeAlias, cast
 

@@ -4,8 +4,6 @@ The names are those of Kafka 3.9. The login to ZooKeeper is set with `barnabas.z
 because the node reads no JAAS file.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

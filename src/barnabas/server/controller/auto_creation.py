@@ -4,8 +4,6 @@ Kafka responds with an error while the topic is being created, and the client re
 `barnabas.auto.create.wait.ms`, the client's request waits for the topic instead.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

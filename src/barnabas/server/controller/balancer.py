@@ -1,7 +1,5 @@
 """Runs the balancer's state machine (`metadata/balancer/machine.py`) on the active controller."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

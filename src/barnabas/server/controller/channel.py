@@ -1,7 +1,5 @@
 """`ControllerChannel`: sends requests to the active controller, in this process or another."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Implements `metadata.controller.decision.ConfigSchema` with this node's config definitions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """A limit on the memory of dynamic configs and client quotas."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.config.own import CONFIGS_BYTES

@@ -30,8 +30,6 @@ Each heartbeat response carries a *lease*, the promise not to fence the broker f
 given time (`lease.py`). It may also warn the broker of a planned leader change (`handover.py`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ The metadata decides: a broker that has a replica is still needed, even if its f
 one is unregistered, and its folders are deleted, because older releases refuse to start with them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -16,8 +16,6 @@ mistakes rare, and limit their harm:
 A power cut, a broken link or a frozen process causes no refusal. The session timeout handles those.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

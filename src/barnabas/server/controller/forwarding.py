@@ -1,7 +1,5 @@
 """Forwarding (KIP-590): a broker sends a client's request to the active controller in an Envelope."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from contextlib import suppress

@@ -24,8 +24,6 @@ Failover does not pass through here, and never waits. Nor does a controlled shut
 broker gives up its lease by itself.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeVar

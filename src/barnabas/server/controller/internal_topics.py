@@ -1,7 +1,5 @@
 """The coordinators' internal topics, which are created on first use."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.client.errors import error_code

@@ -5,8 +5,6 @@ late. The controller then adds extra time, the *grace*, to every session. A sing
 nothing about the machine, so it causes no grace.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from barnabas.ports import Clock

@@ -22,8 +22,6 @@ leader or a restart, the log may be different.
 None of this state is in the metadata log. Brokers report again to each new controller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple

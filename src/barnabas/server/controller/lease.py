@@ -4,8 +4,6 @@ A lease is the controller's promise not to fence a broker for silence during a g
 `datapath/state/lease.py` keeps the lease on the broker, and explains what depends on it.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Final, NamedTuple
 

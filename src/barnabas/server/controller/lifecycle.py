@@ -29,8 +29,6 @@ which may have been replaced during a pause. If the lease has lapsed, doubtful g
 only after they have arrived without a gap for a whole session timeout.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

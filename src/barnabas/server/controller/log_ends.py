@@ -4,8 +4,6 @@ The reports travel in heartbeats. The controller compares those of a partition's
 elects the longest log (`leader_recovery.py` and `server/metadata/controller/log_comparison.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Protocol

@@ -1,7 +1,5 @@
 """Issues producer ids from blocks that the controller allocates (AllocateProducerIds, KIP-730)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -8,8 +8,6 @@ elect the longest (`leader_recovery.py`), the claim is not enough to lead. It on
 the election waits for replicas that stay down.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.controller.topics import made_when_used

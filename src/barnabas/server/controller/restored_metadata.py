@@ -17,8 +17,6 @@ has accepted, so a broker that starts later can see that the controller has alre
 and epochs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from shlex import quote

@@ -6,8 +6,6 @@ backup can show that it is old, and this file serves that purpose (`restored_met
 The functions that take a directory or a disk do blocking I/O.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress

@@ -6,8 +6,6 @@ session of 2 s, so Kafka's brokers keep their usual one. A timeout that the oper
 never shortened.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.config.zookeeper import SESSION_TIMEOUT_MS as ZOOKEEPER_SESSION

@@ -1,7 +1,5 @@
 """The active controller removes expired delegation tokens. No timer runs while there are no tokens."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

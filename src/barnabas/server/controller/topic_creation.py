@@ -1,7 +1,5 @@
 """Topic creation, for CreateTopics requests and automatic creation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

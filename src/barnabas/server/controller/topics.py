@@ -1,7 +1,5 @@
 """Topic lookups in the metadata image that several handlers share."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.server.metadata.controller.topic_names import check_topic_name

@@ -1,7 +1,5 @@
 """The startup steps of a node that keeps its metadata in ZooKeeper. Other nodes never import it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING

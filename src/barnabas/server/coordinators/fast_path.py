@@ -15,8 +15,6 @@ On this path a Heartbeat's response does not wait for other records of its parti
 in Kafka, it only confirms that a stable group is unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, Protocol

@@ -5,8 +5,6 @@ module runs the work that takes too long for one call into a shard: matching reg
 against topic names, and deleting the offsets of deleted topics and groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Any, Final
 

@@ -4,8 +4,6 @@ A *shard* is a coordinator's state machine for one partition of its internal top
 the scheduler's time slices, so that a large partition does not block the event loop.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Writes transaction markers: the control records that end a transaction on each of its partitions."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from enum import Enum, auto

@@ -1,7 +1,5 @@
 """The group coordinator's view of the cluster metadata: topics, and the configs of groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The dependencies that the node passes to each coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 

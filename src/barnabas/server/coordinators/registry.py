@@ -5,8 +5,6 @@ timeouts, shutdown and metrics as the others. A coordinator's module is imported
 node without groups starts faster.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast

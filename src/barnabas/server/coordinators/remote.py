@@ -7,8 +7,6 @@ A broker handles the requests of a connection one at a time. So only one request
 flight to each broker, and everything that is queued meanwhile is batched into the next request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar

@@ -4,8 +4,6 @@ A *shard* is a coordinator's state machine for one partition of its internal top
 immediately, or when its records are committed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

@@ -46,8 +46,6 @@ A write can fail in two ways:
   COORDINATOR_NOT_AVAILABLE. The records stay in the log and in the shard, and may still commit.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial

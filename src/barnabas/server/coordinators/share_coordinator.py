@@ -3,8 +3,6 @@
 A shard (`share/shard.py`) holds the delivery state in one partition of __share_group_state.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, cast
 
 from barnabas.server.config.own import OFFSETS_BYTES

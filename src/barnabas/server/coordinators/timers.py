@@ -6,8 +6,6 @@ Most timers are members' session timers. There are many of them, and they are po
 often than they fire, so postponing is made cheap.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
 from itertools import islice

@@ -6,8 +6,6 @@ be sent. This module writes them to the transaction's partitions, retrying as ne
 back to the shard.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final

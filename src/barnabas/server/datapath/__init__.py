@@ -37,8 +37,6 @@ One default depends on the form. With uncompiled kernels, `barnabas.validation=a
 so a node accepts some batches with malformed records that it would otherwise refuse.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.native import DATA_PATH

@@ -1,7 +1,5 @@
 """Which requests are valid, which appends win, and which stored records are events. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 

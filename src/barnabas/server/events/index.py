@@ -8,8 +8,6 @@ Look-ups run on the event loop, and wait only for a block that is not in the pag
 emptied only together with a change of the runs, and a look-up starts again after such a change.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial

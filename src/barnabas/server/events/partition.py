@@ -14,8 +14,6 @@ Followers keep their index current too, so a new leader has only the last moment
 reads the log, which never calls it but to say that the high watermark has moved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -9,8 +9,6 @@ So every byte is checked before it is used, and damage can't make a key look abs
 but `decode` blocks.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`EventStores`: gives each open replica of a store its `EventPartition`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING

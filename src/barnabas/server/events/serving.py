@@ -4,8 +4,6 @@ A request belongs to one term. Other requests run between its operations, and it
 ends. It remembers the highest offset that any of its results rests on, and waits for that.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from struct import Struct

@@ -13,8 +13,6 @@ code that several handlers share. Loops over a request's elements go through `br
 (`scheduling/time_slicing.py`), so that a large request does not block the event loop.
 """
 
-from __future__ import annotations
-
 from pkgutil import iter_modules
 from typing import Final
 

@@ -8,8 +8,6 @@ INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED (before v2 INVALID_PRODUCER_EPOCH),
 CONCURRENT_TRANSACTIONS, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType

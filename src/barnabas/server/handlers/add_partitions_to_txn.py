@@ -11,8 +11,6 @@ and coordinator errors such as NOT_COORDINATOR. A broker's request can also fail
 error CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final

@@ -6,8 +6,6 @@ Errors: CLUSTER_AUTHORIZATION_FAILED, INCONSISTENT_CLUSTER_ID, INVALID_REQUEST,
 NOT_LEADER_OR_FOLLOWER, UNSUPPORTED_VERSION (static voters), REQUEST_TIMED_OUT, DUPLICATE_VOTER.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

@@ -5,8 +5,6 @@ v1 is flexible.
 Errors for each entity: INVALID_REQUEST, CLUSTER_AUTHORIZATION_FAILED, POLICY_VIOLATION.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

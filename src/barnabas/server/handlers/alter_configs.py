@@ -7,8 +7,6 @@ BROKER_ID_NOT_REGISTERED, TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAIL
 POLICY_VIOLATION, GROUP_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

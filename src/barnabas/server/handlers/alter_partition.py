@@ -6,8 +6,6 @@ Top-level errors: STALE_BROKER_EPOCH, NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAIL
 each partition are listed in `metadata/controller/isr_changes.py`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

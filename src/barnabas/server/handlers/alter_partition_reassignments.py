@@ -8,8 +8,6 @@ NO_REASSIGNMENT_IN_PROGRESS, UNKNOWN_TOPIC_OR_PARTITION. Top-level errors, which
 each partition: POLICY_VIOLATION, CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import TYPE_CHECKING
 

@@ -10,8 +10,6 @@ broker has no replica of the partition. If it gets one later, the replica is cre
 requested directory.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

@@ -6,8 +6,6 @@ each partition: TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, INVALID_
 below -1), and the share coordinator's errors.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

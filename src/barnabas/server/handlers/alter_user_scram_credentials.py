@@ -4,8 +4,6 @@ Errors for each user: CLUSTER_AUTHORIZATION_FAILED, UNACCEPTABLE_CREDENTIAL,
 UNSUPPORTED_SASL_MECHANISM, DUPLICATE_RESOURCE, RESOURCE_NOT_FOUND, POLICY_VIOLATION.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

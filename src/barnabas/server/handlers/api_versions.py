@@ -13,8 +13,6 @@ Errors:
   (`dispatch.unsupported_api_versions`).
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -5,8 +5,6 @@ Top-level errors: STALE_BROKER_EPOCH, UNSUPPORTED_VERSION, NOT_CONTROLLER,
 CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

@@ -5,8 +5,6 @@ v1 adds the broker's offline log directories, and v2 its cordoned log directorie
 Errors: STALE_BROKER_EPOCH, NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, cast
 
 from barnabas.security.operations import Operation

@@ -7,8 +7,6 @@ that the client may not describe), UNSUPPORTED_VERSION (group.version 0), INVALI
 GROUP_ID_NOT_FOUND, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

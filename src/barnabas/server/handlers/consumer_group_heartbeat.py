@@ -9,8 +9,6 @@ UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, UNRELEASED_INSTANCE_ID, FENCED_INSTANCE_
 GROUP_MAX_SIZE_REACHED, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Sequence
 from typing import TYPE_CHECKING, Any
 

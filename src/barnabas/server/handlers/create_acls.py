@@ -6,8 +6,6 @@ Errors for each entry: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED, INVALID_
 POLICY_VIOLATION, UNSUPPORTED_VERSION for a CIDR range below metadata.version 4.4-IV1.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.acls import Acl

@@ -6,8 +6,6 @@ Errors for each topic: UNKNOWN_TOPIC_OR_PARTITION, INVALID_PARTITIONS, INVALID_R
 INVALID_REQUEST, TOPIC_AUTHORIZATION_FAILED, THROTTLING_QUOTA_EXCEEDED.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

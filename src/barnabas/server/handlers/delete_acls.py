@@ -6,8 +6,6 @@ Errors for each filter: CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED, INVALID
 POLICY_VIOLATION.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

@@ -8,8 +8,6 @@ UNKNOWN_SERVER_ERROR (the group's tombstones exceed `max.message.bytes`), and co
 such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType

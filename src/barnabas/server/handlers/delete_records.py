@@ -10,8 +10,6 @@ POLICY_VIOLATION (`cleanup.policy` is only `compact`, or the topic is an event s
 OFFSET_OUT_OF_RANGE, REQUEST_TIMED_OUT.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation

@@ -6,8 +6,6 @@ Errors for each partition: UNKNOWN_TOPIC_OR_PARTITION, and coordinator errors su
 NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from barnabas.server.coordinators.share.apis import DELETE

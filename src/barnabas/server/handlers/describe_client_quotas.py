@@ -6,8 +6,6 @@ Top-level errors: INVALID_REQUEST, UNSUPPORTED_VERSION (an unknown type of entit
 CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 

@@ -5,8 +5,6 @@ v1 adds the endpoint type (KIP-919), and v2 can include fenced brokers.
 Errors: UNSUPPORTED_ENDPOINT_TYPE, MISMATCHED_ENDPOINT_TYPE, INVALID_REQUEST.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 import msgspec

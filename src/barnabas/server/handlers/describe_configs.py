@@ -9,8 +9,6 @@ CLUSTER_AUTHORIZATION_FAILED, GROUP_AUTHORIZATION_FAILED, THROTTLING_QUOTA_EXCEE
 `EXTRA_BYTES`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final

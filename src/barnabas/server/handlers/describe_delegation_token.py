@@ -6,8 +6,6 @@ Errors: DELEGATION_TOKEN_REQUEST_NOT_ALLOWED, DELEGATION_TOKEN_AUTH_DISABLED. As
 controller listener advertises this API but responds with UNKNOWN_SERVER_ERROR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType

@@ -9,8 +9,6 @@ A request for one group with the tag `GROUP_ACTIVITY` gets that report instead, 
 Errors for each group: GROUP_AUTHORIZATION_FAILED, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import msgspec

@@ -8,8 +8,6 @@ with `CONNECTIONS` (`wire/activity.py`) gets its connections.
 Errors: CLUSTER_AUTHORIZATION_FAILED, and KAFKA_STORAGE_ERROR for each directory that is offline.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.client.node_status import NODE_STATUS, status_response

@@ -7,8 +7,6 @@ Top-level error: CLUSTER_AUTHORIZATION_FAILED. Errors for each partition: NOT_LE
 and UNKNOWN_TOPIC_OR_PARTITION unless the request names only the metadata partition.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

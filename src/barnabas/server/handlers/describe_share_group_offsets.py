@@ -8,8 +8,6 @@ coordinator errors such as NOT_COORDINATOR. Errors for each partition: TOPIC_AUT
 and the share coordinator's errors.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation

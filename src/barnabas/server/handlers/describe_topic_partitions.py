@@ -8,8 +8,6 @@ TOPIC_AUTHORIZATION_FAILED, INVALID_REQUEST (the cursor names a topic that was n
 negative partition).
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

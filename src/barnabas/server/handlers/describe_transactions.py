@@ -6,8 +6,6 @@ Errors for each transactional id: TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID
 TRANSACTIONAL_ID_NOT_FOUND, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType

@@ -8,8 +8,6 @@ Kafka's controllers also advertise this API without serving it. Errors for each 
 RESOURCE_NOT_FOUND, DUPLICATE_RESOURCE.
 """
 
-from __future__ import annotations
-
 import posixpath
 from typing import TYPE_CHECKING
 

@@ -8,8 +8,6 @@ ELIGIBLE_LEADERS_NOT_AVAILABLE, UNKNOWN_TOPIC_OR_PARTITION. Top-level errors, wh
 each partition: INVALID_REQUEST (kind of election), POLICY_VIOLATION, CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, TypeAlias
 

@@ -7,8 +7,6 @@ Errors: CLUSTER_AUTHORIZATION_FAILED, NOT_CONTROLLER, PRINCIPAL_DESERIALIZATION_
 INVALID_REQUEST, UNSUPPORTED_VERSION.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from importlib import import_module
 from typing import TYPE_CHECKING

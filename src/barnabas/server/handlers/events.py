@@ -4,8 +4,6 @@ Barnabas's own API, for event stores. `wire/events.py` has its meaning and its e
 meets the limits of a Produce with acks=all, and a read counts against `consumer_byte_rate`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 

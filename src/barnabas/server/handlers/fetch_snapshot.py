@@ -7,8 +7,6 @@ KAFKA_STORAGE_ERROR. Errors for the partition: UNKNOWN_TOPIC_OR_PARTITION, FENCE
 UNKNOWN_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER, SNAPSHOT_NOT_FOUND, POSITION_OUT_OF_RANGE.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

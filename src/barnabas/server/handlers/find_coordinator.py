@@ -12,8 +12,6 @@ CLUSTER_AUTHORIZATION_FAILED, COORDINATOR_NOT_AVAILABLE, INVALID_REQUEST (an unk
 malformed share key).
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -7,8 +7,6 @@ ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, and coordinator errors such as NOT_CO
 coordinator that is still loading returns no error, so that the member stays in its group.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType

@@ -10,8 +10,6 @@ INVALID_TRANSACTION_TIMEOUT, CONCURRENT_TRANSACTIONS, PRODUCER_FENCED (before v4
 INVALID_PRODUCER_EPOCH), and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation, ResourceType

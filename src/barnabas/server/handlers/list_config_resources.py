@@ -7,8 +7,6 @@ Errors: UNSUPPORTED_VERSION (a resource type that the version does not know),
 CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -6,8 +6,6 @@ v4 adds group states (KIP-518), and v5 adds group types (KIP-848).
 The only errors are coordinator errors, such as COORDINATOR_LOAD_IN_PROGRESS.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType

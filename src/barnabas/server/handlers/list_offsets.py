@@ -22,8 +22,6 @@ partition), KAFKA_STORAGE_ERROR, TOPIC_AUTHORIZATION_FAILED, REQUEST_TIMED_OUT (
 too slow). As in Kafka, an unknown isolation level gets UNKNOWN_SERVER_ERROR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from barnabas.security.operations import Operation

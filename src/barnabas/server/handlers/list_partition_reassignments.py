@@ -4,8 +4,6 @@ Topics and partitions that do not exist are left out. Error: CLUSTER_AUTHORIZATI
 A request with the tagged field `BALANCER_STATUS` gets the balancer's status instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import TYPE_CHECKING, Final
 

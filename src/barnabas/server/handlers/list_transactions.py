@@ -6,8 +6,6 @@ v1 adds a filter by duration (KIP-994). v2 adds a pattern for the transactional 
 Errors: INVALID_REGULAR_EXPRESSION, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -11,8 +11,6 @@ TOPIC_AUTHORIZATION_FAILED. Errors for each partition: LEADER_NOT_AVAILABLE, LIS
 v0-5 a missing listener is also reported as LEADER_NOT_AVAILABLE.
 """
 
-from __future__ import annotations
-
 from collections.abc import (
     Coroutine,
     Generator,

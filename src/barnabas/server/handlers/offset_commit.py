@@ -9,8 +9,6 @@ ILLEGAL_GENERATION, REBALANCE_IN_PROGRESS, GROUP_ID_NOT_FOUND, OFFSET_METADATA_T
 coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Coroutine
 from functools import partial
 from itertools import chain

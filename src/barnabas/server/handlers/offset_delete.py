@@ -5,8 +5,6 @@ coordinator errors such as NOT_COORDINATOR. Errors for each partition: TOPIC_AUT
 UNKNOWN_TOPIC_OR_PARTITION, GROUP_SUBSCRIBED_TO_TOPIC.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType

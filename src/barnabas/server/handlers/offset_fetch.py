@@ -9,8 +9,6 @@ Before v2 these are repeated for each partition instead. Errors for each partiti
 TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_ID, UNSTABLE_OFFSET_COMMIT.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -15,8 +15,6 @@ INVALID_RECORD (schema validation, or an event store), and the errors that `appe
 checks the batch.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Generator
 from typing import TYPE_CHECKING, Final

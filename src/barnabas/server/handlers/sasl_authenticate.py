@@ -5,8 +5,6 @@ v1 adds the session lifetime (KIP-368), and v2 is flexible.
 Errors: SASL_AUTHENTICATION_FAILED (which closes the connection), ILLEGAL_SASL_STATE.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Final

@@ -6,8 +6,6 @@ SaslAuthenticate requests.
 Errors: UNSUPPORTED_SASL_MECHANISM (which closes the connection), ILLEGAL_SASL_STATE.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.requests.responses import encode_response

@@ -8,8 +8,6 @@ TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, 
 INVALID_RECORD_STATE, REQUEST_TIMED_OUT (the acknowledgement may still be stored later).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.handlers.common.share_delivery import (

@@ -12,8 +12,6 @@ CORRUPT_MESSAGE, KAFKA_STORAGE_ERROR, or UNKNOWN_SERVER_ERROR if the group's sta
 initialized.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

@@ -5,8 +5,6 @@ TOPIC_AUTHORIZATION_FAILED (a member has a topic that the client may not describ
 INVALID_GROUP_ID, GROUP_ID_NOT_FOUND, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation, ResourceType

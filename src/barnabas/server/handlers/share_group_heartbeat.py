@@ -5,8 +5,6 @@ TOPIC_AUTHORIZATION_FAILED, INVALID_REQUEST, GROUP_ID_NOT_FOUND, UNKNOWN_MEMBER_
 FENCED_MEMBER_EPOCH, GROUP_MAX_SIZE_REACHED, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

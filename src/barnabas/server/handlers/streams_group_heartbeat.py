@@ -9,8 +9,6 @@ UNKNOWN_MEMBER_ID, FENCED_MEMBER_EPOCH, UNRELEASED_INSTANCE_ID, FENCED_INSTANCE_
 GROUP_MAX_SIZE_REACHED, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation

@@ -6,8 +6,6 @@ has no such plugin, and never requests a description from a member.
 The request always fails, with GROUP_AUTHORIZATION_FAILED or else UNSUPPORTED_VERSION.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

@@ -10,8 +10,6 @@ INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, INVALID_TXN_STATE, TRANSACT
 CONCURRENT_TRANSACTIONS, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 

@@ -7,8 +7,6 @@ until it restarts and registers again.
 Errors: INVALID_REQUEST, BROKER_ID_NOT_REGISTERED, CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

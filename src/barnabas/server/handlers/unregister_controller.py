@@ -4,8 +4,6 @@ Errors: CLUSTER_AUTHORIZATION_FAILED, INVALID_REQUEST for the active controller,
 CONTROLLER_ID_NOT_REGISTERED, UNSUPPORTED_VERSION below metadata.version 4.4-IV2.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

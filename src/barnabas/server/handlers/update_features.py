@@ -7,8 +7,6 @@ Any error fails the entire request, and nothing is changed. Errors: INVALID_UPDA
 CLUSTER_AUTHORIZATION_FAILED.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.operations import Operation

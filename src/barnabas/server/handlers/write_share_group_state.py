@@ -7,8 +7,6 @@ Errors for each partition: INVALID_REQUEST (not initialized), UNKNOWN_TOPIC_OR_P
 FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH, and coordinator errors such as NOT_COORDINATOR.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from barnabas.server.coordinators.share.apis import WRITE

@@ -8,8 +8,6 @@ NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR, NOT_ENOUGH_REPLICAS, REQUEST_TIMED_
 INVALID_PRODUCER_EPOCH, TRANSACTION_COORDINATOR_FENCED.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, TypeAlias
 
 from barnabas.security.operations import Operation

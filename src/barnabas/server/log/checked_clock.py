@@ -23,8 +23,6 @@ The other nodes' times are stored as offsets from this node's monotonic clock, s
 when the wall clock jumps or those nodes become unreachable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ one write runs at a time for each file name. All requests that arrive meanwhile 
 write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Reads and atomically replaces small files, and encodes Kafka's text checkpoint formats."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field

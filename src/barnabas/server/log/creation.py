@@ -1,7 +1,5 @@
 """Creates the directories of new partitions in batches, and their empty logs."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ The check continues after a bad batch. The intact batches that follow may be the
 replica that is damaged at other offsets needs them for its repair.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from contextlib import closing

@@ -4,8 +4,6 @@ A log directory also has a *journal*, which holds the newest small batches of al
 they are synced in their segments (`journal.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 

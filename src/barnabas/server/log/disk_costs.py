@@ -11,8 +11,6 @@ cost. It raises one only if that cost was the limit: the bytes if each file had 
 if the bytes don't explain the time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 from math import inf

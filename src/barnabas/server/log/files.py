@@ -4,8 +4,6 @@ A file is *pinned* while a job on the executor uses it. A pinned file is never c
 descriptor could be given to another file in the middle of a read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from typing import Final

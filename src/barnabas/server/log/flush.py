@@ -10,8 +10,6 @@ Only this module and `LogManager.truncate` write the epoch checkpoint of an open
 truncation waits for a running flush. So older content never replaces newer content.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """`HeldTime`: for how long one disk or one follower has held producers back."""
 
-from __future__ import annotations
-
 from math import exp
 from typing import Final
 

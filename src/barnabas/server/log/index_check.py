@@ -4,8 +4,6 @@ No checksum covers these files. A wrong time index makes a search by time skip r
 transaction index shows aborted records to `read_committed` consumers, or hides committed ones.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from barnabas.ports import Disk

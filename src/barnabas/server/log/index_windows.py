@@ -5,8 +5,6 @@ reads of the index, and each read costs as much as all the other work for that p
 is the cached part of one index.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.ports import File

@@ -5,8 +5,6 @@ checked with one `stat` of its size. A segment that is not listed must end at th
 next one begins, unless compaction can explain the gap.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from contextlib import closing, suppress
 from itertools import pairwise

@@ -39,8 +39,6 @@ which records how many bytes of the journal had been synced when the frame was w
 `lacks_synced` compares the marks with what is still readable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Final, NamedTuple

@@ -27,8 +27,6 @@ batches. It keeps Apache Kafka and older releases from starting without them. It
 both journal files and removed before them, so a missing file next to a guard means data loss.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress

@@ -26,8 +26,6 @@ Whatever a service knows about a replica is a field here, or is keyed by the obj
 name, which their holder releases, are keyed by name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from enum import Enum, Flag, auto
 from typing import TYPE_CHECKING, Final

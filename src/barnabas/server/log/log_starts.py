@@ -8,8 +8,6 @@ Apache Kafka reads that line as a partition that it does not have, and drops it 
 file. So a stale copy cannot override a log start that Kafka has changed.
 """
 
-from __future__ import annotations
-
 import re
 from binascii import crc32
 from collections.abc import Mapping

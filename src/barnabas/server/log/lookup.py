@@ -6,8 +6,6 @@ cache in `index_windows.py`. A small file is read whole, and a larger one is pro
 times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from struct import Struct
 from typing import Final, TypeAlias

@@ -16,8 +16,6 @@ A directory with a broken log keeps its journal and gets no marker, so that the
 next start recovers that log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final

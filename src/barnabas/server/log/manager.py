@@ -42,8 +42,6 @@ deletion. It is not reopened sooner, because the bug could then recur unnoticed.
 batches are saved, and the next start recovers it from its files as after a crash.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial

@@ -11,8 +11,6 @@ Its name ends in `.deleted`, because Apache Kafka removes such files when it loa
 manifest cannot survive changes that Kafka makes to the partition.
 """
 
-from __future__ import annotations
-
 from binascii import crc32
 from typing import NamedTuple
 

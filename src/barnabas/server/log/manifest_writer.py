@@ -6,8 +6,6 @@ removed or replaced meanwhile. So a late rename never undoes a `discard_manifest
 to wait for a manifest.
 """
 
-from __future__ import annotations
-
 from binascii import crc32
 from collections.abc import Iterable
 from contextlib import ExitStack, closing, suppress

@@ -14,8 +14,6 @@ Between steps 3 and 5 both directories have the partition's name. They are ident
 start after a crash may keep either.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Names of files and directories of a log."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ batch's position. Both are strictly increasing. A batch gets an entry if more th
 `index.interval.bytes` were written since the last batch that got one.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

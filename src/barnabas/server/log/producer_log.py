@@ -1,7 +1,5 @@
 """Applies a log's batches and markers to `ProducerStates`, and handles `.snapshot` files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Rebuilds producer state from the newest usable snapshot and the batch headers after it."""
 
-from __future__ import annotations
-
 from binascii import crc32
 
 from barnabas.ports import Disk, File

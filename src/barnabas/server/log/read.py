@@ -12,8 +12,6 @@ Batches from a file are served only after the order of their offsets is checked
 (`server/datapath/log/offset_order.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from struct import Struct

@@ -1,7 +1,5 @@
 """Recovers one segment: checks its batches, and repairs its indexes."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -48,8 +48,6 @@ Everything here blocks and runs on the executor. It builds a new `Log` and share
 ones. It is safe to repeat after an interruption.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Durable renames of partition directories. Waiting renames share one sync."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

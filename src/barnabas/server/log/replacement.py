@@ -4,8 +4,6 @@ Its files have the suffix `.cleaned`, like the cleaner's output, and are swapped
 (`cleaning/swap.py`). So a crash at any point leaves either the old segment or the new one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """Retention: selects the segments to delete, and deletes them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final

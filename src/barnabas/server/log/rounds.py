@@ -7,8 +7,6 @@ These functions run on the executor, except for small write rounds, which run on
 They change no state of a `Log`. Everything that they need is fixed when the round begins.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
 

@@ -12,8 +12,6 @@ The pause is a multiple of the time that a trial loses. So a close result is soo
 trials take a small share of a disk on which the result is clear.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 

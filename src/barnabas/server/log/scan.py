@@ -3,8 +3,6 @@
 An "old message" is one of magic 0 or 1, the formats before record batches.
 """
 
-from __future__ import annotations
-
 from binascii import crc32
 from collections.abc import Iterator
 from struct import Struct

@@ -1,7 +1,5 @@
 """`Segment`: the files and sizes of one log segment, and functions that read its batch headers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from struct import Struct

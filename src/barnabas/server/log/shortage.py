@@ -13,8 +13,6 @@ its files through `PatientDisk`, so these rules apply everywhere:
 work.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Container, Sequence
 from contextlib import suppress

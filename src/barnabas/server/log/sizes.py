@@ -4,8 +4,6 @@ After a clean start old segments are only listed. Loading one size is cheap (`Se
 but loading all of a node's would block the event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 

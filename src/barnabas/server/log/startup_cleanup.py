@@ -3,8 +3,6 @@
 Every step is idempotent: after a crash in the middle, the next start reaches the same result.
 """
 
-from __future__ import annotations
-
 from barnabas.ports import Disk
 from barnabas.server.log import names
 from barnabas.server.log.errors import LogDamaged

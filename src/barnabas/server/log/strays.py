@@ -8,8 +8,6 @@ partitions by the same rule.
 Everything here blocks, and raises `OSError`.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from itertools import count

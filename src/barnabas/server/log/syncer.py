@@ -30,8 +30,6 @@ A failed sync is never retried, because the kernel may have dropped the pages. I
 directory offline.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial

@@ -7,8 +7,6 @@ Its first line is a checksum of the rest. Then come the version, the log start, 
 epoch with its first offset.
 """
 
-from __future__ import annotations
-
 from binascii import crc32
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ when the segment is rolled or closed, but only if the largest timestamp has grow
 index counts as full one entry early, to leave a slot for the entry at the roll.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Finds offsets by timestamp, for ListOffsets. The searches run on the executor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 

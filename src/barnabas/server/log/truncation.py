@@ -3,8 +3,6 @@
 The functions block, and nothing may write to the log meanwhile. `LogManager.truncate` ensures that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from barnabas.ports import Disk

@@ -1,7 +1,5 @@
 """`.txnindex`: the aborted transactions that end in a segment."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from struct import Struct
 from typing import Final, NamedTuple

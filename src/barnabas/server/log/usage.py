@@ -1,7 +1,5 @@
 """Measures the disk usage of a log directory. It blocks, and uses none of the pool's open files."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The first records of a cluster, and what a controller appends when it becomes active."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from barnabas.server.metadata.controller.decision import MIN_INSYNC_REPLICAS

@@ -1,7 +1,5 @@
 """Applies metadata records to an image, and tracks what they change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.server.metadata import record_types as r

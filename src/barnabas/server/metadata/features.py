@@ -1,7 +1,5 @@
 """Feature levels of Apache Kafka 4.4.0 (KIP-584, KIP-778): what this node supports and writes."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 METADATA_VERSION = "metadata.version"

@@ -5,8 +5,6 @@ followed by the body. An unknown type or version is fatal (`MetadataError`). met
 to ensure that no node ever has to read one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.server.metadata.errors import MetadataError

@@ -8,8 +8,6 @@ Release 0.4.0 did not share them, and an upgrade must not begin to delete record
 it withholds nothing.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.placement.defaults import BROKER_CONFIGS, tightened

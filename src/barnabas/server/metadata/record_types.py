@@ -1,7 +1,5 @@
 """Every metadata record type of Apache Kafka 4.4.0 in one place, and the table by type number."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 

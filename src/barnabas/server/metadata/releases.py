@@ -1,7 +1,5 @@
 """Names of metadata.version levels, and the feature levels that come with each (KIP-1022)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

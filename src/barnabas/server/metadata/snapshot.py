@@ -5,8 +5,6 @@ data batches of metadata records, and last a control batch with the footer. Offs
 each batch has the snapshot's epoch as its leader epoch. `bootstrap.checkpoint` has the same format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 `wire/private_tags.py` explains such private tags.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.wire.message import Message

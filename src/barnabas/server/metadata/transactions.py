@@ -1,7 +1,5 @@
 """Transactions in the metadata log (KIP-868): records between Begin and End apply together."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.server.metadata.errors import MetadataError

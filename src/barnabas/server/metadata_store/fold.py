@@ -27,8 +27,6 @@ former leader. When it steps down, the pending image is discarded. Any of its ba
 committed later are replayed like those of another node.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 from collections import deque

@@ -4,8 +4,6 @@ Publishers expect a delta with every new image. Replay normally produces it, but
 is loaded or when the first image is published after a long replay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ The work is a generator that pauses (see `metadata.steps`), so a large decision 
 event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

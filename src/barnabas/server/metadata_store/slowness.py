@@ -6,8 +6,6 @@ the *grace*, to its timeouts. Without such delays the timeouts are as configured
 connection proves that a peer is dead, and is acted on without any grace.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

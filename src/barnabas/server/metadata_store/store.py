@@ -8,8 +8,6 @@ An *image* is the metadata at one offset of the log. A store *publishes* each co
 calling the subscribed `Publisher` callbacks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple, Protocol, TypeAlias, TypeVar
 

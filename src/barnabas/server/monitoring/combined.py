@@ -1,7 +1,5 @@
 """Combines the pages of a node's brokers into those of its one metrics port."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping

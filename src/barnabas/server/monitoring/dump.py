@@ -3,8 +3,6 @@
 The dump has a bounded size and never waits. It also works while the node starts or stops.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final

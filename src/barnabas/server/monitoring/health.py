@@ -1,7 +1,5 @@
 """The readiness checks of a node, and the text in which `/readyz` reports them."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -5,8 +5,6 @@ No library is used for two reasons: the simulator must be able to run the server
 h11 would add 6 MB and 0.1 s to a node's start.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Container, Iterable, Mapping

@@ -3,8 +3,6 @@
 The measurements are taken in the node's *sweep*, the periodic timer callback `Node._sweep`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

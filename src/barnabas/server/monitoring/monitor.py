@@ -1,7 +1,5 @@
 """The node's HTTP port for metrics and health checks. Imported only if the port is configured."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial

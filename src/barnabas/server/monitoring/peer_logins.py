@@ -4,8 +4,6 @@ Connections outlive a change of the nodes' password, so all replicas stay in syn
 needs new ones. These checks stop a rolling restart that would run into that.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import closing, suppress

@@ -9,8 +9,6 @@ rolling restart would otherwise never end. The metadata shows a broker's failure
 never shows a controller's. So it also checks which nodes are alive right now (`roll_call.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple
 

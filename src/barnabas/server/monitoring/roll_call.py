@@ -5,8 +5,6 @@ the metadata log after the roll call began, and has caught up to the high waterm
 With ZooKeeper, a broker counts as alive if it responds to an ApiVersions request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple

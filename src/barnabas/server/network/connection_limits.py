@@ -5,8 +5,6 @@
 and are read again for each new connection.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from math import inf

@@ -5,8 +5,6 @@ such a connection, but serves none of its requests until the rate allows it. To 
 look the same.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.ports import Clock, Timer

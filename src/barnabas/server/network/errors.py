@@ -1,7 +1,5 @@
 """The error for a listener that cannot be opened."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """`ListenerContext`: the state that all connections of one open listener share."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from struct import Struct

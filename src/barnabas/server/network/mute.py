@@ -4,8 +4,6 @@ The throttled request itself is answered at once. Later requests stay in the soc
 connection's backlog.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.ports import Clock, Timer

@@ -1,7 +1,5 @@
 """`PartialFrame`: the buffer for a request that has not fully arrived."""
 
-from __future__ import annotations
-
 from io import BytesIO
 from struct import Struct
 from typing import TYPE_CHECKING, Final

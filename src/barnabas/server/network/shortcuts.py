@@ -4,8 +4,6 @@ An advertised address may work only from outside, like a container's published p
 harm with one broker, which never connects to itself. TLS still checks the advertised name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import cast
 

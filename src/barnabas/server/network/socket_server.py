@@ -1,7 +1,5 @@
 """Opens and closes a node's listeners, at the start and when its configuration changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 

@@ -21,8 +21,6 @@ A frame cannot stall while the node itself has paused the connection. If the pau
 peer has responses to read, the frame shares their fate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

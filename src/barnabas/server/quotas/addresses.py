@@ -1,7 +1,5 @@
 """Normalises IP addresses, so that each address has one spelling that can serve as a key."""
 
-from __future__ import annotations
-
 
 def canonical_address(text: str) -> str | None:
     """The canonical text of an IP address; None for anything else, such as a host name.

@@ -1,7 +1,5 @@
 """A token bucket: allows short bursts and limits the long-term rate (KIP-599)."""
 
-from __future__ import annotations
-
 from math import floor
 
 from barnabas.server.quotas.rate import MAX_THROTTLE_MS

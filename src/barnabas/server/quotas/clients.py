@@ -4,8 +4,6 @@ A *gauge* measures one usage: it is a `Rate` for bytes and processing time, and 
 partition mutations. Clients that share a limit share a gauge, whose key is their `Limit.sharers`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from typing import Final, Generic, Protocol, TypeVar

@@ -1,7 +1,5 @@
 """Limits the rate of new connections for the node, for each listener and for each IP (KIP-612)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from math import inf
 from typing import Final

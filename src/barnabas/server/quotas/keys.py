@@ -1,7 +1,5 @@
 """Quota keys and entity types."""
 
-from __future__ import annotations
-
 from typing import Final, TypeAlias
 
 QuotaEntity: TypeAlias = tuple[tuple[str, str | None], ...]

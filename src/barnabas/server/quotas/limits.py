@@ -1,7 +1,5 @@
 """Finds the quota limit that applies to a client, which is that of the most specific entity."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from math import inf
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ never taken as less than `samples - 1` windows, so that a short burst does not c
 A *simple* rate takes it as at least one window, like Kafka's `SimpleRate`, and allows no such burst.
 """
 
-from __future__ import annotations
-
 from math import floor
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Replication throttles (KIP-73): a limit in bytes per second for replicas that are catching up."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 from weakref import WeakKeyDictionary

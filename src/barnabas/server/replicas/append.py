@@ -5,8 +5,6 @@ client's batch that does not continue its producer's sequence. `datapath/replica
 appends the batches that clients produce. Both end in `datapath/replicas/leading.py`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from barnabas.records.batch import (

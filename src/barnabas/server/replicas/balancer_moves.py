@@ -1,7 +1,5 @@
 """What a broker does differently for a partition while the balancer, or a user, moves it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.placement.nodes import Nodes

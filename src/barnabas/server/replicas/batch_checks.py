@@ -5,8 +5,6 @@ checked. A slow walk runs on the executor, so that it does not block the event l
 stored in the `ProducedBatch`: either its `refusal`, or the bytes to append.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import read_header

@@ -18,8 +18,6 @@ those partitions, and would then hold them back again. So it joins none until it
 kept up in all of them, for a whole lag time. An ISR that needs it takes it back without that wait.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Combines log messages about many partitions, so that one cause produces one log line."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final

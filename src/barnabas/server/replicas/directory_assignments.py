@@ -5,8 +5,6 @@ partition that is found in two directories. After that it reports each replica's
 controller, so that the controller knows which replicas are lost when a directory fails.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final

@@ -5,8 +5,6 @@ stays in service. When the copy has nearly caught up, the controller is given th
 `LogMove` switches the log over to the copy. Moves run one at a time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

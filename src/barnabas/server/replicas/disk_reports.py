@@ -1,7 +1,5 @@
 """A broker's part in balancing: it measures its disks, and moves replicas between them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.placement.defaults import is_compared

@@ -29,8 +29,6 @@ have a faulty or outdated disk. The follower then keeps its records (`Followed.r
 its high watermark in the next Fetch, which makes the leader step down (`Replication.outdone`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import weakref

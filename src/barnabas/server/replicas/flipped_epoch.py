@@ -9,8 +9,6 @@ its records. So the epoch counts as damaged only if a single batch has it, and a
 the same records from that batch on.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import CRC_OFFSET, read_header

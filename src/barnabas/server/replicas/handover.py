@@ -18,8 +18,6 @@ and does not mistake its own pause for a fault.
 Leader changes that the controller plans are a different matter: see `controller/handover.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

@@ -11,8 +11,6 @@ only this replica, nothing can supply those records. They are reported and given
 partition is first served.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.config.own import SCRUB_INTERVAL_MS, SCRUB_RATE

@@ -20,8 +20,6 @@ While a move has two replicas on one node, an accepted proposal also waits for t
 the minimum must change together with the ISR (`BalancerMoves.adjust`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Container
 from itertools import islice

@@ -11,8 +11,6 @@ poor measure, because a backfill's are old. So each log directory stores when it
 were last in their ISRs. That file is as old as the logs, even in a copy of the directory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 

@@ -25,8 +25,6 @@ A wait ends in one of these ways:
 - The request has acks=all, and its timeout has passed. It fails without an append.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from dataclasses import dataclass, field

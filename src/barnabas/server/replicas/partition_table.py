@@ -1,7 +1,5 @@
 """`Partitions`: the table of this node's open partitions. It opens a partition on first use."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 

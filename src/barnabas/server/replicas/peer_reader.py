@@ -7,8 +7,6 @@ The local log may not know of epochs that began inside a damaged range. In such 
 up to the next known one is accepted.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from barnabas.client.errors import ClientError

@@ -1,7 +1,5 @@
 """`BrokerPeers`: this broker's connections to the other brokers."""
 
-from __future__ import annotations
-
 from barnabas.server.context import NodeContext
 from barnabas.server.internode import Connector, Peer
 from barnabas.wire.errors import ErrorCode, KafkaError

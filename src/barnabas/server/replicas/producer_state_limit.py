@@ -8,8 +8,6 @@ A *stranger* is an entry for a producer id that the cluster never issued, or tha
 knows only from a WriteTxnMarkers request. Strangers may use only a small part of the limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ A *refill* copies records from other brokers to replicas that have lost them, as
 replaced.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import TYPE_CHECKING, Final
 

@@ -10,8 +10,6 @@ for records. It is also sent only after a large response, and only if neither pa
 other. The overlap saves at most the shorter part, and delays writes by up to the longer one.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Final

@@ -22,8 +22,6 @@ lowest batch arrives a second time (`is_first_attempt`). The same applies to a k
 leaves a gap in a replicated partition, because it would otherwise raise its epoch.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from barnabas.ports import Buffer

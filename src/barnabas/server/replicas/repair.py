@@ -9,8 +9,6 @@ For a compacted log, all closed segments are therefore copied. The local batches
 no other replica has the offsets.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine

@@ -28,8 +28,6 @@ A replica whose log has found an invariant broken is not served again before the
 clients get KAFKA_STORAGE_ERROR, and it is withdrawn so that another replica leads.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import OrderedDict

@@ -28,8 +28,6 @@ The leader proposes these ISR changes, which `isr.py` sends to the controller:
 them: `Handover`, `Healer` and `DirectoryMoves`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

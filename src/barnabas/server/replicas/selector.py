@@ -1,7 +1,5 @@
 """Fetching from the closest replica (KIP-392), as Kafka's RackAwareReplicaSelector does it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

@@ -9,8 +9,6 @@ A withdrawal must never leave a partition without a leader. So it also ends when
 none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Checks a request's principal with the authorizer, and writes denials to the audit log."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.acls import CLUSTER_NAME as CLUSTER_NAME

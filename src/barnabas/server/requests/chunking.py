@@ -7,8 +7,6 @@ here a crash may leave the first chunks of a large request done, with no respons
 The code also calls a chunk a *part*.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from copy import copy

@@ -5,8 +5,6 @@ beyond 2 ms is charged to the client's address. An address may use 1 % of the ev
 this way, with bursts of up to 0.1 s. Connections between nodes are never charged or delayed.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.scheduling.scheduler import CLIENT

@@ -1,7 +1,5 @@
 """A rate-limited warning that a limit has been reached."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.allowance import EXCESS_SHARE, Allowance

@@ -5,8 +5,6 @@ request. A *sweep* is the periodic check of all connections, and a *tick* is the
 sweeps.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.wire.apis import API, keys

@@ -5,8 +5,6 @@ none of its requests are handled (KIP-219). While no quota is set, `Quotas.activ
 callers skip the accounting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -13,8 +13,6 @@ Sharing matters after a restart, when all clients ask for all topics. A shared r
 built from older metadata than the node had when the request began to wait.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, OrderedDict
 from collections.abc import Hashable

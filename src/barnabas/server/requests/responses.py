@@ -3,8 +3,6 @@
 A large response is encoded in *slices* of 32 array elements, and other work can run between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from struct import Struct
 from typing import Any, Final

@@ -3,8 +3,6 @@
 100 % is all of the event loop's time. Connections have a meter only while such a quota exists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Generator
 from typing import Any, Final, TypeVar
 

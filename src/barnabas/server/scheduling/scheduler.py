@@ -33,8 +33,6 @@ The scheduler is idle until work is queued. It then runs `_iterate` once in each
 `_running` set, until no deferred callback or job is left.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

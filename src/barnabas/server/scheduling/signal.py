@@ -1,7 +1,5 @@
 """`Signal`: wakes the tasks that wait for a change."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

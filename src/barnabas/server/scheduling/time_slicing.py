@@ -5,8 +5,6 @@ runs, the garbage collector is slowed down (`Machine.relax_gc`), because scannin
 short-lived objects would block the event loop.
 """
 
-from __future__ import annotations
-
 from asyncio import current_task
 from collections.abc import (
     AsyncIterator,

@@ -3,8 +3,6 @@
 It imports the validator at the first use.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ Brokers never call the registry itself, because it may be down. The copy is refr
 records are being checked.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

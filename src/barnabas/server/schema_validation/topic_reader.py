@@ -4,8 +4,6 @@ Requests to another broker use the inter-broker listener and Kafka's replica id 
 That needs the ClusterAction permission, which brokers have, and no permission on the topic.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol

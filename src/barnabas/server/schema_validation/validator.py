@@ -9,8 +9,6 @@ only just been registered is accepted.
 A *prefix* is the first bytes of a key or a value, which hold its schema id.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Creates the configured authorizer, and keeps it up to date with the ACLs in the metadata."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.authorization.authorizer import AllowAll, Authorizer

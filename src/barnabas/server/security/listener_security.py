@@ -4,8 +4,6 @@
 these are reloaded while the node runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final

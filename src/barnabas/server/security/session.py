@@ -26,8 +26,6 @@ size and number of its frames are limited, and so are the time that it may take 
 such connections. A failed login is reported only after a delay, which slows down password guessing.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.errors import LoginFailed

@@ -3,8 +3,6 @@
 The token's id is the user name, and its secret, in Base64, is the password.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final

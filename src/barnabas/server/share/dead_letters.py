@@ -5,8 +5,6 @@ takes. If the leader changes in between, the new leader writes the dead-letter r
 therefore be duplicated, but not lost.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

@@ -4,8 +4,6 @@ An operator has to learn of each rare loss, but a group that rejects every recor
 log. So the lines are limited in length and in rate. The metrics count every record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

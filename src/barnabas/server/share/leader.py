@@ -26,8 +26,6 @@ have lost records that were delivered, and new records will get their offsets. T
 be dropped, or the new records would count as finished.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

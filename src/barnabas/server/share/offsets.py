@@ -7,8 +7,6 @@ one group run one at a time.
 A group's *shard* is the state machine of its partition of __consumer_offsets.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager

@@ -45,8 +45,6 @@ back. A released record is not delivered again, and a dead-letter record is not 
 write with that change has succeeded (`Run.write` is at most `saved`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple

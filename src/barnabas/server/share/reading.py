@@ -1,7 +1,5 @@
 """Reads a partition's batches from disk or tiered storage, for delivery or for dead letters."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple

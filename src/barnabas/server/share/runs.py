@@ -7,8 +7,6 @@ Thousands of records can be delayed while later records are delivered, so no ope
 runs.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 from dataclasses import dataclass

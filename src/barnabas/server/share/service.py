@@ -1,7 +1,5 @@
 """`ShareService`: builds the parts that serve share groups on a node."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -27,8 +27,6 @@ closes (`leader.py`).
 Two limits bound the memory: `group.share.max.share.sessions`, and `SESSION_PARTITIONS`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The configs that decide how a share group's records are delivered. This module does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from types import MappingProxyType

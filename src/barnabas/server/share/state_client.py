@@ -5,8 +5,6 @@ in flight for each broker, API and group. Calls that arrive meanwhile are combin
 request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from itertools import islice

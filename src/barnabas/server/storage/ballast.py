@@ -8,8 +8,6 @@ After such a write, producers are refused until there is space for twice the bal
 would use up the freed space too.
 """
 
-from __future__ import annotations
-
 import errno
 from contextlib import closing, suppress
 from hashlib import shake_128

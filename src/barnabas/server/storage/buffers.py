@@ -1,7 +1,5 @@
 """Fits a broker's largest buffers and files to its limits, and to its part of the node."""
 
-from __future__ import annotations
-
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.datapath.log.writer import LogWriter
 from barnabas.server.datapath.network.memory_budget import MemoryBudget

@@ -8,8 +8,6 @@ is when the node last ran. That of the empty file `barnabas.clock-jump` is the t
 clock jumped, for as long as that jump is not accepted.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress

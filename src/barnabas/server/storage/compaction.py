@@ -1,7 +1,5 @@
 """Builds the log cleaner from the node's configuration, and logs its reports."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Opens a node's log directories at startup: locks them, formats empty ones, checks the rest."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -9,8 +9,6 @@ This module also decides when a volume needs *ballast*, a file that the node can
 space (`ballast.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial

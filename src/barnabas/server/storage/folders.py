@@ -9,8 +9,6 @@ could later pass for any topic of the same name. A crash during its creation lea
 which is then empty. One that has records was used by an earlier release.
 """
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Collection, Container
 from typing import NamedTuple

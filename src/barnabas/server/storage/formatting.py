@@ -1,7 +1,5 @@
 """`barnabas format`: prepares directories for a first start, as Kafka's storage tool does."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Checks the log directories of a ZooKeeper broker for an import, and converts them to Raft."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from barnabas.ports import Ports

@@ -10,8 +10,6 @@ store, only after `barnabas adopt`.
 A node's first broker decides this for its extra brokers, which start only after it has passed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

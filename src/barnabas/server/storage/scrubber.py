@@ -4,8 +4,6 @@ The rate limit charges a fixed cost for each batch and each segment, on top of t
 batches or ten thousand partitions therefore cost no more processor time than large batches do.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from copy import deepcopy

@@ -15,8 +15,6 @@ object that each new leader writes to the store. Nothing is deleted while a copy
 use the same objects (`Presence`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ Within a cluster, uploads need no fencing. Each attempt writes to unique keys an
 committed records, so an upload by a former leader can overwrite nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from contextlib import closing, suppress
 from functools import partial

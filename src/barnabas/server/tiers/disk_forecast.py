@@ -1,7 +1,5 @@
 """`DiskForecast`: how long the log directories will last if nothing is deleted."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 A *lane* is one such thread. No other work uses them, so a store that hangs blocks nothing else.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TypeVar, cast

@@ -20,8 +20,6 @@ the segment's epoch. This excludes the records that an unclean election has cut 
 bookkeeping.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence

@@ -17,8 +17,6 @@ In that case both clusters need the older objects. So a rollback is recorded in 
 (`barnabas adopt store`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from binascii import crc32
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The follower copies only the leader's local segments. It needs the leader epochs
 state of the earlier records, which exist only in the store.
 """
 
-from __future__ import annotations
-
 from barnabas.ports import ObjectStore
 from barnabas.records.batch import iter_batches
 from barnabas.records.stored_segment import DamagedObject

@@ -6,8 +6,6 @@ All functions block. They raise `DamagedObject` if the content is wrong, and `OS
 fails.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Generator

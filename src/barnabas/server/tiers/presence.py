@@ -13,8 +13,6 @@ Two such clusters would also upload different records under the same offsets and
 a reader could not tell them apart. So a process may upload only after it has been alone once.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

@@ -8,8 +8,6 @@ The cache is bounded. It holds the indexes of segments, and *chunks*, which are 
 consecutive batches.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable

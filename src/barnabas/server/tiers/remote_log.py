@@ -5,8 +5,6 @@ A *span* is a range of offsets together with the remote segment that holds it (`
 empty object that each new leader writes to the partition's folder.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from barnabas.ports import ObjectStore

@@ -6,8 +6,6 @@ deleted only if it is below the log start, or if the replica has just read the s
 from the store.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

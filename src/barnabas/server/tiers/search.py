@@ -6,8 +6,6 @@ A segment's keys include its largest timestamp, so a search for a recent time do
 The searches block, and raise `DamagedObject` and `OSError`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 

@@ -10,8 +10,6 @@
 Reads for clients use separate threads, so that uploads never delay them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator

@@ -8,8 +8,6 @@ The *description* is the object with the segment's metadata. It is written last,
 a segment that has none (`layout.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Final

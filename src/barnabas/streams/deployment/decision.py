@@ -1,7 +1,5 @@
 """Decides from a `Snapshot` whether a topology may start, and what its deployment records. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ manifest, and only while no other topology has tasks. So an instance that never 
 no trace of its topology there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace

@@ -8,8 +8,6 @@ A store's *closed bound* is the event time up to which its contents are final or
 commit these bounds in the metadata of their offsets.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct, field

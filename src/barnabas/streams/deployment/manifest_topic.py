@@ -5,8 +5,6 @@ Partition 0 has the *manifest*, which describes the deployed topology. Partition
 which increases when another tool resets the application. `manifest.py` defines these records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TypeVar
 

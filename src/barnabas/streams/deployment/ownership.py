@@ -6,8 +6,6 @@ the store `eu-n` of `shop`, or the store `n` of `shop-eu`. So a name alone never
 deleted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Describes a plan's stores and repartition topics (its *parts*), for the manifest."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ group's offset is missing, if a tool has set the group's offset, or if a topic w
 backup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Creates the internal topics, and corrects the partitions and configs of those that exist."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -6,8 +6,6 @@ after it, and a new aggregate can get the old name of its neighbour. So these st
 before them, and by where their results go. This module is pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from copy import copy
 from dataclasses import replace

@@ -4,8 +4,6 @@ The *manifest* is the record of what is deployed (`manifest.py`). A *part* is a 
 repartition topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias

@@ -9,8 +9,6 @@ started, and in every version of Python. The exception is a function without sou
 made by `exec`, which is hashed by its bytecode.
 """
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import linecache

@@ -4,8 +4,6 @@ It changes nothing and judges nothing: `decision.py` does that. The *manifest* i
 is deployed (`manifest.py`). A *part* is a store or a repartition topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import replace as replace_config
 

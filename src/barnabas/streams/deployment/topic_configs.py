@@ -5,8 +5,6 @@ wall clock. So retention is turned off, and the application itself deletes the r
 longer needs (`streams/purge.py`). For the same reason they accept any time in the future.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -7,8 +7,6 @@ store, so that gives a warning, unless `deployment.check.strict` is set.
 A *part* is a store or a repartition topic (`manifest.Part`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field

@@ -9,8 +9,6 @@ A process takes the first slot (0, 1, ...) that no other has locked, so any numb
 one `state.dir`, and a restarted one finds its state and its identity again.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

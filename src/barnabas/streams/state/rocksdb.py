@@ -5,8 +5,6 @@ write-ahead log is not synced. A power cut may therefore lose recent commits, bu
 checkpoint always go back together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final

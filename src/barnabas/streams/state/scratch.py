@@ -1,7 +1,5 @@
 """Temporary files for records that wait to be sorted by time, and do not fit into memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from zlib import crc32

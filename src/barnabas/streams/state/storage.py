@@ -1,7 +1,5 @@
 """The interface for storing a store's committed contents together with its checkpoint."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, TypeAlias
 

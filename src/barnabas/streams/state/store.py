@@ -5,8 +5,6 @@ reflects. So after a crash or an aborted transaction, the changelog is replayed 
 and the store never needs a full restore.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple

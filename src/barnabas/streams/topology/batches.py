@@ -1,7 +1,5 @@
 """A task's interface to the runtime: input batches, output batches and pending async calls."""
 
-from __future__ import annotations
-
 import heapq
 from asyncio import CancelledError, current_task
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence

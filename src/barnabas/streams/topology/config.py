@@ -1,7 +1,5 @@
 """The settings that a task's processing depends on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, fields
 from datetime import datetime

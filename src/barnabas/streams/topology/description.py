@@ -1,7 +1,5 @@
 """A topology as text, in Java's layout, and as a Mermaid flowchart."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """Errors of a topology, and the handlers that decide whether a bad record stops it."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

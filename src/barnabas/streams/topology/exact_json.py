@@ -5,8 +5,6 @@ any other is `~` and a JSON pair: the value with text for its decimals and times
 path of each. An output topic gets plain JSON, with exact numbers and ISO 8601 text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import date, datetime, time

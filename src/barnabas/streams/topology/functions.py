@@ -1,7 +1,5 @@
 """Checks of users' functions, so that a common mistake gets a message that names it."""
 
-from __future__ import annotations
-
 import dis
 import inspect
 import re

@@ -1,7 +1,5 @@
 """The nodes of a topology."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import sys

@@ -1,7 +1,5 @@
 """Checks of the names and keywords that a topology is given."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from difflib import get_close_matches

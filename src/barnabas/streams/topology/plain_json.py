@@ -1,7 +1,5 @@
 """Faster encoding and decoding for a `Json()` serde that has no class. The results are the same."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, cast
 

@@ -1,7 +1,5 @@
 """What the runtime must know of a topology: its sub-topologies, topics and stores."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

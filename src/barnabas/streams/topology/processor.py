@@ -1,7 +1,5 @@
 """The Processor API: steps written as classes, with stores and punctuators."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import datetime, timedelta

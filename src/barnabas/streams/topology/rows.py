@@ -4,8 +4,6 @@ They are plain tuples with type aliases. A `NamedTuple` costs a Python call to c
 created for every record.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, TypeAlias
 
 from barnabas.records.record import Headers

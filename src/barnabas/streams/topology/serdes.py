@@ -1,7 +1,5 @@
 """Serdes of windowed keys, and serdes bound to a topic as plain functions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta

@@ -17,8 +17,6 @@ so that it does not hold their results back.
 The *watermark* is the event time up to which the input counts as complete (`engine/watermark.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from itertools import permutations

@@ -1,7 +1,5 @@
 """`Topology`: the graph of sources, processors, sinks and stores, and its division into tasks."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

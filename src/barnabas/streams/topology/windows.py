@@ -1,7 +1,5 @@
 """Window definitions, windowed keys, and the rules of `suppress`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone

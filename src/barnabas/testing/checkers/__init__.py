@@ -12,8 +12,6 @@ Apache Kafka. There are two kinds of history:
 `Register` checks a single value, such as a config, against the changes that were made to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.testing.checkers.commits import check_commits

@@ -1,7 +1,5 @@
 """Checks that committed offsets never go back, and that a new owner resumes from them."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Checks that a partition ends with every acknowledged record, once and in order."""
 
-from __future__ import annotations
-
 from barnabas.testing.checkers.history import (
     Contents,
     Guarantee,

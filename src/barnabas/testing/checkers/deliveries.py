@@ -1,7 +1,5 @@
 """Checks that no record was lost, duplicated, reordered or read before it was committed."""
 
-from __future__ import annotations
-
 from barnabas.testing.checkers.events import Assigned, Consumed, Isolation, NamedPartition
 from barnabas.testing.checkers.facts import Facts, Fate, Item
 from barnabas.testing.checkers.history import Violation

@@ -9,8 +9,6 @@ is a list of the events of many clients, and must follow three rules:
   `begun` time of a commit, which are recorded beforehand.
 """
 
-from __future__ import annotations
-
 import json
 import types
 import typing

@@ -1,7 +1,5 @@
 """An index of a client history: each record's sender and offset, and each transaction's outcome."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from enum import Enum
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Checks dependencies between transactions, and the output of read-process-write loops."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 

@@ -5,8 +5,6 @@ records. So reads in different eras need to agree only in a *synced* topic, whos
 records only after they have been synced to disk.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum
 from typing import NamedTuple

@@ -4,8 +4,6 @@ One overlap is legal. A member that was evicted from the group (a *zombie*) goes
 partitions until it finds out, although the group has already reassigned them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import NamedTuple
 

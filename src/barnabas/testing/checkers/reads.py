@@ -1,7 +1,5 @@
 """Checks the fetch responses that consumers received during a run."""
 
-from __future__ import annotations
-
 from barnabas.testing.checkers.history import History, Partition, Read, Violation
 
 

@@ -1,7 +1,5 @@
 """Checks a value that one client at a time changes, such as a config or a topic's existence."""
 
-from __future__ import annotations
-
 from typing import Generic, TypeVar
 
 from barnabas.testing.checkers.history import Violation

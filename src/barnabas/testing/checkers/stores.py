@@ -4,8 +4,6 @@ Every appended value must be unique, since that is how a record is traced to its
 all calls come from one clock.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence

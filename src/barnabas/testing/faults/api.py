@@ -4,8 +4,6 @@ A fault replaces its API's entries in the listeners' dispatch tables, and restor
 used up. A broker without faults therefore runs no code of this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar

@@ -1,7 +1,5 @@
 """Delays the response to a request that is executed immediately."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ serve the same logs. A request for a partition that goes to the address of the n
 refused, and the response names the new leader and its epoch.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, cast
 
 from barnabas.server.broker import Broker, NodeAddress

@@ -4,8 +4,6 @@ The error goes in the response's top-level `error_code` if it has one. Otherwise
 each item of the request, such as each topic or group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

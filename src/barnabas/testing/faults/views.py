@@ -1,7 +1,5 @@
 """A view of a broker that refuses some partitions. The real request handlers run on it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, cast
 

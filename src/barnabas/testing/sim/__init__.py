@@ -21,8 +21,6 @@ Begin with `SimWorld` in `world.py`. A test of storage alone needs only a `SimDi
 |          | `stream`                  | one end of a TCP connection                           |
 """
 
-from __future__ import annotations
-
 from barnabas.testing.sim.crashes import (
     CrashImage,
     CrashLimits,

@@ -17,8 +17,6 @@ There are two ways to choose. `contents_after` and `names_after` list all possib
 limit, for `crashes.py`. The `random_` functions draw one, for `SimDisk.power_loss`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from itertools import pairwise, permutations, product

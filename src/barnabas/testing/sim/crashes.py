@@ -9,8 +9,6 @@ test recovers from each image, and checks that the promises in its `marks` were 
 `enumerate_kills` covers `kill -9`, which loses no write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import product

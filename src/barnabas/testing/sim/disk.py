@@ -27,8 +27,6 @@ Operations return immediately. Each adds its duration to `elapsed_us`, and `SimE
 job's result by that much.
 """
 
-from __future__ import annotations
-
 import errno
 from collections import Counter
 from collections.abc import Callable, Sequence

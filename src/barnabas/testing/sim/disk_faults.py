@@ -1,7 +1,5 @@
 """Faults of a simulated disk: which operation fails, when, and how."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import dataclass
 from random import Random

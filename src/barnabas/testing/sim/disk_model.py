@@ -25,8 +25,6 @@ exception is a failed sync (`FileNode.drop_pending`). After one, readers see byt
 durable nor pending, until `FileNode.evict` or a power loss.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """An open file of a simulated disk."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

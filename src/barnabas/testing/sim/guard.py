@@ -5,8 +5,6 @@ sandbox, and only catches mistakes. Imports still work, and so do files and thre
 earlier. Other threads of the process, such as that of a test broker, are not affected.
 """
 
-from __future__ import annotations
-
 import builtins
 import io
 import os

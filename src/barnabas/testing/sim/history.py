@@ -1,7 +1,5 @@
 """The record of the operations on a simulated disk, which `crashes.py` replays to try crashes."""
 
-from __future__ import annotations
-
 from typing import NamedTuple, TypeAlias
 
 from barnabas.testing.sim.disk_model import DirNode, DiskModel, FileNode, FileOp, NameOp

@@ -27,8 +27,6 @@ The disk, the clock and the address survive a restart. The executor and the rand
 replaced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 from collections import deque

@@ -4,8 +4,6 @@ The job runs on a real thread, because it needs its own stack to pause in. Semap
 the event loop and the job never run at the same time, so the run stays deterministic.
 """
 
-from __future__ import annotations
-
 import _thread
 import contextvars
 import threading

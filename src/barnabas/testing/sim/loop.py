@@ -11,8 +11,6 @@ A callback that belongs to a simulated host passes that host's `Gate` first. The
 the host is dead, and holds it back if the host is paused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import gc

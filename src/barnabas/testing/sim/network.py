@@ -31,8 +31,6 @@ The network's timers belong to no host. Segments therefore keep moving while a p
 dead, as they do in a real kernel.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import errno

@@ -1,7 +1,5 @@
 """The fault rates and timing of a simulated world."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

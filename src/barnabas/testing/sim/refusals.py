@@ -1,7 +1,5 @@
 """A base class for the simulated event loop, which refuses asyncio's real I/O and threads."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -4,8 +4,6 @@ A *lane* is a group of callbacks that must keep their order, such as the steps o
 `loop.lane_of`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from random import Random

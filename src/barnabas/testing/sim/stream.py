@@ -26,8 +26,6 @@ Calls to the protocol and the flushing of `_out` are the work of the process. Th
 context, so they wait while the host is paused. The `inbox` still fills meanwhile.
 """
 
-from __future__ import annotations
-
 import contextvars
 import errno
 import os

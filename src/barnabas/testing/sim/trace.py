@@ -1,7 +1,5 @@
 """The trace of a run: a hash for comparing runs, and the latest events for failure reports."""
 
-from __future__ import annotations
-
 from collections import deque
 from hashlib import blake2b
 

@@ -1,7 +1,5 @@
 """`SimWorld`: one simulated run, with its event loop, network and hosts, all from one seed."""
 
-from __future__ import annotations
-
 import gc
 from collections.abc import Coroutine
 from random import Random

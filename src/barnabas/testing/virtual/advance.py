@@ -5,8 +5,6 @@ waits until the node and all clients are idle, so that no timeout expires merely
 was still in flight. Clients' timers run before the node's timers of the same step.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

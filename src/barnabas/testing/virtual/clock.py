@@ -5,8 +5,6 @@ The time normally runs at the speed of the machine's clock. To make it jump, `Ad
 timers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

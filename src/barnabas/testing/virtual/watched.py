@@ -5,8 +5,6 @@ connection counts its bytes. Data is in flight while one end has sent more than 
 received.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar

@@ -4,8 +4,6 @@ It has one flat list of members, one clock, deadlines instead of timers, and tup
 It shares no code with `barnabas.server.coordinators.groups`.
 """
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 from tests.server.coordinators.groups.classic_rebalances import Rebalances

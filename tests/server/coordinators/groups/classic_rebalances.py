@@ -1,7 +1,5 @@
 """The log, the clock and the rebalances of the model of classic groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 

@@ -1,7 +1,5 @@
 """What the model of classic groups keeps of a group and its members."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 EMPTY, PREPARING, COMPLETING, STABLE = (

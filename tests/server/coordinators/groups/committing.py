@@ -1,7 +1,5 @@
 """Commits and fetches offsets on a shard."""
 
-from __future__ import annotations
-
 from barnabas.server.coordinators.groups.context import RequestContext
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.offset_commit_request import (

@@ -1,7 +1,5 @@
 """A shard of consumer groups without a node, with topics that tests change and named members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """A random history of a consumer group: members join, resubscribe, leave and are replaced."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -5,8 +5,6 @@ Topics have no ids, and there are no classic members. Owners are found by scanni
 Changes take effect at once; a failed write changes only the session.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeAlias

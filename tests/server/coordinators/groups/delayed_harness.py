@@ -1,7 +1,5 @@
 """A harness whose responses wait for the log, so a crash loses only unacknowledged records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

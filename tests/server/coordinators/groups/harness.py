@@ -1,7 +1,5 @@
 """A shard of groups without a node. It keeps its records and runs timers as time advances."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from typing import Any

@@ -1,7 +1,5 @@
 """Compares a shard's incremental memory count with a recount. Drift would end in false refusals."""
 
-from __future__ import annotations
-
 from barnabas.server.coordinators.groups.classic.group import ClassicGroup
 from barnabas.server.coordinators.groups.consumer.member import client_bytes_of
 from barnabas.server.coordinators.groups.memory_accounting import GroupMemory

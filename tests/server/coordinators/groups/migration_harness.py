@@ -1,7 +1,5 @@
 """Groups with members of both protocols."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ Rules are numbered by subject. `test_rules.py` checks that every rule has an exi
 every test in these files belongs to a rule.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from tests.server.coordinators.groups.rules_consumer import CONSUMER_FILES, CONSUMER_RULES

@@ -3,8 +3,6 @@
 See `rules`, which puts all of them together.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 BEAT, MOVE, REGEX = "test_consumer_heartbeat", "test_consumer_migration", "test_consumer_regexes"

@@ -4,8 +4,6 @@ Expressions are resolved asynchronously, after any delay. A resolution is reques
 write fails.
 """
 
-from __future__ import annotations
-
 import copy
 import re
 from typing import Any, Final, NamedTuple, TypeAlias

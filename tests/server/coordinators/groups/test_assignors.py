@@ -1,7 +1,5 @@
 """The assignors' rules. tests/server/coordinators/groups/test_consumer_group_truth.py compares them with Kafka's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 

@@ -1,7 +1,5 @@
 """Bulk loading of offsets gives the same state as replaying them one by one."""
 
-from __future__ import annotations
-
 import random
 
 from barnabas.server.coordinators.core.effects import Now, Origin, Rows

@@ -1,7 +1,5 @@
 """Classic groups, rule by rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.groups.classic.group import ClassicGroupState

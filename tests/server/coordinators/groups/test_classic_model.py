@@ -4,8 +4,6 @@ Every response is compared with the model's. Those that the high watermark has r
 against invariants G1 to G4.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

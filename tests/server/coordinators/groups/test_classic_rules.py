@@ -1,7 +1,5 @@
 """Rules of classic groups and offsets that need little set-up."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.core.effects import Origin

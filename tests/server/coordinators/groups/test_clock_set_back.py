@@ -1,7 +1,5 @@
 """A stored time that lies in the future does not delay a consumer group."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.groups.settings import ConsumerGroupSettings

@@ -1,7 +1,5 @@
 """Groups whose node changes while their members live: Kafka's records loaded by us, ours by Kafka."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -1,7 +1,5 @@
 """Assignments and metadata hashes of consumer groups beside what Kafka's own classes compute."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Set

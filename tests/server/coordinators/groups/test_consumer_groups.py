@@ -1,7 +1,5 @@
 """Consumer groups of KIP-848 with real clients: librdkafka and Java, alone and beside classic members."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """ConsumerGroupHeartbeat: one test for each rule."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Random histories of consumer groups: the fast paths agree with the general ones."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

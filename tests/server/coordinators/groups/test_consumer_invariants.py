@@ -6,8 +6,6 @@ wrong epochs have no effect. G3: committed offsets are kept. G4: well-behaved me
 everything.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Migration between the protocols, offline and online, in both directions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

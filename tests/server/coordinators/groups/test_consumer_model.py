@@ -3,8 +3,6 @@
 This comparison is exact. test_consumer_invariants.py checks G1 to G4 from the clients' view.
 """
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Offsets of consumer groups, and what administrators see."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.groups.context import RequestContext

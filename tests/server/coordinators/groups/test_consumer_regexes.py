@@ -1,7 +1,5 @@
 """Subscriptions by regular expression."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.groups.consumer.regex import check_regex, resolve_in_steps

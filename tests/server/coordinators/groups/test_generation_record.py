@@ -1,7 +1,5 @@
 """The record of a generation has the bytes of its message."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

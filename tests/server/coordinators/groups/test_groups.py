@@ -1,7 +1,5 @@
 """Groups of real clients: members join, leave, crash and come again under load."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

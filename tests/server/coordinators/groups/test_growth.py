@@ -1,7 +1,5 @@
 """Limits on growth: unused member ids, empty groups and large loads."""
 
-from __future__ import annotations
-
 from barnabas.server.coordinators.groups.classic.issued_member_ids import (
     IssuedMemberId,
     IssuedMemberIds,

@@ -1,7 +1,5 @@
 """The memory of members that join with large metadata and disconnect is bounded."""
 
-from __future__ import annotations
-
 from barnabas.server.coordinators.core.effects import Effects
 from barnabas.server.coordinators.groups.classic.joining import (
     MEMBER_BYTES,

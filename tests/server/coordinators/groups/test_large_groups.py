@@ -1,8 +1,6 @@
 """What the members of a large group ask for leaves turns of the loop to others: pieces are counted,
 never time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,8 +1,6 @@
 """The hash that tells a consumer group that its topics changed (KIP-1101), with Kafka's own values:
 `tests/server/coordinators/groups/test_consumer_group_truth.py` compares many more with Kafka's code."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from barnabas.server.coordinators.groups.consumer.topics import (

@@ -5,8 +5,6 @@ another may still own. G2: a member's generation or epoch never falls. G4: well-
 own everything, whichever protocols remain.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

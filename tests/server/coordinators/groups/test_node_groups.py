@@ -2,8 +2,6 @@
 partition has two owners, what a group made of its input is there exactly once (G1–G4, T2–T7).
 """
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.checks import check_seed, fire_every_kind

@@ -1,7 +1,5 @@
 """Commits of many offsets, which a node carries out in parts."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.requests.chunking import AT_ONCE

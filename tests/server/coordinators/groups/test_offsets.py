@@ -1,7 +1,5 @@
 """Committed offsets, rule by rule."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

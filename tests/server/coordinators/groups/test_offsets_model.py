@@ -4,8 +4,6 @@ deletions, expiry, crashes.
 The model keeps the log as a list and works out from its beginning, each time, what must be there.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TypeAlias
 

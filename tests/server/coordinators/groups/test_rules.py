@@ -1,7 +1,5 @@
 """Every rule of groups, offsets and transactions has a test, and every test of them stands for a rule."""
 
-from __future__ import annotations
-
 import ast
 
 import pytest

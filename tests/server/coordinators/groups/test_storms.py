@@ -1,7 +1,5 @@
 """Storms of rebalances: members of three clients come, leave and are killed, under load."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The cost of subscribed topic names: time for other members, and memory."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 from barnabas.server.coordinators.groups.consumer.member import FEW_NAMES

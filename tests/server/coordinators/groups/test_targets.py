@@ -1,7 +1,5 @@
 """Incrementally maintained targets and assignments equal those computed from scratch."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """A shard of transactional ids without a node: records are kept, markers sent when a test says so."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from typing import Any, NamedTuple

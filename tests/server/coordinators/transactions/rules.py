@@ -3,8 +3,6 @@
 They include known faults of other systems. tests/server/coordinators/groups/rules.py combines all rules.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 INIT, PARTS, END, LOG = "test_init_producer_id", "test_partitions", "test_end", "test_records"

@@ -1,7 +1,5 @@
 """EndTxn and what follows, rule by rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.transactions.shard import ABORT, AbortTimer

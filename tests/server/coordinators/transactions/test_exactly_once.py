@@ -1,7 +1,5 @@
 """Read-process-write loops of real clients, which are killed, and so is the node: exactly once."""
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Iterator

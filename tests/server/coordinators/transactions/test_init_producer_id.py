@@ -1,7 +1,5 @@
 """InitProducerId with a transactional id, rule by rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.transactions.transaction import NO_EPOCH, UNLIMITED_MS, TxnState

@@ -1,7 +1,5 @@
 """Transactions in very many partitions end in many turns of the loop."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

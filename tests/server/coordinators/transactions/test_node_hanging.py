@@ -1,7 +1,5 @@
 """What could keep a transaction from ending, and with it the readers of its partitions (T6)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Transactions on a node: what is written in them, what is seen of it, and how they end."""
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
 
 import pytest

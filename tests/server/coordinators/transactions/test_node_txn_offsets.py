@@ -1,7 +1,5 @@
 """Offsets that are committed with a transaction, markers that others write, the topic of transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

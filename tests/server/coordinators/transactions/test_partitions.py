@@ -1,7 +1,5 @@
 """AddPartitionsToTxn, rule by rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.transactions.transaction import TxnState

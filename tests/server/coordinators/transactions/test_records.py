@@ -1,7 +1,5 @@
 """__transaction_state, rule by rule, and what admins see of it."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.coordinators.core.effects import Origin

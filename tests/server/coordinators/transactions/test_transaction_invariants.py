@@ -5,8 +5,6 @@ T2: a transaction is committed everywhere or nowhere, as reported to its produce
 records follows its marker. T4: a fenced producer changes nothing. T6: nothing hangs.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

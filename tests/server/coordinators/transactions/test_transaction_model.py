@@ -4,8 +4,6 @@ This comparison is exact. test_transaction_invariants.py checks T1 to T7 from th
 and partitions.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

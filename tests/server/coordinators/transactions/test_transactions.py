@@ -1,7 +1,5 @@
 """Exactly once with librdkafka: transactions, fencing, offsets in them, and a node that is killed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

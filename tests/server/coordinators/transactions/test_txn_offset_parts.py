@@ -1,7 +1,5 @@
 """A TxnOffsetCommit of many partitions takes many turns of the loop, and is part of one transaction."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -5,8 +5,6 @@ versions 0 to 2. A write takes effect at once, and a failed one changes nothing.
 (error, producer id, epoch) or a list of errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, TypeAlias
 

@@ -1,7 +1,5 @@
 """The leader epoch cache."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.datapath.state.epochs import LeaderEpochs

@@ -1,7 +1,5 @@
 """How far producers may run ahead of a follower, and which followers they wait for."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

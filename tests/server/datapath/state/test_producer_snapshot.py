@@ -1,7 +1,5 @@
 """The `.snapshot` file of a partition's producers."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.datapath.state.producer_entry import (

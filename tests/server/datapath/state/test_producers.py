@@ -1,7 +1,5 @@
 """Producer state: sequences, epochs, transactions, the last stable offset."""
 
-from __future__ import annotations
-
 from operator import attrgetter
 
 import pytest

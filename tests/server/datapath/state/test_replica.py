@@ -1,7 +1,5 @@
 """The leader's high watermark and ISR, and where a follower truncates."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

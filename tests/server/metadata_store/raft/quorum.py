@@ -1,7 +1,5 @@
 """A quorum node over a made-up log, and requests of its peers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TypeVar
 

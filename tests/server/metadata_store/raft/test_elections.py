@@ -3,8 +3,6 @@
 # A step replaces the role, which the type checker cannot know after an isinstance.
 # mypy: disable-error-code="unreachable,comparison-overlap"
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata_store.raft.effects import (

@@ -1,7 +1,5 @@
 """High watermark, fetch verdicts, check-quorum, quorum-state."""
 
-from __future__ import annotations
-
 import pytest
 
 from barnabas.server.metadata_store.raft.effects import FetchVerdict, HighWatermark

@@ -1,7 +1,5 @@
 """A cluster on a real ZooKeeper, and what its znodes show. Tests with `new_cluster` run there too."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Three brokers on real ZooKeeper, killed and frozen under load, with the history checker."""
 
-from __future__ import annotations
-
 import random
 import time
 

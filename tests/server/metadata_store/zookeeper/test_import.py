@@ -1,7 +1,5 @@
 """Three brokers of Apache Kafka 3.9.1 become ours: on ZooKeeper, on Raft, and on one after the other."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import shutil

@@ -1,7 +1,5 @@
 """A broker's session with ZooKeeper: its lease ends before it, and a successor waits for its end."""
 
-from __future__ import annotations
-
 import asyncio
 from random import Random
 

@@ -1,8 +1,6 @@
 """Whole clusters on the model of ZooKeeper: nothing acknowledged is lost and every invariant holds,
 whatever happens to brokers, sessions and the ensemble."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

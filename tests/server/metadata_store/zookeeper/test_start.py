@@ -1,7 +1,5 @@
 """Starts that are refused, logins and TLS, and `barnabas cluster up --zookeeper`."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads the batches and records of `.log` segments and of `.checkpoint` metadata snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from struct import Struct

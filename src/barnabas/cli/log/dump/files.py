@@ -1,7 +1,5 @@
 """Chooses the reader for a file by its name."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 

@@ -1,7 +1,5 @@
 """Reads offset, time and transaction indexes, and checks their entries."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from struct import Struct

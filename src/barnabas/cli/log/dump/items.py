@@ -1,7 +1,5 @@
 """The types that all readers of a dump share, and conversions of values to plain data."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Reads producer snapshots, journals, and the small text files of a log directory."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from struct import Struct

@@ -8,8 +8,6 @@ A lacking table gets an incremental snapshot, or a warning that says how to requ
 lacking in the offset until a snapshot without a filter has ended, so each start takes it up again.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from logging import Logger

@@ -6,8 +6,6 @@ written to a table or a Kafka topic. The queue is saved in the connector's offse
 continues after a restart.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias

@@ -3,8 +3,6 @@
 A cell is one value of a row before conversion, as it comes from the database's log or from a query.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, TypeAlias
 

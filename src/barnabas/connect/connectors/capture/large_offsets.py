@@ -13,8 +13,6 @@ nor an offset that is still in flight refers to it. A restart therefore always f
 the stored offset intact.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from itertools import count

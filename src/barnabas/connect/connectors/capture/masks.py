@@ -4,8 +4,6 @@ The parameters are part of the setting's name, as in `column.mask.with.12.chars`
 value lists the columns.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Debezium's heartbeat records, and its BEGIN and END records for transactions. Pure."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable

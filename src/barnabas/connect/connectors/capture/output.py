@@ -4,8 +4,6 @@ They add headers, handle TRUNCATE, report rows that can't be converted, and mark
 events of a snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, TypeAlias
 from uuid import uuid4

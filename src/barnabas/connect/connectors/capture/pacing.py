@@ -5,8 +5,6 @@ A poll that has emptied the log delays the next by a millisecond for each of its
 The limit is not Debezium's `poll.interval.ms`, which configs often set to a second.
 """
 
-from __future__ import annotations
-
 from barnabas.connect.config import Config
 from barnabas.connect.connector import SourceContext
 from barnabas.host.clock import monotonic_ms

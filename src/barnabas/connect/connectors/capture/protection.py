@@ -19,8 +19,6 @@ lost, because the application writes to the original until the swap.
 What was seen is part of the offset, so the result does not depend on restarts.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import re

@@ -4,8 +4,6 @@
 schema separately, `table` is a qualified name, `schema.table`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """The Debezium settings that the PostgreSQL and MySQL sources have in common."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.connect.config import Refused, Setting, Unused

@@ -6,8 +6,6 @@ connector's offset. It is therefore stored atomically with the snapshot jobs tha
 queued.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from typing import Final

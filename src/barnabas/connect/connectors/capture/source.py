@@ -12,8 +12,6 @@ Events carry no offsets. An offset reaches the worker in one of two ways:
   at the start, or when the log has advanced without any captured change.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from contextlib import ExitStack
 from functools import cache, partial

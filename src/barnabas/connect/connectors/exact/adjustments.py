@@ -5,8 +5,6 @@ the user has not allowed are tried too, and the error names the mildest one that
 the error's advice therefore always stores the value.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Collection, Sequence

@@ -3,8 +3,6 @@
 These are bit strings, geometries, hstores and ISO times.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

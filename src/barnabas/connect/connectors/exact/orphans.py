@@ -10,8 +10,6 @@ complete row with its key. Meanwhile the committed offset does not move past it.
 bad record only if no such record arrives.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Turns records into rows, each with the fields of key and value and an action to apply."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import repeat

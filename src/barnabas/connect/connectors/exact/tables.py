@@ -10,8 +10,6 @@ up if any row is bad or needs the table changed, and `_one_by_one` then handles 
 "Java's sink" is the Java connector that a sink imitates with `output.form=java`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 It also derives the column type that a schema or a value needs, and widens types.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime, time, tzinfo

@@ -7,8 +7,6 @@ classes of `barnabas.connect.temporal`, or a list or dict of these.
 Error messages never quote a value, because they end up in logs.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

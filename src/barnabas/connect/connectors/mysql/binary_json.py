@@ -1,7 +1,5 @@
 """Converts MySQL's binary JSON to compact JSON text, as Debezium does for the log. Pure."""
 
-from __future__ import annotations
-
 import base64
 import struct
 from json.encoder import encode_basestring

@@ -4,8 +4,6 @@ The rows inside a row event are decoded in `cells.py`. Parsing a damaged event r
 `MALFORMED`.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import zlib

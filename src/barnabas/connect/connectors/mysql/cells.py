@@ -19,8 +19,6 @@ Text that is not valid in its character set stays bytes. `types.py` refuses both
 settings for values that can't be converted apply to them.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Turns committed transactions into records: row changes, TRUNCATEs and schema changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

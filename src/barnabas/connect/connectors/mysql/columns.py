@@ -6,8 +6,6 @@ therefore takes precedence. The catalog only adds details that a map lacks, such
 only for columns that still match the map.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ resume reading after a timeout. The two long responses, the log and a table's ro
 read directly from its socket.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 import struct

@@ -4,8 +4,6 @@ Row events don't say where their values came from. But the statement's text prec
 with `binlog_annotate_row_events` (MariaDB's default) or `binlog_rows_query_log_events`.
 """
 
-from __future__ import annotations
-
 import re
 from functools import partial
 from typing import Final

@@ -7,8 +7,6 @@ An online schema change creates a work table, alters and fills it, and swaps it 
 That swap counts as if the work table's ALTER had run on the original.
 """
 
-from __future__ import annotations
-
 import json
 from logging import Logger
 from typing import Any

@@ -3,8 +3,6 @@
 The digits on each side of the point are stored in groups of up to nine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from decimal import Decimal
 from typing import Final

@@ -7,8 +7,6 @@ MySQL's sets have ranges of transaction numbers for each source server, as in `u
 MariaDB's have only the last transaction of each replication domain, as `domain-server-number`.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Self, TypeAlias
 from uuid import UUID

@@ -3,8 +3,6 @@
 Each search opens a separate connection, so the stream is not disturbed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

@@ -19,8 +19,6 @@ After a restart, a chunk that was still held is simply read again. A job stops a
 that the table had when the job began, because the stream delivers all later rows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from functools import partial

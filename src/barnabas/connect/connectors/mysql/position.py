@@ -28,8 +28,6 @@ The server purges old log files whether or not the connector has read them. Befo
 everything after it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any, NamedTuple

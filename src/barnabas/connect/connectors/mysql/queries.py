@@ -7,8 +7,6 @@ A name means the column that the server would take: that of the nearest query wh
 Whatever is not understood copies nothing. All tokens and names are in lower case.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise, takewhile

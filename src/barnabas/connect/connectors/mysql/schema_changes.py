@@ -1,7 +1,5 @@
 """Builds Debezium's schema change records, which go to the topic named by `topic.prefix`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Queries the server's binary log status and catalog, and checks its setup for capture."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Debezium's settings for MySQL and MariaDB: the supported, ignored and refused ones."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from barnabas.connect.config import JAVA, Config, Refused, Setting, Unused

@@ -12,8 +12,6 @@ of three ways:
   missed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from typing import Final

@@ -26,8 +26,6 @@ explains how a restart resumes there. Chunks of incremental snapshots are read a
 collecting, so they never land inside a transaction (`incremental.py`).
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing

@@ -4,8 +4,6 @@ Only keywords and names are parsed. A statement that is not known to be harmless
 change rows. An unknown kind of statement therefore stops the task instead of being skipped.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from itertools import pairwise

@@ -4,8 +4,6 @@ A table map is the log event that describes a table before its row events. `colu
 it is combined with the catalog, `information_schema`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable
 from functools import cache

@@ -29,8 +29,6 @@ A statement also opens a transaction if none is open, because the reader may hav
 the GTID event. Transactions without events are returned too, so that the position moves past them.
 """
 
-from __future__ import annotations
-
 import marshal
 import tempfile
 from collections.abc import Callable, Iterator

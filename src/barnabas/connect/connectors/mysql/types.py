@@ -1,7 +1,5 @@
 """Maps MySQL's types to Debezium's schemas, and builds a table's event converter. Pure."""
 
-from __future__ import annotations
-
 import base64
 import struct
 from collections.abc import Callable

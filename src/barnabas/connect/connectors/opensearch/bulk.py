@@ -1,7 +1,5 @@
 """Sends one bulk request, and works out which of its writes failed and which to retry."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

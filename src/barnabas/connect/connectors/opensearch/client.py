@@ -4,8 +4,6 @@ It uses urllib3, on which both official clients are built. Elastic's client refu
 other major versions, and the sink needs only requests that all of them understand.
 """
 
-from __future__ import annotations
-
 import gzip
 import ssl
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """Turns records into the lines of a bulk request, as Java's sinks write them. No I/O."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Sequence

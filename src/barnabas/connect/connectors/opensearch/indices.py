@@ -6,8 +6,6 @@ forbids the creation. For other targets the server has no such option, so they a
 afterwards, and the task fails if the server has created one wrongly in between.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple

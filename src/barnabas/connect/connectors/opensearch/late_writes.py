@@ -6,8 +6,6 @@ document that such a request would write, it keeps reading that document, and re
 the request's content appears. Any other content is from another writer, and stays.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable
 from itertools import islice
 from typing import Final

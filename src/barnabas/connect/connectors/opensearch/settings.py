@@ -1,7 +1,5 @@
 """The settings of Confluent's and Aiven's sinks, and their translation to common `Options`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

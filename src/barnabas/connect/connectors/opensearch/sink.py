@@ -15,8 +15,6 @@ A topic that is created again or restored reuses offsets, so ids from offsets co
 unrelated documents. The task checks for this, and fails unless `on.topic.restore=resume`.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence

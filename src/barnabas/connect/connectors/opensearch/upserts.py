@@ -11,8 +11,6 @@ Only one write to a document can meet such a condition, so a request's writes to
 dry run first finds the records that the mapping refuses, which merging would hide.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final

@@ -16,8 +16,6 @@ no offset commit moves past it, until one of these happens:
   offset N held no record to write, and not because compaction preferred a later one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace

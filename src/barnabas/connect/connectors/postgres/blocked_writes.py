@@ -10,8 +10,6 @@ This module checks the conditions in the catalog, because a trial DELETE would n
 take locks.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -3,8 +3,6 @@
 The same class also runs the queries that read table rows for snapshots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import cache, partial

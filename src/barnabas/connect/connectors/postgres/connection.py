@@ -1,7 +1,5 @@
 """Opens connections to PostgreSQL, and sorts its errors into retriable and fatal ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final

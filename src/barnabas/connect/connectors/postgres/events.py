@@ -1,7 +1,5 @@
 """Builds the events for PostgreSQL's tables and for its logical decoding messages. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Converts geometric types, PostGIS types and pgvector's vectors to Debezium's types. Pure."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Sequence

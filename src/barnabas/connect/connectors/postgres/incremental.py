@@ -24,8 +24,6 @@ A job stops at the largest key that the table had when the job began. Rows with 
 written later, so the stream delivers them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Container, Sequence
 from typing import Final, NamedTuple

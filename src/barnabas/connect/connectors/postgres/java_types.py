@@ -3,8 +3,6 @@
 This module has only the differences from Barnabas's mapping in `types.py`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from decimal import ROUND_HALF_UP, Decimal

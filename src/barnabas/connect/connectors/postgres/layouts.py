@@ -8,8 +8,6 @@ A table's layout is a set of short fingerprints ("marks") of its name and column
 saved in the offset, so a change is also detected if it was made while the connector was stopped.
 """
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Iterable, Mapping

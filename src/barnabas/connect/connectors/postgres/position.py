@@ -32,8 +32,6 @@ transaction of the replay must therefore be `last_tx`. If it is not, `WalProgres
 `Diverged`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

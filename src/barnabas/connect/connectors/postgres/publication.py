@@ -7,8 +7,6 @@ the table has no key (see `blocked_writes.py`). Each change to the publication i
 a transaction, which is rolled back if the change would block another table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache, partial
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ table whose rows have changed without an event. All its queries share one snapsh
 migration that commits between two of them would show a table that has never existed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache, cached_property, partial
 from typing import Final

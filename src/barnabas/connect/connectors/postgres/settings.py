@@ -1,7 +1,5 @@
 """Debezium's settings for PostgreSQL: the supported, the ignored and the refused ones."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

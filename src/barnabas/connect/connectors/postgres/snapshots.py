@@ -8,8 +8,6 @@ Each queued incremental snapshot is a *job*. The connector queues one after a sc
 user requests one with a *signal*, which is a command written to a table or a Kafka topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 

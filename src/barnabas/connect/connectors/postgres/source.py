@@ -25,8 +25,6 @@ only up to offsets that are stored, so the server keeps every change that may st
   (`incremental.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ position, which records whether a snapshot is due. Only after that does it creat
 and the slot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ A `TableInfo` is the table as the catalog has it today. A `Relation` is the tabl
 at the time of a change, so it may be older.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 from typing import NamedTuple
 

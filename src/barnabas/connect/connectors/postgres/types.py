@@ -1,7 +1,5 @@
 """Maps PostgreSQL's types to Debezium's schemas, and parses values from their text format."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Callable

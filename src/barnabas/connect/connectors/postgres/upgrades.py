@@ -10,8 +10,6 @@ PostgreSQL does not mark such a slot, so it is recognised by two signs:
   accepted any outside connection.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.connect.connector import Context

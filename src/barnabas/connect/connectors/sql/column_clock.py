@@ -11,8 +11,6 @@ A row with a timestamp between the two local times would be in the future under 
 Such a row proves that the column uses the later zone, and the source uses that zone from then on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta, tzinfo
 from typing import Final

@@ -1,7 +1,5 @@
 """Maps a database column to a field of the source's records: its schema and value conversion."""
 
-from __future__ import annotations
-
 import re
 from datetime import tzinfo
 from decimal import MAX_PREC, ROUND_HALF_UP, Context, Decimal

@@ -11,8 +11,6 @@ step needs a fact from the table's `Traits`. Without that fact, the step is not 
 | leave out a superseded upsert     | `foldable`, and a value for each NOT NULL column         |
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final

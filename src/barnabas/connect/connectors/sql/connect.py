@@ -1,7 +1,5 @@
 """Opens a task's database connection, and wraps it in the right dialect."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.connect.config import Config

@@ -1,7 +1,5 @@
 """The connection settings of the SQL source and sink, and the SQLAlchemy engine built from them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ Statements go straight to the driver, because SQLAlchemy's types would convert v
 "checked value" is one that `exact.values` has already converted for its column.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any, ClassVar, Final, Literal, NamedTuple, Protocol

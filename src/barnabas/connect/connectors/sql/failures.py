@@ -6,8 +6,6 @@ overloaded, or has aborted this session in a conflict. The task then connects ag
 finds a new primary.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

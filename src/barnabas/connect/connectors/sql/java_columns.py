@@ -4,8 +4,6 @@ The Java sources use the type that the JDBC driver reports. They leave out colum
 has no name for.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import closing

@@ -5,8 +5,6 @@ integer. If a Java sink has no type for a field and would fail, the field gets t
 Barnabas normally uses.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, Literal, TypeAlias
 

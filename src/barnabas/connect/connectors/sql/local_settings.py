@@ -6,8 +6,6 @@ and would change those programs' results. The settings are therefore applied loc
 every transaction.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from barnabas.connect.errors import require

@@ -1,7 +1,5 @@
 """The dialect of MariaDB and MySQL, for the SQL source and sink."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager

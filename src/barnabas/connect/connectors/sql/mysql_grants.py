@@ -1,7 +1,5 @@
 """Reads the output of SHOW GRANTS. Pure. What is not understood grants nothing."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final

@@ -6,8 +6,6 @@ while the transaction holds many, or writes a table that a rollback does not res
 share a time, so a history that has the time in its key and skips duplicates would lose rows.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

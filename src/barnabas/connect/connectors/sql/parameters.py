@@ -4,8 +4,6 @@ A parameter is either translated, or ignored as harmless tuning of a Java driver
 refused, because they could read files or load code.
 """
 
-from __future__ import annotations
-
 import math
 import ssl
 from collections.abc import Mapping

@@ -7,8 +7,6 @@ through SQL on a second connection. The driver's own `cancel` has no time-out an
 a silent server would stop every thread of the worker.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

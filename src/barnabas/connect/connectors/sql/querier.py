@@ -22,8 +22,6 @@ Three rules keep rows from being skipped:
 Polling can't see a row that is committed after the position has passed it, nor a deleted row.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from decimal import Decimal

@@ -4,8 +4,6 @@ A task has one connection, and one `Querier` for each table or query. `querier.p
 position is kept.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import deque

@@ -5,8 +5,6 @@ An SQLite column accepts values of any type, but its affinity converts some of t
 would be changed in this way.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -10,8 +10,6 @@ them as they are. Some URLs that Java refuses are accepted too, such as SQLAlche
 An error never quotes the URL, because in a malformed URL any part may belong to a password.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field

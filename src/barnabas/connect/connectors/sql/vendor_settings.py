@@ -5,8 +5,6 @@ both sets. In the Java form it imitates the Java sink that `connector.class` nam
 then ignore the second sink's settings too, or they would change keys, tables and times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

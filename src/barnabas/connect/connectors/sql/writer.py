@@ -18,8 +18,6 @@ converts the remaining records again. Versions come from the catalog, so a write
 the tables whose stamp (see `Dialect.stamps`) is the same as at their last comparison.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

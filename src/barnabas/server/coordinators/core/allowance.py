@@ -8,8 +8,6 @@ unusually large entries, such as a member with huge metadata. It is part of `tot
 limit of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ one call into a shard, for a request or a timer. It does no I/O: it returns `Eff
 `coordinators/runtime.py` carries out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import NamedTuple, Protocol, TypeAlias, runtime_checkable
 

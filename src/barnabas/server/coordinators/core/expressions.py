@@ -4,8 +4,6 @@ The RE2 library is used if it is installed, and `barnabas.automata` otherwise. T
 is measured in *steps*: one step is one instruction of the compiled pattern, run for one character.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 

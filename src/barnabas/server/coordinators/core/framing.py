@@ -5,8 +5,6 @@ as a 16-bit number, followed by the value message. Keys never use the flexible e
 value is a tombstone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from struct import Struct
 from typing import Final, NamedTuple, TypeAlias

@@ -1,7 +1,5 @@
 """Maps a group id or a transactional id to the internal topic's partition that coordinates it."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Group administration: ListGroups, DescribeGroups and DeleteGroups."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.effects import Effects, Ticket

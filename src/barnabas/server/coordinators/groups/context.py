@@ -1,7 +1,5 @@
 """What groups need to know about the sender of a request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

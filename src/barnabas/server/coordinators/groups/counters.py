@@ -1,7 +1,5 @@
 """Counters for the group coordinator's metrics."""
 
-from __future__ import annotations
-
 from array import array
 from typing import Final
 

@@ -5,8 +5,6 @@ request, so a node that has no such groups does not load it. An extension consis
 `ExtensionGroup` and an entry in `_REPLAYS`.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Set
 from enum import Enum

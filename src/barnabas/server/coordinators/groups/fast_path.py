@@ -6,8 +6,6 @@ checked again on each use, by the same rules as in the packages `classic` and `o
 handle every other case. `coordinators/fast_path.py` has the cache, and says how much time it saves.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 

@@ -5,8 +5,6 @@ beyond that is charged as *excess*, which has a lower limit. Assignments that th
 computes are charged on top.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The record types of __consumer_offsets, by number (9 and 18 were never released)."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.server.coordinators.core.framing import RecordTypes

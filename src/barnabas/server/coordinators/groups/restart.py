@@ -4,8 +4,6 @@ A classic group also starts a rebalance if it exceeds the current size limit, or
 interrupted the rebalance that follows a downgrade (`consumer/downgrade.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Final

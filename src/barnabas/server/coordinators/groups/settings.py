@@ -1,7 +1,5 @@
 """The configuration of a node's groups."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

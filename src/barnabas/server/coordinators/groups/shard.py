@@ -5,8 +5,6 @@ block the event loop is done in small steps: restarting sessions after a load, s
 offsets, and deleting many offsets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 A *shard* (`shard.py`) is the state machine of one partition of __consumer_offsets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 

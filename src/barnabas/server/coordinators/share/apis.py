@@ -4,8 +4,6 @@ Their messages all have the same structure, so each API is described by a `State
 code handles all five.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Generic, Protocol, TypeVar

@@ -6,8 +6,6 @@ state number. This is Kafka's rule. It makes a write harmless if it arrives twic
 A *worker* is a client that uses Barnabas's tagged fields for job queues (`wire/share_tags.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from heapq import heappop, heappush
 from struct import Struct

@@ -31,8 +31,6 @@ timers keep it short:
   also writes the tombstones for deleted topics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from itertools import islice

@@ -1,7 +1,5 @@
 """DescribeTransactions and ListTransactions (KIP-664, KIP-994, KIP-1152)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from barnabas.server.coordinators.transactions.transaction import (

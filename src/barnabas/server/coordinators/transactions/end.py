@@ -7,8 +7,6 @@ Kafka's coordinator has a pending transition while the markers are being written
 CONCURRENT_TRANSACTIONS during it. Here the two Prepare states cover that period.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

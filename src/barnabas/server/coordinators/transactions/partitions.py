@@ -1,7 +1,5 @@
 """AddPartitionsToTxn: add partitions to a transaction, or verify them (KIP-98, KIP-890)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ The producer gets a producer id, and an epoch that fences all earlier producers 
 transactional id. An epoch is *exhausted* if it is the highest that a producer may have.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

@@ -1,7 +1,5 @@
 """The record types of __transaction_state, by number."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.server.coordinators.core.framing import RecordTypes

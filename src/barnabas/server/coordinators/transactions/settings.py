@@ -1,7 +1,5 @@
 """The configuration of a node's transaction coordinator."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

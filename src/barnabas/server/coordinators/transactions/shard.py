@@ -1,7 +1,5 @@
 """`TransactionShard`: the transactional ids of one partition of __transaction_state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """`TransactionsState`: the transactional ids and settings of one `TransactionShard`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 

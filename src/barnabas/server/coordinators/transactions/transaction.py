@@ -38,8 +38,6 @@ Invariants:
   transaction blocks read_committed consumers. Two-phase commits have no timeout.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Final, NamedTuple
 

@@ -18,8 +18,6 @@ reads recent records from the log's tail in memory (`datapath/log/tail.py`). The
   another pass, and the end of `max_wait_ms` starts the last one.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final, final
 

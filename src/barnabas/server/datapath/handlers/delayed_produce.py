@@ -41,8 +41,6 @@ extra count keeps a fast partition from triggering the response while others are
 appended.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, final
 
 from barnabas.security.operations import Operation, ResourceType

@@ -1,7 +1,5 @@
 """Begins a Fetch: finds or creates its session, and applies the request's changes to it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.security.operations import Operation

@@ -5,8 +5,6 @@ The caller then uses the general codec, which either decodes the request or repo
 with it.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from barnabas.server.datapath.replicas.fetch_sessions import PartitionKey

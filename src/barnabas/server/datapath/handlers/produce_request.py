@@ -4,8 +4,6 @@
 then uses the general codec, which either decodes the request or reports what is wrong with it.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from barnabas.records.batch import HEADER_SIZE

@@ -8,8 +8,6 @@ it holds them (`LogWriter.hold`, or `sync.busy` in a move), and a conflicting op
 they are released.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import Final, final
 

@@ -11,8 +11,6 @@ Most appends need no decision. So the conditions for a roll are reduced to three
 an append that crosses one takes the slow path, `Log._prepare`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, final
 

@@ -1,7 +1,5 @@
 """What the plain half (`server/log/`) remembers about a log's files, and about their integrity."""
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from barnabas.server.datapath.state.epochs import LeaderEpochs

@@ -1,7 +1,5 @@
 """A follower's handling of fetch responses: append batches unchanged, find where to truncate."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from librt.strings import read_i32_be, read_i64_be

@@ -14,8 +14,6 @@ Any other batch keeps its whole request alive. So a limit on the memory of batch
 behind them (`held_bytes`), and not their own sizes.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, final
 
 from librt.strings import BytesWriter, write_i32_be, write_i64_be

@@ -4,8 +4,6 @@ As in Kafka, a batch gets an offset index entry once `index.interval.bytes` have
 the last entry. It gets a time index entry too if the segment's largest timestamp has risen since.
 """
 
-from __future__ import annotations
-
 from typing import final
 
 from barnabas.server.config.log_config import LogConfig

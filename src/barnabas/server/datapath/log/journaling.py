@@ -37,8 +37,6 @@ next to the files, the *guard* (`names.JOURNAL_GUARD`), makes them refuse the lo
 All methods run on the event loop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from errno import EDQUOT, ENOSPC

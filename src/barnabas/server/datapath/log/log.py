@@ -30,8 +30,6 @@ everything that is written. `offsets.py` has the invariants of the offsets.
 All methods run on the event loop, except while recovery or a truncation has the log to itself.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_right
 from collections.abc import Callable

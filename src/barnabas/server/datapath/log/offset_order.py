@@ -9,8 +9,6 @@ Recently written batches are not checked if they are sent from memory or with `s
 in `server/log/read.py`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from librt.strings import read_i32_be, read_i64_be

@@ -37,8 +37,6 @@ method then returns normally, because its caller is often in a round that serves
 of the data path. `tests/project/test_tidy.py` checks that no other file assigns an offset.
 """
 
-from __future__ import annotations
-
 
 class LogOffsets:
     """The offsets of a log.

@@ -4,8 +4,6 @@
 This class is compiled because every write of new batches goes through it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, final

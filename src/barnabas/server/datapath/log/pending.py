@@ -5,8 +5,6 @@ Batches are often first written to the journal, which all logs of a directory sh
 (`tail.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import final
 

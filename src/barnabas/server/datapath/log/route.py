@@ -18,8 +18,6 @@ bypass the journal even so (`writer.py`). A change of route costs one sync of ev
 keeps what it has saved as a *lead*, of up to `SWITCH_BYTES`, and is left only when that is used up.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 LIGHT_BYTES: Final = 192 << 10

@@ -10,8 +10,6 @@ written segment and after the last written abort marker. Its readers therefore n
 have no aborted transactions to filter out.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final

@@ -5,8 +5,6 @@ steps. Producers are refused first. Then replication pauses, and last of all wri
 topics are refused. The space that is left after that is for metadata, checkpoints and deletions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, final
 

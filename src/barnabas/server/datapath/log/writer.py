@@ -37,8 +37,6 @@ ran on the event loop, it is repeated on the executor, which can wait for the re
 (`server/log/shortage.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, final

@@ -44,8 +44,6 @@ is counted in `memory`, or in its budget for long transfers. Each traffic class 
 controller) has its own, so the class can change (`promote`) only while the connection holds none.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from struct import Struct

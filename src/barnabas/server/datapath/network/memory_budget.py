@@ -30,8 +30,6 @@ These rules keep the waits from lasting for ever:
   allowance, so that they do not block other clients.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from typing import Final, Protocol, final

@@ -1,7 +1,5 @@
 """`Request`: what a handler receives, and the calls by which it responds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar, final
 

@@ -13,8 +13,6 @@ Most requests never wait, and record only a local and a sending time. The zeros 
 are added when the metrics are read.
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_left
 from collections.abc import Callable

@@ -10,8 +10,6 @@ The queue also protects the node from clients that do not read their responses:
   does not delay other clients' small ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from struct import Struct

@@ -6,8 +6,6 @@ is appended without a call to plain Python, unless it needs LogAppendTime or a n
 `server/replicas/append.py` handles all other sequence numbers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final

@@ -3,8 +3,6 @@
 A response is a list of buffers, so that large records need not be copied into it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple, final
 

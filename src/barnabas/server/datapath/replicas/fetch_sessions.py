@@ -9,8 +9,6 @@ consumer's connection is kept as a session without an id, so that only changed p
 again. That is not done above a memory limit, or if the closest replica has to be chosen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, final
 

@@ -1,7 +1,5 @@
 """What a follower's Fetch is written from, and what its response is read into."""
 
-from __future__ import annotations
-
 from typing import final
 
 from barnabas.server.datapath.log.held import Source

@@ -5,8 +5,6 @@ also its acknowledgement, and can move the high watermark. A follower that reads
 separately.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, final
 
 from barnabas.server.datapath.replicas.fetch_sessions import NOT_REPORTED

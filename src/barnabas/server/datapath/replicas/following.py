@@ -16,8 +16,6 @@ The fetcher also handles every partition that needs more than an append: errors,
 throttling.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final, Protocol, final
 

@@ -13,8 +13,6 @@ brings the batches of clients, and `server/replicas/append.py` those of the node
 asks it first, because as in Kafka that error comes before those of the batch's records and sequence.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.server.datapath.log.held import Source

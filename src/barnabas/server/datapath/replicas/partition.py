@@ -33,8 +33,6 @@ earlier waiters are reached. It gets an error when its deadline passes (`expire`
 stops leading, or on `stop`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, Protocol, final
 

@@ -2,8 +2,6 @@
 append.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, final
 
 from librt.strings import read_i16_be, read_i32_be, read_i64_be

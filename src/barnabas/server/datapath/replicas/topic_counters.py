@@ -1,7 +1,5 @@
 """Counters of records, bytes and requests for each topic, since the node started."""
 
-from __future__ import annotations
-
 from typing import Final, final
 
 FIELDS: Final = (

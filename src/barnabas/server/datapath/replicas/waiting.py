@@ -1,7 +1,5 @@
 """The queue of acknowledgements that wait at one partition until it reaches their offsets."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, Protocol, final
 
 from barnabas.wire.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Leader epochs of one log: which epoch began at which offset (KIP-101, KIP-279, KIP-320)."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import Final, final
 

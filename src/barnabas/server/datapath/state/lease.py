@@ -47,8 +47,6 @@ Such a fencing defers its unclean elections for a session timeout, which outlast
 an operator, or by a newly active controller, is not deferred.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple, final
 

@@ -16,8 +16,6 @@ The backlog is counted anew after every round, and only appends and admitted req
 between. So no deletion, truncation or change of leader has to correct it.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 #: The backlog that is always allowed. A request is let in whole, so it can be larger than this.

@@ -1,7 +1,5 @@
 """The state that a partition keeps for one producer, and the `.snapshot` file that stores it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from struct import Struct
 from struct import error as StructError

@@ -17,8 +17,6 @@ while Java's producer waits for a lost leader's responses, it sends any number o
 the new one. So a new leader also keeps, for some minutes, the five that it inherited.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType

@@ -46,8 +46,6 @@ Invariants:
   of the leader's epoch. A new leader's high watermark may be behind what its predecessor committed.
 """
 
-from __future__ import annotations
-
 from typing import Final, final
 
 from barnabas.server.datapath.state.pace import Pace

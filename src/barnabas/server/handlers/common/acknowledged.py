@@ -6,8 +6,6 @@ every acknowledged record. Programs rely on that: they send records, and then re
 the end offset. ListOffsets and DeleteRecords therefore wait for the sync.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

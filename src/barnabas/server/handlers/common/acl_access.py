@@ -1,7 +1,5 @@
 """The checks that CreateAcls, DescribeAcls and DeleteAcls begin with."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.security.acls import AclFilter

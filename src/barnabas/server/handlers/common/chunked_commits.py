@@ -1,7 +1,5 @@
 """Topic lookups and chunked commits, shared by OffsetCommit and TxnOffsetCommit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar

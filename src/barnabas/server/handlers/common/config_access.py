@@ -1,7 +1,5 @@
 """Authorization and local checks of config requests, before they go to the controller."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Sequence
 from copy import copy

@@ -1,7 +1,5 @@
 """Lists a broker's connections, for a request with the tag `CONNECTIONS`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 import msgspec

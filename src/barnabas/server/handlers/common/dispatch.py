@@ -13,8 +13,6 @@ to take a fast path, to defer requests, or to build large responses one at a tim
 (`requests/response_limiter.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Generator
 from functools import partial
 from importlib import import_module

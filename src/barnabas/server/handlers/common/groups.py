@@ -1,7 +1,5 @@
 """Helpers shared by the handlers of the group APIs."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.groups.context import RequestContext

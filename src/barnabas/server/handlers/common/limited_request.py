@@ -6,8 +6,6 @@ limiter (`requests/response_limiter.py`). If the limiter is busy, the handler is
 request waits in its undecoded form. The handler runs again from the start when the limiter is free.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress

@@ -5,8 +5,6 @@ and lasts until the process ends. Clients see the existing Barnabas loggers and 
 that has no level set inherits the level of `root`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from typing import Final

@@ -3,8 +3,6 @@
 See KIP-595 and KIP-1166.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ These are responses with errors, and responses to unusual requests that only the
 could decode.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Access to the KRaft quorum, shared by the handlers of the Raft APIs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Checks, acknowledgements and leader hints, shared by ShareFetch and ShareAcknowledge."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The checks that all APIs of share groups begin with."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.metadata.features import SHARE_VERSION

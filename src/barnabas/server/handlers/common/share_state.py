@@ -1,7 +1,5 @@
 """Serves the five APIs of the share coordinator, which only brokers may call."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, cast
 
 from barnabas.security.operations import Operation

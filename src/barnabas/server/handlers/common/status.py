@@ -1,7 +1,5 @@
 """Collects a broker's current problems for `barnabas doctor`. It works even while a disk hangs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from itertools import islice

@@ -5,8 +5,6 @@ the object store. A `FetchPass` collects the results of one pass over the fetch'
 (`datapath/handlers/delayed_fetch.py`).
 """
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Helpers shared by the handlers of the streams group APIs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

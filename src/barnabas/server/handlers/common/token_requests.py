@@ -4,8 +4,6 @@ Only the node that a client is connected to knows how the client logged in. Thes
 check the login themselves, before they forward a request to the controller.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.authorization.principal import ANONYMOUS

@@ -4,8 +4,6 @@ With transaction version 1, the partition must already be part of the transactio
 the verification also adds the partition to the transaction.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 

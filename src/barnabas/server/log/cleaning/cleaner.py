@@ -10,8 +10,6 @@ runs low, or if the node stops. The groups that were already swapped in stay, an
 `.cleaned` files are deleted.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial

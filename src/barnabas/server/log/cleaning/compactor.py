@@ -8,8 +8,6 @@ This can take a long time, so it may run in another process (`ports.Executor.str
 needs nothing but the plan and a disk, and writes no files but its `.cleaned` ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from barnabas.ports import Bench, Disk

@@ -1,7 +1,5 @@
 """Snapshots of a log's state, as input to the selection and to the compactor."""
 
-from __future__ import annotations
-
 from barnabas.server.config.log_config import MAX_LONG
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names

@@ -1,7 +1,5 @@
 """`OffsetMap`: maps each key to its newest offset, in a fixed amount of memory."""
 
-from __future__ import annotations
-
 from array import array
 from binascii import crc32
 from collections.abc import Sequence

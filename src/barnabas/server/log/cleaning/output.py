@@ -1,7 +1,5 @@
 """Writes one compacted segment. Its files keep the suffix `.cleaned` until they are swapped in."""
 
-from __future__ import annotations
-
 from barnabas.ports import Buffer, Disk, File
 from barnabas.server.log import names, offset_index, time_index
 from barnabas.server.log.cleaning.plan import CleanedGroup

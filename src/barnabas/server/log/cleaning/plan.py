@@ -3,8 +3,6 @@
 They are plain values, because another process may do the work.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

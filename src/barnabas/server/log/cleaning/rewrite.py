@@ -1,7 +1,5 @@
 """Filters the records of a batch (Kafka's `Cleaner.cleanInto` and `MemoryRecords.filterTo`)."""
 
-from __future__ import annotations
-
 from barnabas.ports import Buffer
 from barnabas.records.batch import APPEND_TIME_BIT, HEADER_SIZE, BatchHeader, crc_valid, read_header
 from barnabas.records.builder import build_batch, rebuild_batch, recode_batch

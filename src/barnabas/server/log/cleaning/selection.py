@@ -1,7 +1,5 @@
 """Selects the log to compact next, and the range to compact, by Kafka's rules. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

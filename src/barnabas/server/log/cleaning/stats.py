@@ -1,7 +1,5 @@
 """The cleaner's statistics: the metrics of Kafka's `LogCleaner` and `LogCleanerManager`."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

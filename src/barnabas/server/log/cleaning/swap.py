@@ -29,8 +29,6 @@ next one, and could mark committed records as aborted. Without the snapshots, a 
 log start or after the group, and both give the right result.
 """
 
-from __future__ import annotations
-
 from barnabas.ports import Disk
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log import names

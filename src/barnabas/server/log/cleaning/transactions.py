@@ -1,7 +1,5 @@
 """Tracks transactions during a cleaning: aborted records are dropped, needed markers are kept."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.records.batch import BatchHeader

@@ -9,8 +9,6 @@ Brokers throttle exactly the moves in the ledger. No config is set for that, so 
 behind, and users' own throttles are never touched.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Sequence
 from functools import lru_cache

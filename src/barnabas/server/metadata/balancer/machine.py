@@ -30,8 +30,6 @@ Invariants:
   passes the high mark.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import islice

@@ -3,8 +3,6 @@
 They travel in heartbeats, because a controller may be unable to reach the brokers' listeners.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from heapq import nlargest

@@ -1,7 +1,5 @@
 """What the balancer reads from the configs and the metadata, and the plan that it makes of it."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Collection, Mapping, Sequence
 from fnmatch import fnmatchcase

@@ -1,7 +1,5 @@
 """CreateAcls and DeleteAcls (KIP-801)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final
 

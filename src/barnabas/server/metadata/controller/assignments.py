@@ -1,7 +1,5 @@
 """Builds new partitions, on replicas that the user assigned or that `placement` chose."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from barnabas.placement.steps import Steps, collect

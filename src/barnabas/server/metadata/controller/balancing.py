@@ -1,7 +1,5 @@
 """Elections that the active controller holds periodically: preferred leaders, and unclean ones."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from barnabas.placement.steps import Steps

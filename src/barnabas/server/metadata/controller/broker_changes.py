@@ -5,8 +5,6 @@ registration if there is one. `partition_change` has the rules for the new leade
 ISR, the eligible leader replicas (ELR) and the last known ELR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 
 from barnabas.server.metadata.controller.decision import ControllerSettings

@@ -1,7 +1,5 @@
 """AlterClientQuotas (KIP-546)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

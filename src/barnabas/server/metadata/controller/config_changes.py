@@ -1,7 +1,5 @@
 """Validates changes to the configs of one resource and turns them into records."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple

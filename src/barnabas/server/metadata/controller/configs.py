@@ -1,7 +1,5 @@
 """IncrementalAlterConfigs (KIP-339) and AlterConfigs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Protocol, TypeVar

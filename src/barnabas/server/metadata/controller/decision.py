@@ -1,7 +1,5 @@
 """The `Decision` type, and the settings that decisions need besides the image."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 

@@ -1,7 +1,5 @@
 """ElectLeaders (KIP-183, KIP-460): preferred and unclean elections on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import IntEnum
 

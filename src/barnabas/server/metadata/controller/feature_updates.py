@@ -3,8 +3,6 @@
 Either all updates of a request apply, or none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

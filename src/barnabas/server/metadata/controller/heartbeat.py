@@ -17,8 +17,6 @@ are stored in its registration. SHUTDOWN_NOW is only a response, and the broker 
 A broker whose heartbeats stop is fenced by `registration.fence_stale`.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from barnabas.server.metadata.controller.broker_changes import (

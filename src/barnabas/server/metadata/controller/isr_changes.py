@@ -6,8 +6,6 @@ Each member must be an active broker. If the proposal names a member's broker ep
 current too, because a broker that has restarted since may have lost records.
 """
 
-from __future__ import annotations
-
 from barnabas.server.metadata.controller.decision import ControllerSettings, Decision
 from barnabas.server.metadata.controller.heartbeat import check_broker_epoch
 from barnabas.server.metadata.controller.leadership import begin_change, effective_min_isr

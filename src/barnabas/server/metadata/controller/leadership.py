@@ -1,7 +1,5 @@
 """Sets up a `PartitionChange` from the image: which brokers may lead, and the topic's configs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

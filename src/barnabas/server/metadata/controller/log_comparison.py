@@ -34,8 +34,6 @@ In the third row, an eligible replica that stopped cleanly counts as two. An unc
 only for the running brokers, and picks the longest usable log if none is whole.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple

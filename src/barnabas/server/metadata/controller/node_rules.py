@@ -8,8 +8,6 @@ While there are extra brokers, the feature `EXTRA_BROKERS` is finalised. Older c
 every broker that does not announce a finalised feature, so a downgraded cluster does not start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from barnabas.placement.nodes import release_of

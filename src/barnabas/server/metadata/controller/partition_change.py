@@ -39,8 +39,6 @@ If the ELR feature is off, an empty ISR is never written. Its last member stays 
 down, and leads again when it returns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import Enum
 

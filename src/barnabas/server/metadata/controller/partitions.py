@@ -1,7 +1,5 @@
 """CreatePartitions: adds partitions to existing topics."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from barnabas.placement.replicas import replication_factor

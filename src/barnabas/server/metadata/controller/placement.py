@@ -10,8 +10,6 @@
 If nodes run several brokers, these rules choose nodes, and `place_on_nodes` a broker on each.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple, TypeVar

@@ -1,7 +1,5 @@
 """AllocateProducerIds (KIP-730): hands out blocks of producer ids to brokers."""
 
-from __future__ import annotations
-
 from barnabas.server.metadata.controller.decision import Decision
 from barnabas.server.metadata.controller.heartbeat import check_broker_epoch
 from barnabas.server.metadata.image import MetadataImage

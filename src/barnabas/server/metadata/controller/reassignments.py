@@ -1,7 +1,5 @@
 """AlterPartitionReassignments and ListPartitionReassignments (KIP-455, KIP-860)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from barnabas.placement.replicas import replication_factor

@@ -1,7 +1,5 @@
 """Registration of brokers and controllers (KIP-631, KIP-919, KIP-858, KIP-966)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from barnabas.placement.nodes import release_of

@@ -1,7 +1,5 @@
 """AssignReplicasToDirs (KIP-858): records which of its broker's log directories holds a replica."""
 
-from __future__ import annotations
-
 from barnabas.server.metadata.controller.decision import ControllerSettings, Decision
 from barnabas.server.metadata.controller.heartbeat import check_broker_epoch
 from barnabas.server.metadata.controller.leadership import begin_change, effective_min_isr

@@ -15,8 +15,6 @@ The *point of departure* is the offset from which a restored log has different r
 that was lost (see `wire/lineage.py`).
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import Final, NamedTuple

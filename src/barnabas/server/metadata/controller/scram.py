@@ -1,7 +1,5 @@
 """AlterUserScramCredentials (KIP-554, KIP-900)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container
 from typing import Final

@@ -8,8 +8,6 @@ This state is not in the log. A new active controller starts from the registrati
 and gives every unfenced broker a fresh session.
 """
 
-from __future__ import annotations
-
 from barnabas.server.metadata.delta import MetadataDelta
 from barnabas.server.metadata.features import SHORT_HEARTBEATS
 from barnabas.server.metadata.image import BrokerRegistration, MetadataImage

@@ -4,8 +4,6 @@ Apache Kafka and releases before 0.7 ignore the store's config. As leaders they 
 calls, and accept Produce and DeleteRecords. A broker's registration states its release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from barnabas.placement.nodes import NO_STORES, release_of, serves_stores

@@ -4,8 +4,6 @@ A token's secret is the HMAC of its id under `delegation.token.secret.key`. It i
 node that has the key derives it.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """DeleteTopics, by name and by id (KIP-516)."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from barnabas.server.metadata.controller.decision import (

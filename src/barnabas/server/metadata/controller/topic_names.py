@@ -1,7 +1,5 @@
 """Which topic names are allowed."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """CreateTopics: validates new topics, and writes them with their configs and partitions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import chain
 from typing import Final

@@ -1,7 +1,5 @@
 """The ACLs in the metadata, stored in the records of Kafka's StandardAuthorizer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

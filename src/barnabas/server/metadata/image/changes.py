@@ -1,7 +1,5 @@
 """A batch of changes to one immutable dict."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Generic, TypeVar
 

@@ -1,7 +1,5 @@
 """Registered brokers and controllers."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Dynamic configs of topics, brokers, groups and client metrics."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple, TypeAlias
 

@@ -1,7 +1,5 @@
 """Finalised feature levels."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

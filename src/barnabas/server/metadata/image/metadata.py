@@ -1,7 +1,5 @@
 """`MetadataImage`, which joins all areas of the metadata, and its position in the log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

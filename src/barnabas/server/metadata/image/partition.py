@@ -1,7 +1,5 @@
 """One partition as the controller knows it."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from barnabas.server.metadata.errors import MetadataError

@@ -1,7 +1,5 @@
 """The next block of producer ids (KIP-730)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Client quotas (KIP-546)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

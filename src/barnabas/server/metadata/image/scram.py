@@ -1,7 +1,5 @@
 """SCRAM credentials (KIP-900)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

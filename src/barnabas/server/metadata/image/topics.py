@@ -1,7 +1,5 @@
 """Topics and their partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Estimates of the memory that configs and quotas take."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Builds a node's KRaft store from its configuration."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from barnabas.ports import Ports

@@ -4,8 +4,6 @@ It has its own log writer, file pool and executor, so that a metadata commit nev
 syncs of partition data.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ A voter set applies as soon as it is appended, without waiting for its commit. A
 therefore undo it, and so the history is kept and not only the latest set.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ leaves a partial write that is taken for a complete one. Every function here blo
 the executor.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterable

@@ -8,8 +8,6 @@ damaged log is therefore marked `catching_up`, which stops it from voting until 
 log again (see `raft.election`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from barnabas.ports import Buffer, Disk, File, Ports

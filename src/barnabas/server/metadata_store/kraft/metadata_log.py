@@ -17,8 +17,6 @@ A follower gets the batch through `append`, and publishes it when a later fetch 
 new high watermark.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ It also passes the election requests to the Raft state machine. A fetch with not
 *parked*: its handler waits until the log, the high watermark or the leader changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Each response is fed to the state machine as an event. A failure is fed as `Requ
 backoff, and the state machine decides whether to send the request again.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar

@@ -22,8 +22,6 @@ An effect can cause a new event, as when an append changes the voters. Such an e
 `QuorumNode.step` is never re-entered.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable

@@ -12,8 +12,6 @@ voters and the bootstrap servers in rotation. Their error responses name the lea
 The last problem with each address is kept, for a periodic warning to the operator.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar

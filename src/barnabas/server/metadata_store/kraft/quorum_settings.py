@@ -1,7 +1,5 @@
 """Settings of a KRaft store."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

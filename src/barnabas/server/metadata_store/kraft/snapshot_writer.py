@@ -8,8 +8,6 @@ The steps are ordered so that a crash at any point leaves a snapshot and all of 
 4. Delete those snapshots, and the segments below the oldest one that remains.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """When to write metadata snapshots, and which old ones to drop."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from barnabas.server.metadata_store.kraft.metadata_files import BOOTSTRAP_SNAPSHOT, SnapshotFile

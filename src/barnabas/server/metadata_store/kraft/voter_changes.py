@@ -16,8 +16,6 @@ The module also sends these requests. Each controller reports its own endpoints 
 with controller.quorum.auto.join.enable asks to be added.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

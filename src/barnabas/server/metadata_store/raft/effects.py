@@ -13,8 +13,6 @@ that a node makes to others, so each promise must be on disk before it leaves th
 Fetch requests are not effects. The shell's fetch loop builds them from the node's state.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, TypeAlias
 
 from barnabas.records.batch import BatchHeader

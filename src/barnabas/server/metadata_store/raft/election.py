@@ -4,8 +4,6 @@ The file is one line of JSON in Kafka's format. Data version 0 is used with stat
 version 1 with dynamic voters (kraft.version 1).
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple

@@ -6,8 +6,6 @@ is a request from another node, and the effect that responds to it repeats the t
 milliseconds.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple, TypeAlias
 

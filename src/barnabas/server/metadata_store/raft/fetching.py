@@ -16,8 +16,6 @@ high watermark only in the first case, because only then are those records the l
 has the replica's side.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.metadata_store.raft.effects import FetchVerdict

@@ -9,8 +9,6 @@ download a snapshot; `fetching` explains how the leader chooses. Three rules kee
 - Committed records are never truncated. If a leader demands that, the node stops.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.records.batch import BatchHeader, crc_valid, iter_batches

@@ -17,8 +17,6 @@ unknown high watermark. Observers are tracked too, for DescribeQuorum and to see
 up enough to become a voter, but they never count towards a commit.
 """
 
-from __future__ import annotations
-
 from barnabas.server.metadata_store.raft.types import ReplicaKey, VoterSet, matches
 
 OBSERVER_EXPIRY_MS = 300_000

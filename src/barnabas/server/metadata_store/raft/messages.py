@@ -4,8 +4,6 @@ They are Kafka's messages, which have lists of topics and partitions. In the quo
 exactly one entry, the metadata partition.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -46,8 +46,6 @@ The handlers of most events are functions over the node. `peers` handles request
 `QuorumNode.effects`, which the shell (the package `kraft`) carries out.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, assert_never
 
 from barnabas.server.metadata_store.raft import fetching, follower, peers

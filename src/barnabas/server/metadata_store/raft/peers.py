@@ -27,8 +27,6 @@ Functions named `..._asked` handle another node's request, and those named `..._
 response to this node's request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 

@@ -4,8 +4,6 @@ Each transition creates a new role object, so state such as a count of votes can
 role or epoch into the next.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import TypeAlias

@@ -1,7 +1,5 @@
 """Small values that the quorum's parts share."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple, Protocol
 

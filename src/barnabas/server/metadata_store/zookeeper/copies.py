@@ -4,8 +4,6 @@ These znodes are only copies. They follow the real state with a short delay, and
 effect on the cluster.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

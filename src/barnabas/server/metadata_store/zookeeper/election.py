@@ -24,8 +24,6 @@ controller's port. If the controller seems dead, they delete its znode in the mu
 successor. Thanks to the fencing, a wrong suspicion costs an election and no data.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 

@@ -3,8 +3,6 @@
 The stopped cluster may be one of Apache Kafka or of Barnabas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 

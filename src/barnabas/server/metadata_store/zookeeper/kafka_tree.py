@@ -1,7 +1,5 @@
 """Reads the znodes of a stopped Apache Kafka 2.8 to 3.9 as metadata records. It writes nothing."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from collections.abc import Callable, Iterator, Mapping

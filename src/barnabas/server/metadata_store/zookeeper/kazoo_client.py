@@ -1,7 +1,5 @@
 """Implements `ZooKeeperClient` with kazoo, and passes results from its threads to the event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

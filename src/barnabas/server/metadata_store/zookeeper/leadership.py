@@ -4,8 +4,6 @@ Three tasks append the log, write snapshots, and update the copies of topics. An
 znode of the log, and holds one or more batches (see `log`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Coroutine

@@ -24,8 +24,6 @@ names them, so an interrupted write does no harm. A new snapshot deletes only wh
 previous snapshot. A reader that finds its next entry deleted loads the snapshot instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@
 ZooKeeper's transaction: a list of operations that all succeed or all fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import Enum
 from typing import NamedTuple, Protocol, TypeAlias

@@ -29,8 +29,6 @@ The rules, and their reasons:
 All methods run on the event loop.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress

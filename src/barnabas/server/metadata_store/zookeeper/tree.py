@@ -1,7 +1,5 @@
 """`Tree`: accesses one cluster's znodes, below its chroot and with its ACLs."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar

@@ -3,8 +3,6 @@
 Paths are relative to the chroot.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple

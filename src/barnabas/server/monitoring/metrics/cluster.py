@@ -1,7 +1,5 @@
 """Metrics from the cluster's metadata: the quorum, the controller, and this broker's replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator
 
 from barnabas.metrics.prometheus import gauge, head

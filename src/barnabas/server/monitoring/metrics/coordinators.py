@@ -1,7 +1,5 @@
 """Metrics of the coordinators: groups by protocol and state, offsets, and partition load times."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final

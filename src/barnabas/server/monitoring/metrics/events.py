@@ -1,7 +1,5 @@
 """Metrics of the key indexes of event stores, for each replica on a node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -3,8 +3,6 @@
 The process metrics have the names that Prometheus' client libraries use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Metrics of replication: the ISR, fetchers, throttles and replicated bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from barnabas.metrics.prometheus import counter, gauge, head, text

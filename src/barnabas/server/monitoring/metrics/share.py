@@ -1,7 +1,5 @@
 """Metrics of share groups on the partitions that a node leads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Metrics of logs, log directories, compaction and the log writer."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Metrics of tiered storage, by topic."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Metrics of topics, requests and connections."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final

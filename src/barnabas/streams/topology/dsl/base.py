@@ -4,8 +4,6 @@ A *step* is one operation of a program, such as a `filter` or a `count`. Generat
 numbered as in Java, from one counter, so the same program has the same internal topics as in Java.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """`BranchedKStream`: the branches of a stream that is split."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 

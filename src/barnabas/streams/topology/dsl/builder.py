@@ -1,7 +1,5 @@
 """`StreamsBuilder`: where a topology's streams and tables begin."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Grouped streams and tables, with or without windows, and their aggregations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta

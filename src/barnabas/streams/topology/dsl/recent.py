@@ -1,7 +1,5 @@
 """Rolling aggregations, and the nodes of `drop_duplicates`."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Callable, Mapping
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """`KStream`: a stream of records, and its operators."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace

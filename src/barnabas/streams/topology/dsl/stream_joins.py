@@ -1,7 +1,5 @@
 """Adds the nodes, stores and topics that a stream's joins need to the graph."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import timedelta

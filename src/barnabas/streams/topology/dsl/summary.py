@@ -1,7 +1,5 @@
 """`Measure`: the columns of `summarize`, which computes several aggregates in one store."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Protocol, TypeVar

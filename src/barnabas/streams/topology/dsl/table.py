@@ -1,7 +1,5 @@
 """`KTable` and `GlobalKTable`: the latest value of each key, and its operators."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial

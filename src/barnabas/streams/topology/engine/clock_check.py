@@ -26,8 +26,6 @@ once that has lasted for `timestamp.skew.max.ms`, the partition's time follows t
 that same distance.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -37,8 +37,6 @@ together with `commit_metadata`. After `flush`, no update is left in a cache and
 deferred step, so the output covers every record that the offsets include.
 """
 
-from __future__ import annotations
-
 import decimal
 from asyncio import CancelledError
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping

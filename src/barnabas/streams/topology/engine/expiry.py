@@ -6,8 +6,6 @@ watermark of the steps that write the store. It also waits for the steps that re
 that no entry expires while a record may still need it.
 """
 
-from __future__ import annotations
-
 from barnabas.streams.topology.engine.task import Task
 from barnabas.streams.topology.engine.watermark import Horizon
 from barnabas.streams.topology.graph import ProcessorNode

@@ -14,8 +14,6 @@ The queue also keeps what the runtime has learned from other tasks' commits (`Up
 The *watermark* is the event time up to which the input counts as complete (`watermark.py`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping, Sequence
 from datetime import datetime

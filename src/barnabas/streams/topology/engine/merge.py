@@ -18,8 +18,6 @@ At equal times a table's records go first, so that a stream's record finds the r
 timestamp. Other ties are broken by topic name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

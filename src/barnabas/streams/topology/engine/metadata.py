@@ -10,8 +10,6 @@ format instead. There the watermarks that are equal share one default value, and
 are identified by a hash of their name.
 """
 
-from __future__ import annotations
-
 import base64
 import struct
 from collections import Counter

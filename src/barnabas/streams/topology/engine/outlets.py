@@ -9,8 +9,6 @@ tasks in two ways:
   `barnabas.streams.watermarks` derives the watermark of the topic.
 """
 
-from __future__ import annotations
-
 from barnabas.streams.topology.engine.metadata import SinkTimes
 from barnabas.streams.topology.engine.sorter import SORT_TIME_HEADER
 from barnabas.streams.topology.engine.task import Task

@@ -19,8 +19,6 @@ takes as long for one call as for all that the step allows, and a batch step's f
 for each call. So a slice or a flush may always fill one round, and that fixed cost is not counted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final, Protocol

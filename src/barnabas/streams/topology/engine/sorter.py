@@ -29,8 +29,6 @@ processed records after it. After a restart the task reads from that offset, and
 records that the cursor covers.
 """
 
-from __future__ import annotations
-
 import marshal
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence

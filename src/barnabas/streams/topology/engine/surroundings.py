@@ -1,7 +1,5 @@
 """What the runtime puts around users' code. `barnabas.streams.surroundings` implements it."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ also report dropped, late and failed records through the task.
 A *watermark* is the event time up to which the input of a step counts as complete (`watermark.py`).
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Callable, Mapping

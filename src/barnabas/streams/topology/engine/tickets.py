@@ -4,8 +4,6 @@
 last header until `operators/resequence.py` has put it back in its place.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final, NamedTuple
 

@@ -37,8 +37,6 @@ Invariants:
 `operators/windowed.py` says exactly when a window closes and a record is late.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final

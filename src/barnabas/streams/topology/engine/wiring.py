@@ -5,8 +5,6 @@ the steps of its children. Nodes are therefore built children first. The graph i
 while records flow. `guard` wraps the steps only if the processing handler may skip a record.
 """
 
-from __future__ import annotations
-
 import struct
 from asyncio import CancelledError
 from collections import Counter

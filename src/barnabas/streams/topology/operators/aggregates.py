@@ -1,7 +1,5 @@
 """Aggregations without windows, of streams and of tables."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """`foreach_batch`: passes records to a user's function in lists, when full and before a commit."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 from contextvars import copy_context

@@ -4,8 +4,6 @@ A *chunk* is the run of input records that the executor processes before it lets
 The *watermark* is the event time up to which the input counts as complete (`engine/watermark.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import Context, copy_context
 from dataclasses import dataclass

@@ -13,8 +13,6 @@ for it only while it has open windows. If it then emits a row for a window that 
 that is a correction, and the ordinary table join forwards it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
 from typing import Any, TypeAlias

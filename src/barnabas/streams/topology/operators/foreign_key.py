@@ -18,8 +18,6 @@ a later step needs the join's result at every point in time, the messages theref
 value in a header. A row that has changed in the meantime can then still be joined.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

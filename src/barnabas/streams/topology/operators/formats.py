@@ -1,7 +1,5 @@
 """Java's byte formats for table repartition topics and for buffered records."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from struct import Struct
 from typing import Any, Final

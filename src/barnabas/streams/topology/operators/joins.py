@@ -1,7 +1,5 @@
 """Joins of a stream: with a stream, a table or a global table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from operator import add

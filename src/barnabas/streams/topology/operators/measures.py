@@ -1,7 +1,5 @@
 """The built-in aggregations. As in SQL, they ignore None, and give no result without a value."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from numbers import Number
 from operator import add

@@ -5,8 +5,6 @@ as event time advances. The exception is a rolling window whose size is a number
 entries do not expire.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable
 from dataclasses import dataclass, replace

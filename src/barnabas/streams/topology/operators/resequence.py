@@ -14,8 +14,6 @@ A ticket is lost only with the records of an internal topic. The step gives it u
 once later times have arrived and `_PATIENCE_MS` have passed.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from struct import Struct

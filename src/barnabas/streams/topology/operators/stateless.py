@@ -1,7 +1,5 @@
 """Steps that keep no state. The function of a filter, map or `peek` may be an `async def`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Final, Literal, NoReturn, TypeAlias
 

@@ -1,7 +1,5 @@
 """`suppress`: holds a table's updates back, and emits only the last update of each key."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from heapq import heappop, heappush
 from typing import Any, cast

@@ -5,8 +5,6 @@ lookup computes the row from the tables upstream. A `Change` includes the old va
 step has called `enable_old_values`, because finding that value needs a store and a read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, TypeAlias
 

@@ -31,8 +31,6 @@ What happens at the close depends on how results are emitted:
   has each window's last update in time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from itertools import islice

@@ -1,7 +1,5 @@
 """The ordered byte store under every typed store, and its in-memory form."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import islice
 from typing import Protocol

@@ -27,8 +27,6 @@ Invariants:
   function.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from heapq import merge
 from itertools import islice

@@ -5,8 +5,6 @@ Deletion is incremental, by a *sweep*: each of the task's flushes examines the n
 and deletes the expired ones. After the last key, the sweep starts again at the first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ Stores, joins and partitioning all compare keys by their bytes. That matters in 
   such entries to their new bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import islice

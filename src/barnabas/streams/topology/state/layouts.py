@@ -5,8 +5,6 @@ serialized keys as they are. The other kinds begin each key with a tag (`META`, 
 so that their metadata and their time index can share the backend with the data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from struct import Struct
 from typing import Final

@@ -1,7 +1,5 @@
 """Store definitions: what a store holds, its changelog's config, and how to open it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import timedelta

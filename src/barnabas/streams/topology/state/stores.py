@@ -1,7 +1,5 @@
 """Key-value, window and session stores, as processors and queries see them."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from struct import Struct

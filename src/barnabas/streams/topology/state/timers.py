@@ -1,7 +1,5 @@
 """A store with one timer for each key. `ProcessorContext.on_timer` makes the timers fire."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import datetime
 from typing import Any, TypeVar

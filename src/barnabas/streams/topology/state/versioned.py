@@ -5,8 +5,6 @@ wall clock must not hide the updates that follow it. Such an update is *pinned* 
 entry with the suffix `_END` holds its timestamp, and a header carries that through the changelog.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Any, Final, Generic, NamedTuple, TypeVar

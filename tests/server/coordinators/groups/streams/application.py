@@ -1,7 +1,5 @@
 """Requests of a Streams application, for tests with a shard, a node or Apache Kafka."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -4,8 +4,6 @@ Left out of the comparison (docs/compatibility.md): the words of messages, the n
 endpoints, and assignments that ours repeats. Which of two members gets a task is the assignor's choice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Properties of assignment and reconciliation over random groups and histories."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, replace
 from random import Random

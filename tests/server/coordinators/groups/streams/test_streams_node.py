@@ -1,7 +1,5 @@
 """Streams groups on a node: topics, offsets, configs, conversions and limits."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Java's word count with `group.protocol=streams`, and Kafka's tool for such groups."""
 
-from __future__ import annotations
-
 import subprocess
 from collections import Counter
 from collections.abc import Iterator

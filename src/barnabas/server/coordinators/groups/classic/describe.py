@@ -1,7 +1,5 @@
 """DescribeGroups for a classic group."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from barnabas.server.coordinators.groups.classic.group import ClassicGroup, ClassicGroupState

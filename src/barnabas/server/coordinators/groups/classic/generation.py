@@ -3,8 +3,6 @@
 It is encoded and replayed without building a message object for each member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from struct import Struct
 from typing import TYPE_CHECKING, Final

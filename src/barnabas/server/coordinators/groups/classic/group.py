@@ -42,8 +42,6 @@ replay. A change that depends on a write, such as creating the group or replacin
 is undone by `Effects.refused` if the write fails.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from enum import Enum
 from typing import Final

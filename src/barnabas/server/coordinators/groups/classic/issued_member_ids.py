@@ -1,7 +1,5 @@
 """Limits how many member ids can be issued but not yet used to join (KIP-394)."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

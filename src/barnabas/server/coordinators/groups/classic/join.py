@@ -1,7 +1,5 @@
 """Handles JoinGroup for a classic group: admits the member and starts a rebalance if needed."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

@@ -1,7 +1,5 @@
 """A memory limit on members that have sent JoinGroup but not yet SyncGroup."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple

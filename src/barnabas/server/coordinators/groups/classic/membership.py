@@ -1,7 +1,5 @@
 """Heartbeat, LeaveGroup and session expiry for a classic group."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

@@ -4,8 +4,6 @@
 *initial* rebalance is the first one of an empty group, which waits a while for more members.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

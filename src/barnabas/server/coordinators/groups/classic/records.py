@@ -1,7 +1,5 @@
 """A classic group in the log: one GroupMetadata record for each completed generation."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from barnabas.server.coordinators.core.effects import Effects

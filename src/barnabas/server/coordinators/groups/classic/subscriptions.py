@@ -1,7 +1,5 @@
 """Parsing the subscriptions of a classic group's consumers."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """SyncGroup for a classic group: the leader submits the assignment and the others fetch it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

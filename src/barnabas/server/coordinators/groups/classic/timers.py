@@ -1,7 +1,5 @@
 """Timer keys of classic groups."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

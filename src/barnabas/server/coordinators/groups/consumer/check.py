@@ -1,7 +1,5 @@
 """The checks of a ConsumerGroupHeartbeat that do not depend on the group's state."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.groups.consumer.member import JOINING, LEFT, LEFT_TEMPORARILY

@@ -6,8 +6,6 @@ assignment. The member's generation is its member epoch. No member is the leader
 coordinator computes the assignment.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

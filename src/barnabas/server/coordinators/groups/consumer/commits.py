@@ -1,7 +1,5 @@
 """Whether a member of a consumer group may commit or read offsets (KIP-848, KIP-1251)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

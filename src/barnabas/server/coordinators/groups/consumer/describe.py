@@ -1,7 +1,5 @@
 """ConsumerGroupDescribe for one group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Online downgrade of a consumer group that has only classic members left (KIP-848)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Reads and writes the subscriptions and assignments that classic consumers send as opaque bytes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeVar

@@ -38,8 +38,6 @@ Invariants:
   yet contain the change.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Set
 from enum import Enum

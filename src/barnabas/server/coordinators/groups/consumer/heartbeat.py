@@ -4,8 +4,6 @@ A heartbeat updates the member, bumps the group epoch if needed, recomputes the 
 that is due, and moves the member one step towards its target. `group.py` explains the epochs.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket

@@ -1,7 +1,5 @@
 """Removes (fences) members of a consumer group when they leave or miss a deadline."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

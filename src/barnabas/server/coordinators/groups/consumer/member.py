@@ -1,7 +1,5 @@
 """The durable state of one member of a consumer group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias

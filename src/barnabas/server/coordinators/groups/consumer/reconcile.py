@@ -37,8 +37,6 @@ A member that stays UNREVOKED for longer than its rebalance timeout is removed f
 (`steps.reconcile_member`), so it cannot block the new owners for ever.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Mapping
 from typing import Final, NamedTuple
 

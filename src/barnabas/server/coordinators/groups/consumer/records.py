@@ -1,7 +1,5 @@
 """Writes and reads the records of a consumer group: Kafka's types 3 to 8 and 16, in version 0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

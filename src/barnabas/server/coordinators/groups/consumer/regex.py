@@ -3,8 +3,6 @@
 The expressions have RE2's syntax, and match in linear time (`core/expressions.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Replay of consumer group records."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.groups.classic.group import ClassicGroup

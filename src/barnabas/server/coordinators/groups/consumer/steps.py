@@ -1,7 +1,5 @@
 """Steps shared by ConsumerGroupHeartbeat and a classic member's JoinGroup."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now

@@ -5,8 +5,6 @@ only requests it. The coordinator does the matching in the background, and passe
 `regexes_resolved`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from enum import Enum

@@ -1,7 +1,5 @@
 """A group's target assignment, with the counts that assignors need kept up to date."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from barnabas.server.coordinators.groups.consumer.member import Partitions

@@ -1,7 +1,5 @@
 """Decides when a group's target assignment is recomputed, and runs the assignor."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from barnabas.server.coordinators.core.effects import Effects, Now

@@ -1,7 +1,5 @@
 """Timer keys of consumer groups."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Consumer groups' view of the cluster's topics, and the hash that detects changes to them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence, Set
 from struct import Struct
 from typing import Final, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Online upgrade of a classic group to a consumer group (KIP-848)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.core.effects import Effects, Now

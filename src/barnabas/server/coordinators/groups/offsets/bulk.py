@@ -6,8 +6,6 @@ the table entry of each group and topic. Any other record takes the general path
 (`framing.decode_record`, `GroupShard.replay`).
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 

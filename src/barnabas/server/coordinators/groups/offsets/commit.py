@@ -1,7 +1,5 @@
 """OffsetCommit, TxnOffsetCommit and OffsetDelete."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Expiry of offsets and of empty groups."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple

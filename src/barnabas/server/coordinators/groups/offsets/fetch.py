@@ -1,7 +1,5 @@
 """OffsetFetch for one group."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.groups.consumer.commits import check_fetch

@@ -5,8 +5,6 @@ replayed. The key of an offset is (group, topic, partition), which is called an 
 The table counts its memory against the node's limit for offsets (`core/allowance.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterable, Iterator
 from typing import Final, TypeAlias, TypeVar
 

@@ -4,8 +4,6 @@ Offsets that are committed after the deletion began are kept, because the topic 
 been recreated.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final

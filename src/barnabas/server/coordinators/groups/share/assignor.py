@@ -5,8 +5,6 @@ than partitions, each partition is shared by the same number of members. Members
 partitions where the balance allows it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence, Set
 from heapq import heapify, heappop, heappush

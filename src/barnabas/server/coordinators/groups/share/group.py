@@ -28,8 +28,6 @@ Invariants:
   rollback.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Set
 from dataclasses import dataclass

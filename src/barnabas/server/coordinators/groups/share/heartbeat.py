@@ -3,8 +3,6 @@
 `group.py` explains the epochs that a heartbeat advances.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Set
 from typing import TYPE_CHECKING, Final
 

@@ -15,8 +15,6 @@ So the share coordinator never has state that the group does not list, even afte
 partition is assigned only once it is in `initialized`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Writes the records of share groups: types 10 to 15 of __consumer_offsets."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.groups.records.share_group_current_member_assignment_key import (

@@ -1,7 +1,5 @@
 """Replay of share group records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Protocol
 

@@ -5,8 +5,6 @@ tasks. The active and standby copies of a task are in different processes. Where
 processes also have different values for the rack-aware tags.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from heapq import heapify, heappop, heappush, heapreplace

@@ -1,7 +1,5 @@
 """The checks of a StreamsGroupHeartbeat that do not depend on the group's state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """StreamsGroupDescribe for one group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Builds the list of which instance hosts which partitions, for members' interactive queries."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final

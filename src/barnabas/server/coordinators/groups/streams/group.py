@@ -35,8 +35,6 @@ Invariants:
 - Requests only write records, and `replay.py` applies them. `StreamsGroup` lists the exceptions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Set
 from copy import copy
 from dataclasses import dataclass

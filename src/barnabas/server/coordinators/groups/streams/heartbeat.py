@@ -5,8 +5,6 @@ internal topics that a topology needs (`topology.py`). A member's *profile* is t
 reports about itself (`member.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from functools import partial

@@ -1,7 +1,5 @@
 """Tasks, and the members of a streams group that hold them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum
 from types import MappingProxyType

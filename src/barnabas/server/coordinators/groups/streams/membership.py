@@ -3,8 +3,6 @@
 A member's *profile* is the metadata that it reports about itself (`member.py`).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from barnabas.server.coordinators.groups.streams import records

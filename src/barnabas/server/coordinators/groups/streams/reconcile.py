@@ -9,8 +9,6 @@ An active task is free if no other member runs it. In addition, a task in either
 if no other member of the same process holds it, because those members share a state directory.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from barnabas.server.coordinators.groups.streams.member import (

@@ -1,7 +1,5 @@
 """Writes the records of streams groups: types 17 and 19 to 23 of __consumer_offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 

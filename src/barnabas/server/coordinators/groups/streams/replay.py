@@ -3,8 +3,6 @@
 Compaction may have changed their order, so any record except a tombstone can create its group.
 """
 
-from __future__ import annotations
-
 from itertools import chain, repeat
 from typing import TYPE_CHECKING
 

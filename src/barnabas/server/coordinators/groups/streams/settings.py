@@ -1,7 +1,5 @@
 """The settings of one streams group."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Computes and writes the target assignment of a streams group."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 

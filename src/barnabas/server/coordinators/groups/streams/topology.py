@@ -4,8 +4,6 @@ The *layout* is the set of tasks and internal topics that follows from the parti
 topology's source topics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from enum import IntEnum
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Kafka's assignors for consumer groups: pure functions from a group to its target assignment."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The uniform assignor for groups whose members subscribe to different topics."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import Final
 

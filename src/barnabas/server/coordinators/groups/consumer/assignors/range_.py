@@ -1,7 +1,5 @@
 """The range assignor: each member gets one contiguous range of each topic."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from barnabas.server.coordinators.groups.consumer.assignors.spec import Assignment, GroupSpec

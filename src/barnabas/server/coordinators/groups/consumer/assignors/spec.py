@@ -1,7 +1,5 @@
 """The input and output of an assignor."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, TypeAlias
 

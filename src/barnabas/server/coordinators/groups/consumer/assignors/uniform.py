@@ -1,7 +1,5 @@
 """The uniform assignor: it balances partitions evenly, and moves as few as that allows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
