@@ -1,6 +1,7 @@
 """Parses a consumer's settings, given as a dict with Kafka's names or as Python keywords."""
 
 import re
+from annotationlib import type_repr
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Final
@@ -72,7 +73,7 @@ def consumer_settings(
     for name, wanted in given.items():
         if name in kinds:
             field = kinds[name]
-            consumer[field.name] = _parsed(name, str(field.type), wanted)
+            consumer[field.name] = _parsed(name, type_repr(field.type), wanted)
         if name in CLIENT:
             setting = CLIENT[name]
             parsed = setting.parse(name, wanted)

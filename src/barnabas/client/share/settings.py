@@ -92,7 +92,7 @@ def share_settings(what: Sequence[object], options: Mapping[str, object]) -> Sha
     share: dict[str, Any] = {}
     for name, wanted in given.items():
         if name in own:
-            like = "default.api.timeout.ms" if own[name].type == "int" else "client.id"
+            like = "default.api.timeout.ms" if own[name].type is int else "client.id"
             share[own[name].name] = CLIENT[like].parse(name, wanted)
         else:
             client[CLIENT[name].field] = CLIENT[name].parse(name, wanted)
