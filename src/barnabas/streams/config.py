@@ -1,6 +1,7 @@
 """The settings of an application: those of Streams, and those passed to its clients."""
 
 import re
+from annotationlib import type_repr
 from collections.abc import Callable, Mapping
 from dataclasses import Field, dataclass, field, fields, replace
 from datetime import timedelta
@@ -16,7 +17,7 @@ from barnabas.client.producer.settings import CLIENT, PRODUCER, producer_setting
 from barnabas.security.layers import merged
 from barnabas.serialization.default_cluster import names_an_address
 from barnabas.streams.topology.config import TaskConfig
-from barnabas.streams.topology.errors import log_and_continue, log_and_fail
+from barnabas.streams.topology.errors import ErrorHandler, log_and_continue, log_and_fail
 from barnabas.wire.addresses import DEFAULT, host_port
 
 MAX_COMMIT_INTERVAL_MS: Final = 1_000
@@ -275,7 +276,7 @@ def _take(given: dict[str, object], known: Mapping[str, Field[Any]]) -> dict[str
 
 
 def _parse(name: str, setting: Field[Any], value: object) -> object:
-    kind = str(setting.type)
+    kind = type_repr(setting.type)
     if value is None and setting.default is None:
         return None
     if kind.startswith("int"):
@@ -288,7 +289,7 @@ def _parse(name: str, setting: Field[Any], value: object) -> object:
         if not isinstance(value, str | int | PathLike):
             raise ValueError(f"{name}: {value!r} is not text")
         return fspath(value) if isinstance(value, PathLike) else str(value)
-    if kind == "ErrorHandler" and not callable(value):
+    if setting.type == ErrorHandler and not callable(value):
         return _HANDLERS[_choice(name, value, tuple(_HANDLERS))]
     if isinstance(value, str):
         raise ValueError(f"{name}: give a Python object, not the text {value!r}")
