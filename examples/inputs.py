@@ -24,9 +24,9 @@ GROUPED = re.compile(r"[-+]?[1-9]\d{0,2}([ ',.])\d{3}(\1\d{3})*(?:(?!\1)[.,]\d*)
 
 
 def read_text(path: Path) -> str:
-    """A text file in any usual encoding; `.xz` and `.gz` are unpacked."""
+    """A text file in UTF-8, or with a byte order mark; `.xz` and `.gz` are unpacked."""
     try:
-        return decode_text(UNPACK.get(path.suffix, bytes)(path.read_bytes()), fallback="cp1252")
+        return decode_text(UNPACK.get(path.suffix, bytes)(path.read_bytes()))
     except (OSError, EOFError, ValueError, lzma.LZMAError, zlib.error) as error:
         raise Failure(f"cannot read {path}: {getattr(error, 'strerror', None) or error}") from None
 

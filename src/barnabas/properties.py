@@ -1,21 +1,12 @@
 """Reads and writes Java's `.properties` format, as in `server.properties` and `meta.properties`.
 
-The rules are those of `java.util.Properties.load`:
-
-- Lines that start with `#` or `!` are comments.
-- A key ends at the first `=`, `:` or whitespace that is not escaped.
-- A line that ends in an odd number of backslashes continues on the next line.
-- `\\t`, `\\n`, `\\r`, `\\f` and `\\uXXXX` are escapes. Any other escaped character stands for
-  itself.
-- If a key appears twice, its last value is used.
+The library javaproperties follows `java.util.Properties`. It is imported at the first use, because
+it loads the standard library's XML and HTTP packages, which would slow every start.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
-_BLANKS = " \t\f"
-_ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
-_HEX = frozenset("0123456789abcdefABCDEF")
 _PEM_BLOCK = r"\s{0,80}-----BEGIN [A-Z0-9 ]+-----[A-Za-z0-9+/=\s]+-----END [A-Z0-9 ]+-----"
 #: Matches a stray line: a single word, or base64. Such a line is probably the continuation of a
 #: password or key, and not a setting.
@@ -51,11 +42,7 @@ def load(text: str) -> dict[str, str]:
     Raises:
         ConfigError: an escape `\\uXXXX` is not complete.
     """
-    properties: dict[str, str] = {}
-    for _, line in _logical_lines(text):
-        key, value = _split(line)
-        properties[_unescape(key)] = _unescape(value)
-    return properties
+    return {key: value for _, _, key, value in _entries(text)}
 
 
 def load_handwritten(text: str) -> tuple[dict[str, str], list[int]]:
@@ -66,84 +53,35 @@ def load_handwritten(text: str) -> tuple[dict[str, str], list[int]]:
     Lines that look like the continuation of a secret are skipped, because a warning about an
     unknown setting would print them. Returns the properties and the numbers of the skipped lines.
     """
-    text = "\n".join(_natural_lines(text))
+    text = re.sub(r"\r\n?", "\n", text)
     if "-----BEGIN " in text:
         text = re.sub(f"(?<==)(?:{_PEM_BLOCK})+", lambda m: m[0].replace("\n", " \\\n"), text)
-    kept, strays = [], []
-    for number, line in _logical_lines(text):
-        if re.fullmatch(_STRAY, line):
+    kept, strays = {}, []
+    for number, source, key, value in _entries(text):
+        if re.fullmatch(_STRAY, re.sub(r"^[ \t\f]+|\\\n[ \t\f]*", "", source)):
             strays.append(number)
         else:
-            kept.append(line)
-    return load("\n".join(kept)), strays
+            kept[key] = value
+    return kept, strays
 
 
-def _natural_lines(text: str) -> Iterator[str]:
-    """Split lines as Java does, at CR, LF or CRLF. `splitlines` would split at more characters."""
-    return iter(text.replace("\r\n", "\n").replace("\r", "\n").split("\n"))
+def _entries(text: str) -> Iterator[tuple[int, str, str, str]]:
+    """Yield each property's first line number, its source text, its key and its value."""
+    import javaproperties
+
+    number = 1
+    try:
+        for each in javaproperties.parse(text):
+            if isinstance(each, javaproperties.KeyValue):
+                yield number, each.source_stripped, _encodable(each.key), _encodable(each.value)
+            number += each.source.count("\n")
+    except javaproperties.InvalidUEscapeError:  # Its message would show a part of the value.
+        raise ConfigError(f"line {number}: \\u takes four hex digits. Write \\ as \\\\.") from None
 
 
-def _logical_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Yield each logical line, with the number of the line on which it begins.
-
-    Continued lines are joined. Comments, blank lines and leading whitespace are dropped.
-    """
-    begun, first = "", 0
-    for number, line in enumerate(_natural_lines(text), 1):
-        first = first if begun else number
-        stripped = line.lstrip(_BLANKS)
-        if not begun and (not stripped or stripped[0] in "#!"):
-            continue
-        slashes = len(stripped) - len(stripped.rstrip("\\"))
-        if slashes % 2:
-            begun += stripped[:-1]
-            continue
-        yield first, begun + stripped
-        begun = ""
-    if begun:
-        yield first, begun
-
-
-def _split(line: str) -> tuple[str, str]:
-    """Key and value of a logical line, both still escaped."""
-    end = 0
-    while end < len(line) and line[end] not in "=:" and line[end] not in _BLANKS:
-        end += 2 if line[end] == "\\" else 1
-    end = min(end, len(line))
-    value = line[end:].lstrip(_BLANKS)
-    if value[:1] in ("=", ":"):
-        value = value[1:].lstrip(_BLANKS)
-    return line[:end], value
-
-
-def _unescape(text: str) -> str:
-    if "\\" not in text:
-        return text
-    out: list[str] = []
-    position = 0
-    while position < len(text):
-        char = text[position]
-        position += 1
-        if char != "\\":
-            out.append(char)
-        elif text[position : position + 1] == "u":
-            digits = text[position + 1 : position + 5]
-            if len(digits) != 4 or not _HEX.issuperset(digits):
-                raise ConfigError(f"\\u{digits} is not a character: \\u takes four hex digits.")
-            out.append(chr(int(digits, 16)))
-            position += 5
-        else:
-            escaped = text[position : position + 1]
-            out.append(_ESCAPES.get(escaped, escaped))
-            position += 1
-    return _join_surrogates("".join(out))
-
-
-def _join_surrogates(text: str) -> str:
-    """Combine each UTF-16 surrogate pair into one character. A lone surrogate becomes U+FFFD."""
-    if not any("\ud800" <= char <= "\udfff" for char in text):
-        return text
-    return text.encode("utf-16-le", "surrogatepass").decode("utf-16-le", "replace")
+def _encodable(text: str) -> str:
+    """Replace lone surrogates, which an escape can give, with U+FFFD."""
+    return re.sub("[\ud800-\udfff]", "\ufffd", text)
 
 
 def dump(properties: Mapping[str, str], comments: Iterable[str] = ()) -> str:
@@ -151,27 +89,12 @@ def dump(properties: Mapping[str, str], comments: Iterable[str] = ()) -> str:
 
     `load(dump(p)) == p` for every `p` without lone surrogates.
     """
-    lines = [f"#{comment}" for comment in comments]
-    for key in sorted(properties):
-        lines.append(f"{_escape(key, key=True)}={_escape(properties[key], key=False)}")
-    return "".join(line + "\n" for line in lines)
+    import javaproperties
 
-
-def _escape(text: str, *, key: bool) -> str:
-    out: list[str] = []
-    for position, char in enumerate(text):
-        if char == " " and (key or position == 0):
-            out.append("\\ ")
-        elif char in "\\=:#!":
-            out.append("\\" + char)
-        elif char in "\t\n\r\f":
-            out.append("\\" + {"\t": "t", "\n": "n", "\r": "r", "\f": "f"}[char])
-        elif " " <= char <= "~":
-            out.append(char)
-        else:
-            units = char.encode("utf-16-be", "surrogatepass")
-            out += [f"\\u{units[i] << 8 | units[i + 1]:04X}" for i in range(0, len(units), 2)]
-    return "".join(out)
+    text = javaproperties.dumps(properties, timestamp=False, sort_keys=True)
+    # Java writes hex digits in upper case.
+    text = re.sub(r"\\\\|\\u(....)", lambda m: f"\\u{m[1].upper()}" if m[1] else m[0], text)
+    return "".join(f"#{comment}\n" for comment in comments) + text
 
 
 def split_paths(text: str) -> tuple[str, ...]:

@@ -39,7 +39,7 @@ def test_keyed_lines(encoding, step):
     assert read(source, data, step) == [("zoë".encode(), b"tea"), ("zoë".encode(), None)]
 
 
-@pytest.mark.parametrize("data", [b"a\rb\r", "a\nb\n".encode("utf-16-le"), b"a\n\nb\n\n"])
+@pytest.mark.parametrize("data", [b"a\rb\r", b"a\n\nb\n\n"])
 def test_plain_lines(data):
     source = LineInput(RawReader(None, None, (), skip_blank=True), None, LIMIT)
     assert read(source, data) == [(None, b"a"), (None, b"b")]
@@ -140,10 +140,11 @@ def test_csv_with_a_title_or_without_a_header():
         (b"id,b\n1,2,3\n", "line 2: the header has 2 columns, this row has 3"),
         (b"id,id\n1,2\n", "'id' twice"),
         (b'id,b\n1,"2\n', "line 2: a quote is not closed"),
-        (b"id,b\n1,\xe9\n", "line 2: .* not UTF-8.*--encoding"),
+        (b"id,b\n1,\xe9\n", "line 2: .* not UTF-8"),
         (b"1,ann\n2,bob\n", "--columns"),
         (b"a,b\n1,2\n", "no column 'id'; the columns are a, b"),
-        (b"PK\x03\x04....", "Excel"),
+        (b"PK\x03\x04\x14\0", "line 1: a NUL byte"),
+        ("id,b\n1,2\n".encode("utf-16-le"), "without a byte order mark"),
     ],
 )
 def test_bad_csv_names_the_cause(data, told):

@@ -76,6 +76,21 @@ def test_a_binary_file_is_refused_and_goes_whole_as_advised(broker, cli, tmp_pat
         assert [event.value for event in consumer.events(until_end=True)] == [content]
 
 
+def test_a_wrong_encoding_names_the_option_that_mends_it(broker, cli, tmp_path):
+    cli("topics create encoded -p 1")
+    for encoding, line in (("cp1252", 2), ("utf-16-le", 1)):
+        (tmp_path / "t.csv").write_text("id,name\n1,Zoë\n", encoding)
+        command = f"produce encoded {tmp_path}/t.csv -f csv"
+        told = cli(command, code=Exit.USAGE)
+        assert f"line {line}:" in told
+        assert "--encoding" in told
+        cli(f"{command} --encoding {encoding}", code=0)
+    with Consumer(bootstrap_servers=broker.bootstrap_servers) as consumer:
+        consumer.assign({("encoded", 0): 0})
+        values = [event.value.decode() for event in consumer.events(until_end=True)]
+    assert values == ['{"id":"1","name":"Zoë"}'] * 2
+
+
 def test_unknown_bytes_are_sent_with_a_word_of_whole_and_text_is_no_image(cli, tmp_path):
     (tmp_path / "file").write_bytes(b"\xfe\1\n\2")
     assert "--whole" in cli(f"produce unknown {tmp_path}/file", code=0)

@@ -146,7 +146,7 @@ def test_a_programs_own_login_replaces_the_files(secured, name_file):
         (None, f"{VARIABLE}: cannot read"),
         ("sasl.username=ann\n", "names no cluster: add bootstrap.servers"),
         ("bootstrap.servers=\n", f"{VARIABLE}: bootstrap.servers is empty"),
-        ("bootstrap.servers=a:1\nsecret\n", "line 2 is not NAME=VALUE"),
+        ("secret\n", "line 1 is not NAME=VALUE"),
         ("bootstrap.servers=a:1\nsasl.pasword=x\n", "did you mean 'sasl.password'"),
     ],
 )

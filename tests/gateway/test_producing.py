@@ -408,7 +408,7 @@ def test_json_lines_are_read_as_people_save_them(broker, web, topic, encoding, e
         (b'{"a": 1}{"a": 2}', "--data-binary"),
         (b'[{"a": 1}]', "JSON array"),
         (b'1\n"\xe9"', "line 2: byte 0xe9"),
-        (gzip.compress(b"1", mtime=0), "gzip-compressed"),
+        (gzip.compress(b"1", mtime=0), "Content-Encoding"),
         (b"[" * 100_000, "Line 1"),
     ],
     ids=range(6),

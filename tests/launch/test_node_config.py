@@ -120,7 +120,7 @@ def test_a_file_with_a_few_settings_gets_the_defaults():
 
 
 def test_properties_files_as_people_save_them(tmp_path):
-    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be", "latin-1"):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32", "latin-1"):
         (tmp_path / "p").write_bytes("log.dirs=données\r\n\r\na=1".encode(encoding))
         assert load_properties(str(tmp_path / "p")) == {"log.dirs": "données", "a": "1"}
 

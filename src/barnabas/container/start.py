@@ -103,7 +103,7 @@ class ThisContainer:
     def read(self, path: str) -> str:
         """Read a small text file. Raises `Failure`."""
         try:
-            return read_text(path, fallback="latin-1")
+            return read_text(path)
         except Failure as error:
             hint = "Mount that file, and let the container's user read it."
             raise refusal(error.message, hint) from None

@@ -129,12 +129,12 @@ class Body:
         """
         data, charset = await self.read(), _CHARSET.search(self._request.header(b"content-type"))
         try:
-            transcoder = Transcoder(charset and charset[1])
-            text = transcoder.feed(data) + transcoder.end()
+            text = Transcoder(charset and charset[1]).feed(data, final=True)
             if checked:
                 decode_utf8(text)
         except (TextError, LookupError, UnicodeError) as error:
-            raise Refusal(400, f"The body can't be read: {error}") from None
+            problem = f"The body can't be read: {error}. Content-Type may name its charset"
+            raise Refusal(400, f"{problem}, and Content-Encoding its compression.") from None
         self.hold(max(len(text) - len(data), 0))
         return text
 

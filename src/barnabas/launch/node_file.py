@@ -30,7 +30,7 @@ def node_file(file: Path) -> dict[str, str]:
     If `cluster up` wrote the file, paths inside the cluster's folder are changed to the folder's
     current location.
     """
-    text = read_text(str(file), Exit.CANNOT_START, "latin-1")
+    text = read_text(str(file), Exit.CANNOT_START, is_properties=True)
     for name in _LOST_BACKSLASH.findall(text):
         log.warning("%s: a backslash in %s is an escape; write the path with /", file, name)
     properties, home = parse_properties(str(file), text, Exit.CANNOT_START), file.absolute().parent

@@ -1,10 +1,9 @@
-"""Decodes text files as editors, spreadsheets and shells save them. This module does no I/O.
+"""Turns bytes into text: by a byte order mark, or the stated encoding, or else as UTF-8. No I/O.
 
-It handles byte order marks, UTF-16, UTF-32 and CRLF line ends.
+No encoding is guessed, because a wrong guess changes values without an error.
 """
 
 import codecs
-import re
 from typing import Final
 
 _MARKS: Final = (  # UTF-32 first: its little-endian mark starts with that of UTF-16
@@ -14,54 +13,35 @@ _MARKS: Final = (  # UTF-32 first: its little-endian mark starts with that of UT
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-_SIGNATURES: Final = (
-    (b"\x1f\x8b\x08", "gzip-compressed"),
-    (b"\x28\xb5\x2f\xfd", "zstd-compressed"),
-    (b"PK\x03\x04", "a ZIP archive or an Excel workbook"),
-    (b"\xd0\xcf\x11\xe0", "an Excel or Office file"),
-    (b"PAR1\x15", "a Parquet file"),
-)
-_MEDIA: Final = re.compile(  # PNG, JPEG, GIF, TIFF, WebP and WAV, MP4 and HEIC, Ogg, MP3, PDF
-    rb"\x89PNG|\xff\xd8\xff|GIF8[79]a.{,8}\0|II\*\0|MM\0\*|RIFF....(WEBP|WAVE)|\0\0\0.ftyp|OggS\0"
-    rb"|ID3[\2-\4]|%PDF-\d",
-    re.DOTALL,
-)
-_SAMPLE_BYTES: Final = 512
+_CHECKED_BYTES: Final = 8192
 
 
 class TextError(ValueError):
     """The input is not text in the expected encoding, or not in the expected format."""
 
 
-class NotText(TextError):
-    """The input is in a well-known binary format."""
+class WrongEncoding(TextError):
+    """The input is binary, or in another encoding. The caller adds how to state one."""
+
+    def __init__(self, line: int, problem: str) -> None:
+        super().__init__(f"line {line}: {problem}; save the file as UTF-8")
 
 
-def detect_encoding(head: bytes) -> tuple[str, int]:
-    """Return the encoding of a file that starts with `head`, and the size of its byte order mark.
+def marked_encoding(head: bytes) -> tuple[str | None, int]:
+    """Return the encoding that a byte order mark at the start names, and the size of the mark."""
+    return next(((name, len(mark)) for mark, name in _MARKS if head.startswith(mark)), (None, 0))
 
-    UTF-16 without a mark is recognised by the zero bytes of its ASCII characters. Any other file
-    without a mark counts as UTF-8.
+
+def refuse_binary(head: bytes, encoding: str = "utf-8") -> None:
+    """Raise `WrongEncoding` if a file has a NUL byte before it has a whole line of valid text.
+
+    Decoding alone would accept UTF-16 without a mark, as UTF-8 that is full of NULs. Its first line
+    may also end in `\\n\\0`. Later NULs are accepted, because logs and database exports have them.
     """
-    for mark, encoding in _MARKS:
-        if head.startswith(mark):
-            return encoding, len(mark)
-    sample = head[: min(len(head), _SAMPLE_BYTES) & ~1]
-    if len(sample) >= 4 and 0 in sample:
-        for encoding, high in (("utf-16-le", sample[1::2]), ("utf-16-be", sample[::2])):
-            text = sample.decode(encoding, "ignore")
-            if high.count(0) * 3 > len(high) * 2 and "".join(text.split()).isprintable():
-                return encoding, 0
-    return "utf-8", 0
-
-
-def refuse_binary(head: bytes) -> None:
-    """Raise `NotText` if `head` is the start of a well-known binary format."""
-    for signature, name in _SIGNATURES:
-        if head.startswith(signature):
-            raise NotText(f"it is {name}, not text; unpack or export it first")
-    if _MEDIA.match(head):
-        raise NotText("it is an image, a recording or a PDF, not text")
+    before, nul, _ = head.partition(b"\0")
+    if nul and (b"\n" not in before[:-1] or "\ufffd" in before.decode(encoding, "replace")):
+        problem = "a NUL byte is not text (a binary file, or UTF-16 without a byte order mark?)"
+        raise WrongEncoding(1 + before.count(b"\n"), problem)
 
 
 def decode_text(data: bytes, *, encoding: str | None = None, fallback: str | None = None) -> str:
@@ -69,8 +49,7 @@ def decode_text(data: bytes, *, encoding: str | None = None, fallback: str | Non
 
     `fallback` is the encoding to use if the file is not valid UTF-8. Raises `TextError`.
     """
-    transcoder = Transcoder(encoding)
-    converted = transcoder.feed(data) + transcoder.end()
+    converted = Transcoder(encoding).feed(data, final=True)
     try:
         text = converted.decode()
     except UnicodeDecodeError:
@@ -79,7 +58,7 @@ def decode_text(data: bytes, *, encoding: str | None = None, fallback: str | Non
 
 
 def decode_utf8(data: bytes, first_line: int = 1) -> str:
-    """Decode UTF-8, or raise a `TextError` that names the line of the first invalid byte.
+    """Decode UTF-8, or raise a `WrongEncoding` that names the line of the first invalid byte.
 
     `first_line` is the number of the line in which `data` starts.
     """
@@ -87,51 +66,53 @@ def decode_utf8(data: bytes, first_line: int = 1) -> str:
         return data.decode()
     except UnicodeDecodeError as error:
         line = first_line + data.count(b"\n", 0, error.start)
-        raise TextError(
-            f"line {line}: byte 0x{data[error.start]:02x} is not UTF-8 (Windows-1252 or Latin-1?); "
-            "save the file as UTF-8"
-        ) from None
+        raise WrongEncoding(line, f"byte 0x{data[error.start]:02x} is not UTF-8") from None
 
 
 class Transcoder:
-    """Converts a stream to UTF-8 without a byte order mark. UTF-8 passes through unchecked."""
+    """Converts a stream to UTF-8 without a byte order mark.
+
+    UTF-8 passes through, and the caller decides what an invalid byte means. `refuse_binary` checks
+    the stream's first 8 KiB, unless the stated encoding is UTF-8.
+    """
 
     def __init__(self, encoding: str | None = None) -> None:
         """`encoding` applies unless the stream has a byte order mark. Raises `LookupError`."""
-        if encoding is not None:
-            "".encode(encoding)
-        self.encoding = encoding
+        self._encoding = "utf-8" if encoding is None else encoding
+        "".encode(self._encoding)
         self._head: bytes | None = b""
+        """The first bytes, held back for as long as they may be the start of a mark."""
+        self._checked: bytes | None = None if encoding and self._is_utf8() else b""
         self._decoder: codecs.IncrementalDecoder | None = None
+        self._line = 1
 
-    def feed(self, data: bytes) -> bytes:
-        """Convert the next bytes of the stream to UTF-8. Raises `TextError`."""
+    def feed(self, data: bytes, final: bool = False) -> bytes:
+        """Convert the next bytes. `final` marks the end of the stream. Raises `TextError`."""
         if self._head is not None:
             self._head += data
-            if len(self._head) < 4 and any(mark.startswith(self._head) for mark, _ in _MARKS):
+            if not final and any(mark[:-1].startswith(self._head) for mark, _ in _MARKS):
                 return b""
-            data = self._start(self._head)
-        return self._convert(data, final=False)
+            marked, size = marked_encoding(self._head)
+            data, self._head, self._encoding = self._head[size:], None, marked or self._encoding
+            if not self._is_utf8():
+                self._decoder = codecs.getincrementaldecoder(self._encoding)()
+        if self._decoder is not None:
+            data = self._convert(self._decoder, data, final)
+        if self._checked is not None and (left := _CHECKED_BYTES - len(self._checked)):
+            self._checked += data[:left]
+            refuse_binary(self._checked)
+        return data
 
-    def end(self) -> bytes:
-        """End the stream, and return any bytes that were still buffered. Raises `TextError`."""
-        return self._convert(b"" if self._head is None else self._start(self._head), final=True)
+    def _is_utf8(self) -> bool:
+        return codecs.lookup(self._encoding).name == "utf-8"
 
-    def _start(self, head: bytes) -> bytes:
-        self._head = None
-        refuse_binary(head)
-        detected, mark = detect_encoding(head)
-        if mark or self.encoding is None:
-            self.encoding = detected
-        if codecs.lookup(self.encoding).name != "utf-8":
-            self._decoder = codecs.getincrementaldecoder(self.encoding)()
-        return head[mark:]
-
-    def _convert(self, data: bytes, *, final: bool) -> bytes:
-        if self._decoder is None:
-            return data
+    def _convert(self, decoder: codecs.IncrementalDecoder, data: bytes, final: bool) -> bytes:
         try:
-            return self._decoder.decode(data, final).encode()
+            converted = decoder.decode(data, final).encode()
         except UnicodeError as error:
-            reason = getattr(error, "reason", error)
-            raise TextError(f"it is not valid {str(self.encoding).upper()}: {reason}") from None
+            if isinstance(error, UnicodeDecodeError):
+                self._line += str(error.object[: error.start], error.encoding, "ignore").count("\n")
+            problem = f"it is not valid {self._encoding.upper()}: {getattr(error, 'reason', error)}"
+            raise WrongEncoding(self._line, problem) from None
+        self._line += converted.count(b"\n")
+        return converted

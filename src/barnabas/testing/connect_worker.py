@@ -110,7 +110,7 @@ class ConnectWorker:
         else:
             path = os.fspath(config)
             properties = partial(parse_properties, path, code=Exit.USAGE)
-            documents = documents_in(path, read_text(path, MAX_FILE_BYTES, "latin-1"), properties)
+            documents = documents_in(path, read_text(path, MAX_FILE_BYTES), properties)
             name = Path(path).stem
             if has_connectors(documents):
                 documents = [{**each.config} for each in read_connectors(path)]

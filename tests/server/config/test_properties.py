@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from barnabas.properties import dump, load
+from barnabas.properties import dump, load, load_handwritten
 from barnabas.server.config.values import ConfigError
 
 TEXT = st.text(st.characters(codec="utf-8"))
@@ -40,6 +40,18 @@ def test_properties_text_is_parsed(text: str, properties: dict[str, str]) -> Non
 def test_an_incomplete_escape_is_an_error(text: str) -> None:
     with pytest.raises(ConfigError, match=r"\\u"):
         load(text)
+
+
+def test_mistakes_are_named_by_their_line_and_never_shown() -> None:
+    text = "a=1,\\\r\n  2\r\n\r\n  S3\\\n  cret\nb=3"
+    assert load_handwritten(text) == ({"a": "1,2", "b": "3"}, [4])
+    with pytest.raises(ConfigError, match="line 2") as raised:
+        load("a=1\nb=\\uS3cr")
+    assert "S3" not in str(raised.value)
+
+
+def test_dump_escapes_as_java_does() -> None:
+    assert dump({"a b": " é😀:\\uabcd"}) == "a\\ b=\\ \\u00E9\\uD83D\\uDE00\\:\\\\uabcd\n"
 
 
 def test_a_lone_surrogate_escape_loads_as_encodable_text() -> None:

@@ -261,7 +261,7 @@ def test_a_leader_moves_to_a_port_with_the_same_security():
 
 
 def test_a_file_without_settings_is_refused_without_its_text(tmp_path):
-    (tmp_path / "client").write_text("sasl.password=first\nS3cret\n")
-    with pytest.raises(ValueError, match="line 2 is not NAME=VALUE") as raised:
+    (tmp_path / "client").write_text("S3cret\n")
+    with pytest.raises(ValueError, match="line 1 is not NAME=VALUE") as raised:
         load_properties(tmp_path / "client")
     assert "S3cret" not in str(raised.value)

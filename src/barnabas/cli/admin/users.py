@@ -11,6 +11,7 @@ from barnabas.cli.common.session import with_admin
 from barnabas.client.admin.api import Admin
 from barnabas.operations.exits import Exit, Failure
 from barnabas.security.scram import MAX_ITERATIONS, MECHANISMS, MIN_ITERATIONS
+from barnabas.serialization.text import TextError, decode_text
 
 MAX_PASSWORD_BYTES = 4096
 
@@ -36,10 +37,9 @@ def _password() -> str:
         return str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
     data = sys.stdin.buffer.read(MAX_PASSWORD_BYTES + 1)
     try:
-        text = data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig")
-    except UnicodeDecodeError:
-        raise Failure("The password is neither UTF-8 nor UTF-16.", Exit.USAGE) from None
-    text = text.rstrip("\r\n")
+        text = decode_text(data).rstrip("\n")
+    except TextError:  # Its message would show a byte of the password.
+        raise Failure("The password is not UTF-8 text; save it as UTF-8.", Exit.USAGE) from None
     if not text or "\n" in text or len(data) > MAX_PASSWORD_BYTES:
         raise Failure("Standard input must hold the password, on one line.", Exit.USAGE)
     return text

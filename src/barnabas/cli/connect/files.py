@@ -36,7 +36,7 @@ class WorkerPlan(NamedTuple):
 
 def read_documents(path: str) -> list[dict[str, Any]]:
     """Return the configs in a file. A JSON or YAML file may hold several. Raises `Failure`."""
-    text = read_text(path, fallback="latin-1")
+    text = read_text(path)
     try:
         return documents_in(path, text, partial(parse_properties, path, code=Exit.USAGE))
     except ConnectError as error:

@@ -87,7 +87,7 @@ def rest_beside(
     path = os.path.join(os.path.dirname(admin_file or ""), "connect.properties")
     if not (admin_file and os.path.isfile(path) and os.access(path, os.R_OK)):
         return None
-    if "connect.url" not in read_text(path, fallback="latin-1"):
+    if "connect.url" not in read_text(path):
         return None
     found = load_properties(path, Exit.USAGE)
     if not (url := found.get("connect.url", "").strip()):

@@ -137,7 +137,7 @@ class ExactInput:
 class LineInput:
     """Reads a text file line by line, or a JSON document item by item.
 
-    Any byte order mark, Unicode encoding and style of line endings is accepted.
+    Any byte order mark and style of line endings is accepted.
     """
 
     def __init__(
@@ -174,7 +174,7 @@ class LineInput:
 
     def feed(self, data: bytes, final: bool) -> list[NewRecord]:
         """Return the records that `data` completes."""
-        data = self._transcoder.feed(data) + (self._transcoder.end() if final else b"")
+        data = self._transcoder.feed(data, final)
         if self._cr_only is None and (b"\n" in data or b"\r" in data[:-1]):
             self._cr_only = b"\n" not in data
         data = data.replace(b"\r", b"\n") if self._cr_only else data
@@ -364,8 +364,7 @@ class CsvInput:
         return kept
 
     def _text(self, data: bytes, final: bool) -> str:
-        data = self._partial + self._transcoder.feed(data)
-        data += self._transcoder.end() if final else b""
+        data = self._partial + self._transcoder.feed(data, final)
         # The chunk may end inside a UTF-8 character (at most four bytes), so hold back its end.
         cut = len(data)
         if not final and data[-1:] >= b"\x80":
@@ -373,10 +372,7 @@ class CsvInput:
             while cut > 0 and data[cut] & 0xC0 == 0x80 and len(data) - cut < 8:
                 cut -= 1
         data, self._partial = data[:cut], data[cut:]
-        try:
-            text = decode_utf8(data, self._line)
-        except TextError as error:
-            raise TextError(f"{error}, or use --encoding cp1252") from None
+        text = decode_utf8(data, self._line)
         self._line += text.count("\n")
         return text
 

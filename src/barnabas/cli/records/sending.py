@@ -21,7 +21,7 @@ from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.sender import Sender
 from barnabas.operations.exits import Exit, Failure
 from barnabas.ports import Clock
-from barnabas.serialization.text import NotText, TextError
+from barnabas.serialization.text import TextError, WrongEncoding
 from barnabas.wire.errors import KafkaError
 from barnabas.wording import counted
 
@@ -95,8 +95,11 @@ class SendJob:
             where = " at" if str(error).startswith("line") else ":"
             sent = f"Only the first {counted(self._taken, 'record')} went out."
             hint = sent if self._taken else "Nothing was sent."
-            if isinstance(error, NotText):
-                hint += " --whole sends it as it is, as one record."
+            if isinstance(error, WrongEncoding):
+                hint += (
+                    " --encoding names another encoding, such as cp1252 or utf-16-le."
+                    " --whole sends the input as it is, as one record."
+                )
             raise Failure(f"The input is wrong{where} {error}.", Exit.USAGE, hint) from None
         finally:
             self.tally.took_ms = clock.monotonic_ms() - begun

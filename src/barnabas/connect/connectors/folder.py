@@ -122,7 +122,7 @@ class FolderSource(Source):
         Setting(
             "encoding",
             default=None,
-            doc="The encoding of text files that are neither UTF-8 nor UTF-16.",
+            doc="The encoding of files without a byte order mark. Default: UTF-8.",
             check=_check_encoding,
         ),
         Setting(

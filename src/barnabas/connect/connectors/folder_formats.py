@@ -15,7 +15,7 @@ from barnabas.connect.schema import Schema
 from barnabas.host.files.calls import pread
 from barnabas.serialization.csv_ import Row, RowReader, column_names, named_cells, title_rows
 from barnabas.serialization.json_text import loaded
-from barnabas.serialization.text import TextError, Transcoder, decode_utf8
+from barnabas.serialization.text import TextError, Transcoder, WrongEncoding, decode_utf8
 
 BLOCK_BYTES: Final = 1 << 18
 MAX_LINE_BYTES: Final = 16 << 20
@@ -71,7 +71,7 @@ def read_chunks(
             blocks = _whole_lines(_blocks(file, size), config["encoding"], growing)
             yield from _CsvFile(config, warn).chunks(blocks) if kind == "csv" else _json(blocks)
     except TextError as error:
-        hint = ", or set encoding" if "is not UTF-8" in str(error) else ""
+        hint = ", or set encoding" if isinstance(error, WrongEncoding) else ""
         raise DataError(f"{error}{hint}") from None
     except (gzip.BadGzipFile, zlib.error, EOFError) as error:
         raise DataError(f"the gzip file is damaged or incomplete: {error}") from None
@@ -116,7 +116,7 @@ def _whole_lines(
         yield held or b"", False
         return
     # DOS programs end a file with Ctrl-Z.
-    yield ((held or b"") + rest + transcoder.end()).removesuffix(b"\x1a"), True
+    yield ((held or b"") + rest + transcoder.feed(b"", final=True)).removesuffix(b"\x1a"), True
 
 
 def _json(blocks: Iterable[tuple[bytes, bool]]) -> Iterator[Chunk]:

@@ -38,14 +38,20 @@ from barnabas.connect.access import AccessDenied
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Polled, Source
 from barnabas.connect.connectors.file_writers import WRITER_WAIT_MS
-from barnabas.connect.connectors.tail_cursor import Cursor, Moved, StoredCursor, Unreadable
+from barnabas.connect.connectors.tail_cursor import (
+    SAMPLE_BYTES,
+    Cursor,
+    Moved,
+    StoredCursor,
+    Unreadable,
+)
 from barnabas.connect.connectors.tail_files import Finder, path_text
 from barnabas.connect.connectors.tail_rotation import Start, TailedPath, Tracker
 from barnabas.connect.errors import ConfigError, ConnectError, DataError
 from barnabas.connect.records import Batch, Position, Record
 from barnabas.connect.schema import Schema
 from barnabas.host.system.descriptors import descriptor_limits
-from barnabas.serialization.text import TextError, detect_encoding, refuse_binary
+from barnabas.serialization.text import TextError, marked_encoding, refuse_binary
 
 READ_BYTES: Final = 1 << 20
 POLL_BYTES: Final = 8 << 20
@@ -389,9 +395,10 @@ class LogTailSource(Source):
         elif b"\n" not in data and data.count(b"\r") > 1:
             self._warn(f"{name} has lines that end with CR alone; only LF ends a record")
         try:
-            refuse_binary(head)
-            if (encoding := detect_encoding(head)[0]) != "utf-8":
-                raise TextError(f"it is {encoding.upper()}; have it written as UTF-8")
+            if (marked := marked_encoding(head)[0]) and marked != "utf-8":
+                raise TextError(f"it is {marked.upper()}; have it written as UTF-8")
+            # NULs at the start are left by a truncation.
+            refuse_binary(head[:SAMPLE_BYTES].lstrip(b"\0"), self.config["encoding"])
         except TextError as error:
             problem = DataError(f"{name} can't be followed: {error}, or use files.exclude")
             self.context.report(Record(self.config["topic"], None, name), problem)

@@ -53,20 +53,22 @@ _PROVIDERS: Final = ("FileConfigProvider", "DirectoryConfigProvider", "EnvVarCon
 Provider = Callable[[str, str], str]
 
 
-def read_small_file(path: Path) -> str:
+def read_small_file(path: Path, *, is_properties: bool = False) -> str:
     """Read a text file of at most 1 MiB. Raises `ConnectError`."""
     try:
-        return read_text(path.absolute(), MAX_FILE_BYTES, "latin-1")
+        return read_text(path.absolute(), MAX_FILE_BYTES, is_properties=is_properties)
     except OSError as error:
         raise ConnectError(f"{path} can't be read: {error.strerror}") from None
-    except TextError:
-        raise ConnectError(f"{path} is not a text file of at most 1 MiB") from None
+    except TextError:  # Its message would show a byte of the secret.
+        raise ConnectError(
+            f"{path} is not a text file of at most 1 MiB; save it as UTF-8"
+        ) from None
 
 
 def read_properties(path: Path) -> dict[str, str]:
     """Read a Java properties file. Raises `ConnectError`."""
     try:
-        return properties.load(read_small_file(path))
+        return properties.load(read_small_file(path, is_properties=True))
     except PropertiesError:
         raise ConnectError(f"{path} is not a properties file") from None
 

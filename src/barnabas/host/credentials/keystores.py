@@ -14,6 +14,7 @@ from barnabas.host.files.file import read_start
 from barnabas.security import jks
 from barnabas.security.errors import SecurityConfigError
 from barnabas.security.settings import TlsSettings
+from barnabas.serialization.text import marked_encoding
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
@@ -247,7 +248,9 @@ def _key_pem(key: PrivateKeyTypes) -> str:
 
 
 def _decoded(data: bytes) -> str:
-    return data.decode("utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "ascii", "ignore")
+    """The text in which to look for PEM blocks. A store may also be binary."""
+    encoding, size = marked_encoding(data)
+    return data[size:].decode(encoding or "ascii", "ignore")
 
 
 def _pem(text: str) -> str:

@@ -16,6 +16,7 @@ from barnabas.host.net.http import HttpFailed, HttpRequest, exchange
 from barnabas.security.errors import LoginFailed
 from barnabas.security.named_files import url_path
 from barnabas.security.settings import SaslSettings, TlsSettings
+from barnabas.serialization.text import TextError, decode_text
 
 TIMEOUT_MS: Final = 8_000
 MAX_BYTES: Final = 1024 * 1024
@@ -124,9 +125,10 @@ def _request_token(settings: SaslSettings, now_ms: int) -> tuple[str, int, Mappi
     """
     url = settings.token_url or ""
     if url_path(url) is not None:
-        data = _fetch(url, settings.token_tls)[1]
-        encoding = "utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8-sig"
-        return data.decode(encoding, "replace").strip(), now_ms, {}
+        try:
+            return decode_text(_fetch(url, settings.token_tls)[1]).strip(), now_ms, {}
+        except TextError as error:
+            raise LoginFailed(f"the token in {url} can't be read: {error}") from None
     pair = (settings.username or "", settings.password or "")
     login = b64encode(
         ":".join(map(quote_plus if settings.urlencode else str, pair)).encode()

@@ -282,7 +282,7 @@ class ClusterFolder:
     def _read(self, name: str) -> str | None:
         try:
             if name.endswith(".properties"):
-                return re.sub(r"\r\n?", "\n", read_text(self._path / name, MAX_BYTES, "latin-1"))
+                return read_text(self._path / name, MAX_BYTES)
             return (self._path / name).read_text("utf-8")
         except FileNotFoundError:
             return None
