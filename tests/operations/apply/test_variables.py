@@ -14,7 +14,7 @@ AS_IN_A_SHELL = """
 # A comment
 export A=1
   B=two#2   # and a comment
-C='${A} "as it is" # \\n'
+C='$A "as it is" # \\n'
 D="${A}/${MISSING:-else} 'q' \\"q\\" \\\\ #"
 E="two
 lines"
@@ -35,11 +35,29 @@ def test_dotenv_means_what_it_means_to_a_shell(tmp_path, ending, encoding):
 
 
 @pytest.mark.parametrize(
-    "line", ['B="hunter', "B='hunter' x", "hunter two", "=hunter", "B=\0", "B=" + "${A}" * 999]
+    ("text", "value"),
+    [
+        (r"'Ann\'s'", "Ann's"),
+        ("pa$$w0rd$A", "pa$$w0rd$A"),
+        ("'${A}'", "file"),
+        ("${IN_BOTH}", "shell"),
+        ("'${:-$}{A}'", "${A}"),
+    ],
+)
+def test_dotenv_means_what_it_means_to_python_dotenv(tmp_path, monkeypatch, text, value):
+    monkeypatch.setenv("IN_BOTH", "shell")
+    monkeypatch.delenv("A", raising=False)
+    (tmp_path / ".env").write_text(f"A=file\nIN_BOTH=file\nBARE\nB={text}\n", "utf-16")
+    assert read_dotenv(tmp_path) == {"A": "file", "IN_BOTH": "file", "B": value}
+
+
+@pytest.mark.parametrize(
+    "line",
+    ['B="hunter', "B='hunter' x", "hunter two", "=hunter", "B=\0", "B:hunter", "'B='=hunter"],
 )
 def test_a_mistake_in_dotenv_names_its_line_and_no_value(tmp_path, line):
-    (tmp_path / ".env").write_text(f"A={'a' * 999}\n{line}\n")
-    with pytest.raises(Failure, match=r"\.env, line 2: ") as raised:
+    (tmp_path / ".env").write_text(f"A=a\n\n{line}\n")
+    with pytest.raises(Failure, match=r"\.env, line 3: ") as raised:
         read_dotenv(tmp_path)
     assert "hunter" not in str(raised.value)
 
