@@ -24,6 +24,9 @@ separately:
 
 - A file's contents are durable after `File.sync` or `Disk.sync_files`.
 - Creating, renaming or deleting a file is durable after `Disk.sync_dir` of its directory.
+- A process that was killed, or whose sync failed, leaves changes of names that the next process
+  sees, but that a power cut can still undo. So a start syncs a directory before it acts on which
+  files are there or missing.
 - A failed sync can't be retried, because the system may have dropped the data (see `File.sync`).
 - A write to an `ObjectStore` is durable when it returns.
 

@@ -1,10 +1,12 @@
 """The object stores that need no server, and the description of a stored segment."""
 
+import errno
 import random
+from unittest.mock import Mock
 
 import pytest
 
-from barnabas.host.object_stores import open_object_store
+from barnabas.host.object_stores import folder, open_object_store
 from barnabas.records.stored_segment import (
     DamagedObject,
     EpochStart,
@@ -21,6 +23,17 @@ def test_memory_and_folder_stores_meet_the_object_store_contract(tmp_path):
     check_contract(MemoryObjectStore())
     check_contract(open_object_store(f"file://{tmp_path}/new/store"))
     assert [path.name for path in (tmp_path / "new/store").rglob("*")] == [".partial"]
+
+
+def test_a_deletion_that_is_repeated_after_a_failed_sync_syncs_the_folder(tmp_path, monkeypatch):
+    store = open_object_store(str(tmp_path))
+    store.put("manifest", [b"x"])
+    sync = Mock(side_effect=[OSError(errno.EIO, "failed"), None])
+    monkeypatch.setattr(folder, "sync_directory", sync)
+    with pytest.raises(OSError, match="failed"):
+        store.delete("manifest")
+    store.delete("manifest")
+    assert [each.args for each in sync.call_args_list] == [(str(tmp_path),)] * 2
 
 
 @pytest.mark.parametrize("key", ["../out", "/abs", "a//b", ".partial/x", ""])

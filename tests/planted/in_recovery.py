@@ -7,8 +7,33 @@ FILES = "tests/server/log/test_log_files.py::"
 POWER_CUT = (
     "tests/host/test_drive_flushes.py::test_a_power_cut_before_any_flush_loses_nothing_acknowledged"
 )
+KILLS = "tests/server/crashes/test_kill_then_power_cut.py::"
 
 BUGS = (
+    Bug(
+        "a start trusts the journal's missing guard",
+        "A log directory is not synced before a start acts on what it lists.",
+        "server/log/directory.py",
+        "        try:\n            self.disk.sync_dir(self.path)\n",
+        "        try:\n            pass\n",
+        (KILLS + "test_a_log_keeps_what_was_promised",),
+    ),
+    Bug(
+        "recovery trusts names that a killed process left",
+        "A partition's folder is not synced before recovery deletes the segment that a swap replaces.",
+        "server/log/manager.py",
+        "self.disk.sync_dirs(crashed)",
+        "self.disk.sync_dirs([])",
+        (KILLS + "test_a_compacted_segment_whose_new_names_were_not_synced_is_not_lost",),
+    ),
+    Bug(
+        "a start trusts an unsynced vote or snapshot",
+        "The metadata log's folder is not synced before it is loaded.",
+        "server/metadata_store/kraft/metadata_load.py",
+        "    disk.sync_dir(directory)\n",
+        "",
+        (KILLS + "test_the_metadata_log_keeps_what_was_committed",),
+    ),
     Bug(
         "macOS files stay in the cache",
         "A round of files ends without a flush of the drive.",
@@ -37,8 +62,8 @@ BUGS = (
         "the clean-shutdown marker comes back",
         "The marker's removal is not synced, so a power cut can look like a clean stop.",
         "server/log/directory.py",
-        "        self.disk.sync_dir(self.path)\n",
-        "",
+        "a clean stop.\n        self.disk.sync_dir(self.path)\n",
+        "a clean stop.\n",
         (
             "tests/server/log/test_log_files.py"
             "::test_the_clean_shutdown_marker_is_read_and_durably_removed",
@@ -121,14 +146,6 @@ BUGS = (
         "The mark of a clean stop outlives the start, so that the next crash counts as a clean stop.",
         "server/log/directory.py",
         "            self.disk.unlink(path)\n",
-        "",
-        (FILES + "test_the_clean_shutdown_marker_is_read_and_durably_removed",),
-    ),
-    Bug(
-        "clean marker comes back",
-        "The removal of the clean marker is not made durable.",
-        "server/log/directory.py",
-        "        self.disk.sync_dir(self.path)\n",
         "",
         (FILES + "test_the_clean_shutdown_marker_is_read_and_durably_removed",),
     ),

@@ -14,8 +14,9 @@ FIXED = (*range(3), 2002, 2100, 100355, 100621, 100630, 100714)
 """In 2002 and 2100 the active controller's disk is replaced. The last four have a metadata backup from
 before the first transaction, a leader that wakes behind a producer, a log that ends in a hole, and a
 journal that grows on a full disk."""
-UNDER_LIMITS = (2026122900150, 2026122900181)
-"""A start without descriptors, and a restart while a slow cluster keeps the former session."""
+UNDER_LIMITS = (2026122900150, 2026122900181, 263550698254)
+"""A start without descriptors, a restart while a slow cluster keeps the former session, and a start
+whose sync of the directory fails."""
 SCENARIO_SEEDS = range(1, 16)
 
 

@@ -8,10 +8,11 @@ import pytest
 
 from barnabas.host import open_ports
 from barnabas.streams import Stores, StreamsError, TopologyError
-from barnabas.streams.state.directory import StateDirectory, clean_up
+from barnabas.streams.state.directory import StateDirectory, _remove, clean_up
 from barnabas.streams.state.rocksdb import RocksDbEngine
 from barnabas.streams.state.storage import MemoryStorage
 from barnabas.streams.state.store import Checkpoint, LocalStore
+from barnabas.testing.sim import SimDisk, enumerate_crashes
 
 SPEC = Stores.key_value("counts")
 CHECKPOINT = Checkpoint("id", {3: 17}, 5)
@@ -128,3 +129,18 @@ def test_a_store_may_change_its_shape_only_with_a_new_changelog(directory):
     with pytest.raises(TopologyError, match="'counts' holds state of the shape 'window:60000'"):
         state.check_shapes({"counts": ("window:1000", "old id")})
     state.check_shapes({"counts": ("window:1000", "new id")})
+
+
+def test_a_power_cut_leaves_no_half_of_a_state_whose_deletion_was_interrupted():
+    disk = SimDisk()
+    disk.make_dirs("/state/0/0_1")
+    for name in "ab":
+        disk.open(f"/state/0/0_1/{name}", create=True).close()
+    disk.sync_dirs(["/", "/state", "/state/0", "/state/0/0_1"])
+    disk.rename("/state/0/0_1", "/state/0/0_1.deleted")
+    disk.kill()
+    history = disk.start_history()
+    _remove(disk, "/state/0/0_1")
+    for image in enumerate_crashes(history):
+        left = SimDisk(model=image.model)
+        assert not left.exists("/state/0/0_1") or left.list_dir("/state/0/0_1") == ["a", "b"]

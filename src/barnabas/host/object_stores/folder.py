@@ -75,6 +75,8 @@ class FolderStore:
         path = self._path(key)
         with contextlib.suppress(FileNotFoundError):
             when_not_held(lambda: os.unlink(path), path)
+        # An earlier call may have removed the file, and then failed to sync.
+        with contextlib.suppress(FileNotFoundError):
             sync_directory(os.path.dirname(path))
         # Remove parent folders that are now empty. `rmdir` fails at the first one that is not.
         with contextlib.suppress(OSError):

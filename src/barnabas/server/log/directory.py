@@ -5,6 +5,7 @@ they are synced in their segments (`journal.py`).
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from barnabas.ports import Disk
@@ -98,12 +99,21 @@ class LogDirectory:
         self._written: dict[str, bytes] = {}
 
     def lock(self) -> None:
-        """Create the directory if needed, and lock it. The lock keeps Apache Kafka out too.
+        """Create the directory if needed, lock it, and make durable what it lists.
+
+        A power cut then can't bring back a file that the caller has found missing, such as the
+        journal's guard. The lock keeps Apache Kafka out too.
 
         Raises `BlockingIOError` if another process holds the lock, and `OSError`.
         """
-        make_durable_dirs(self.disk, self.path)
+        if not self.disk.exists(f"{self.path}/{names.META_PROPERTIES}"):
+            make_durable_dirs(self.disk, self.path)
         self._unlock = self.disk.lock(f"{self.path}/{names.LOCK}")
+        try:
+            self.disk.sync_dir(self.path)
+        except OSError:
+            self.unlock()
+            raise
 
     def unlock(self) -> None:
         """Release the lock. Idempotent."""
@@ -159,8 +169,7 @@ class LogDirectory:
         if data is not None:
             self.broker_epoch = _broker_epoch(data)
             self.disk.unlink(path)
-        # Sync before any write. A crash from here on must not look like a clean stop, and partition
-        # directories must be durable even if their creator was killed before syncing them.
+        # Sync before any write, because a crash from here on must not look like a clean stop.
         self.disk.sync_dir(self.path)
 
     def mark_clean(self, broker_epoch: int) -> None:
@@ -233,15 +242,22 @@ class LogDirectory:
 
 
 def make_durable_dirs(disk: Disk, path: str) -> None:
-    """Create a directory and its parents, all of whose names survive a power cut."""
-    missing = []
-    while path and not disk.exists(path):
-        missing.append(path)
+    """Create a directory and its parents, all of whose names survive a power cut.
+
+    Those that exist are synced too, up to the volume's root, since an earlier start may have created
+    them and failed. A parent that this user can't read can't be synced, and is left out.
+    """
+    disk.make_dirs(path)
+    volume = disk.file_id(path)[0]
+    while "/" in path:
         path = path.rpartition("/")[0]
-    if missing:
-        disk.make_dirs(missing[0])
-    for made in reversed(missing):
-        disk.sync_dir(made.rpartition("/")[0] or "/")
+        try:
+            if disk.file_id(f"{path}/")[0] != volume:
+                return
+        except OSError:  # Above a network share there is no directory.
+            return
+        with suppress(PermissionError):
+            disk.sync_dir(path or "/")
 
 
 def encode_meta(meta: MetaProperties) -> bytes:

@@ -78,7 +78,7 @@ def restore(
 ) -> None:
     """Write the journal into the segments, sync them, and empty the journal. Blocks.
 
-    It is safe to repeat after an interruption.
+    It is safe to repeat after an interruption, once `LogDirectory.lock` has synced the directory.
 
     Args:
         disk: The file system.
@@ -214,15 +214,19 @@ def _restore_all(
         segments.setdefault((entry.name, entry.base_offset, entry.topic_id), []).append(entry)
     found: list[tuple[str, list[Entry]]] = []
     missing: list[str] = []
+    folders: set[str] = set()
     for (name, base, topic_id), some in segments.items():
         wanted = (topic_id, None) if by_name else (topic_id,)
         places = filter(disk.is_dir, (f"{each}/{name}" for each in directories))
         path = next((each for each in places if _topic_id(disk, each) in wanted), None)
         if path is None:
             missing.append(name)
-        elif _last_base(disk, path) == base:
+            continue
+        folders.add(path)
+        if _last_base(disk, path) == base:
             # An older segment was synced at its roll, and may have been compacted since.
             found.append((f"{path}/{names.offset_name(base)}{names.LOG}", some))
+    disk.sync_dirs(sorted(folders))  # Which segment is the last must not change in a power cut.
     for at in range(0, len(found), MAX_OPEN_FILES):
         with ExitStack() as stack:
             files: list[File] = []

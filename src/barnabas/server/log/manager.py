@@ -509,8 +509,10 @@ class LogManager:
                 openers[other] = self._opener(other, home, self.config_for(key[0]))
         logs: dict[LocalReplica, Log] = {}
         errors: dict[LocalReplica, Exception] = {}
+        crashed = [home.partitions[e.key] for e in openers if e.interrupted or not home.clean]
 
         def job() -> None:
+            self.disk.sync_dirs(crashed)  # Recovery acts on which files these folders have.
             unsynced = Unsynced()
             for each, opener in openers.items():
                 try:

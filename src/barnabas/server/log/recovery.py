@@ -116,7 +116,8 @@ def open_log(
     `clean` is true if the log directory was stopped cleanly. `recovery_point`, `log_start` and
     `high_watermark` come from the checkpoint files, and are 0 without an entry. `start_is_listed`
     is true if `log_start` has an entry. `pool` is handed to the log but not used here, so this may
-    run on any thread. With `shared`, the caller must sync that before it uses the log.
+    run on any thread. After a crash, the caller first syncs the directory. With `shared`, it must
+    sync that before it uses the log.
 
     Raises `LogDamaged` for broken checkpoint files, and `OSError`.
     """

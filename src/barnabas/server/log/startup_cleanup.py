@@ -25,7 +25,6 @@ def remove_leftovers(disk: Disk, directory: str) -> list[str]:
     final name.
     """
     present = disk.list_dir(directory)
-    before = list(present)
     cleaned = [name for name in present if name.endswith(names.CLEANED)]
     lowest = min((_offset(name) for name in cleaned), default=names.MAX_LONG)
     swaps = [name for name in present if name.endswith(names.SWAP)]
@@ -37,11 +36,14 @@ def remove_leftovers(disk: Disk, directory: str) -> list[str]:
     ]
     drop += [name for name in swaps if _offset(name) >= lowest]
     drop += [name for name in present if name.endswith(names.TEMPORARY)]
-    # Remove the `.cleaned` files last. If this is interrupted, the next start needs one to
-    # recognise the invalid `.swap` files.
-    for name in (*drop, *cleaned):
-        disk.unlink(f"{directory}/{name}")
-        present.remove(name)
+    # The `.cleaned` files go only when the invalid `.swap` files are durably gone, because after a
+    # crash the next start needs one to recognise those.
+    for some in filter(None, (drop, cleaned)):
+        for name in some:
+            disk.unlink(f"{directory}/{name}")
+            present.remove(name)
+        disk.sync_dir(directory)
+    before = list(present)
     swaps = [name for name in swaps if name in present]
     if swaps:
         present = _finish_swap(disk, directory, present, swaps)

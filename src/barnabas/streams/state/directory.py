@@ -217,11 +217,16 @@ class StateDirectory:
 def _remove(disk: Disk, path: str) -> None:
     """Delete a directory. It is renamed first, so that a crash cannot leave half a store."""
     doomed = f"{path}.deleted"
-    disk.remove_tree(doomed)
-    if disk.exists(path):
-        disk.rename(path, doomed)
+
+    def finish() -> None:
         disk.sync_dir(path.rpartition("/")[0])
         disk.remove_tree(doomed)
+
+    if disk.exists(doomed):  # The process that renamed it may have ended before its sync.
+        finish()
+    if disk.exists(path):
+        disk.rename(path, doomed)
+        finish()
 
 
 def clean_up(disk: Disk, root: str) -> None:

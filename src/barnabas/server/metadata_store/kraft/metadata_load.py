@@ -101,6 +101,8 @@ def load_metadata(settings: MetadataLogSettings, pool: FilePool, ports: Ports) -
         disk.make_dirs(directory)
         # Sync the parent, so that the new directory survives a crash along with its files.
         disk.sync_dir(directory.rpartition("/")[0])
+    # A vote or a snapshot that a killed process left must be durable before this one relies on it.
+    disk.sync_dir(directory)
     static = _static_voters(settings, disk)
     others = settings.names_others and not static.is_only(settings.quorum.own)
     election = None
