@@ -1,10 +1,11 @@
 """Each planted bug is caught by the test that its row in the table names.
 
-Here: that every row still fits the sources, and a few of the bugs. That
-the named tests pass without the bug is what the rest of the run shows. `make release-test` plants them all.
+CI checks that every row still fits the sources, and plants a few bugs. The rest of its run shows that
+the named tests pass without a bug. `make release-test` plants those that `changes.py` selects.
 """
 
 import ast
+import subprocess
 from collections import Counter
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import pytest
 
 from tests.planted import in_client, in_groups, in_log
 from tests.planted.bug import Bug
+from tests.planted.changes import affected
 from tests.planted.runner import REPOSITORY, missed, patched, run_tests
 from tests.planted.table import BUGS
 
@@ -36,6 +38,26 @@ def test_each_bugs_patch_applies_and_its_named_tests_exist(bug: Bug) -> None:
 def test_bug_names_are_unique() -> None:
     assert [name for name, count in Counter(bug.name for bug in BUGS).items() if count > 1] == []
     assert len(BUGS) >= 100
+
+
+def test_a_release_plants_new_bugs_and_those_whose_source_or_test_has_changed(tmp_path):
+    def write(path, text):
+        (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / path).write_text(text)
+
+    kinds = ("same", "tidied", "source", "test", "new")
+    bugs = [Bug(each, "", f"{each}.py", "", "", (f"tests/{each}.py::test",)) for each in kinds]
+    for each in kinds:
+        write(f"src/barnabas/{each}.py", "import os\n\nx = 1\n")
+        write(f"tests/{each}.py", "assert x\n")
+    write("tests/planted/in_a.py", '"same", "tidied", "source", "test"\n')
+    assert affected(bugs, tmp_path, "HEAD") == bugs
+    for command in ("init -q", "add .", "-c user.name=a -c user.email=a@b commit -qm a"):
+        subprocess.run(["git", *command.split()], cwd=tmp_path, check=True)
+    write("src/barnabas/tidied.py", "from os import path\n# One.\nx = 1\n")
+    write("src/barnabas/source.py", "import os\n\nx = 2\n")
+    write("tests/test.py", "assert True\n")
+    assert [each.name for each in affected(bugs, tmp_path, "HEAD")] == ["source", "test", "new"]
 
 
 SHARES = 4
