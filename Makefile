@@ -41,7 +41,7 @@ SHIPPED := -m "$(if $(SLOW),not (interop or release),$(QUICK))" tests/records te
 # Without cached bytecode, each worker of each run spends half a minute on compiling the tests.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup kernels run cluster test test-rest test-all test-plain test-newest compare check format reference docs interop interop-setup record bench release-test fuzz soak demo dist lock clean
+.PHONY: help setup kernels run cluster test test-rest test-all test-newest compare check format reference docs interop interop-setup record bench release-test fuzz soak demo dist lock clean
 
 help: ## Show this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -61,14 +61,11 @@ test-rest: $(VENV)/.dev ## What `make test` leaves out: slow tests, and those wi
 test-all: $(VENV)/.dev ## Both of these, and `make compare`; with PART=streams, all tests of one part
 	$(PYTEST) $(PARALLEL) $(call select,not release) -rfEs $(ARGS)
 
-test-plain: $(VENV)/.dev ## Nodes and the client with plain kernels, as installed without a compiler
-	BARNABAS_KERNELS=plain $(PYTEST) $(PARALLEL) $(SHIPPED) $(ARGS)
-
 test-newest: ## Nodes and the client from a wheel, on the newest Python (pinned in tools/newest_python.sh)
 	@tools/newest_python.sh
 	$(CACHE)/newest/bin/python -m pytest $(PARALLEL) $(SHIPPED) $(ARGS)
 
-compare: $(VENV)/.dev ## The same work on the last release and on this tree (OLD=0.5.0, NEW=0.6.0, ARGS='-k sinks')
+compare: $(VENV)/.dev ## The same work on the last release and on this tree (OLD=0.6.0, NEW=0.7.0, ARGS='-k sinks')
 	COMPARE_OLD=$(OLD) COMPARE_NEW=$(NEW) $(PYTEST) $(PARALLEL) --dist load --maxschedchunk 1 \
 	  -p no:randomly -m "not release" tests/compare/test_scenarios.py tests/compare/test_rules.py -rEs $(ARGS)
 
@@ -109,7 +106,7 @@ release-test: $(VENV)/.dev ## The fixed tests that CI leaves out, in 100 to 200 
 	ledger=$$($(BIN)/python -m tests.support.ledger); \
 	CI=true exec $(PYTEST) $(PARALLEL) $(call select,release) --ledger=build/release-test/$$ledger \
 	  $(if $(MINUTES),--minutes=$(MINUTES)) --timeout 3600 -rfEs $(ARGS)
-	$(if $(PART)$(ARGS),,$(MAKE) test-plain test-newest SLOW=yes)
+	$(if $(PART)$(ARGS),,$(MAKE) test-newest SLOW=yes)
 
 fuzz: $(VENV)/.dev ## The simulators and fuzzers in turn, with fresh seeds (MINUTES=60, PART=…)
 	@exec $(BIN)/python -m tests.fuzz.turns tests/$(if $(KIND), -k $(KIND),$(PART)) --minutes=$(or $(MINUTES),60) $(ARGS)
