@@ -9,6 +9,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from cachetools import LRUCache
+
 from barnabas.gateway import limits
 from barnabas.gateway.errors import PASSING, Refusal
 from barnabas.gateway.messages import Request
@@ -38,14 +40,13 @@ class Encoders:
 
     def __init__(self, registry: RegistryAdmin | None) -> None:
         self._registry = registry
-        self._known: dict[tuple[Context, str, str | int], _Encoder] = {}
-        """The one that was used last comes last."""
+        self._known: LRUCache[tuple[Context, str, str | int], _Encoder] = LRUCache(_MAX_ENCODERS)
 
     async def encoder(
         self, request: Request, context: Context, form: str, schema: str | int
     ) -> _Encoder:
         """Return a schema's id and its encoder. A text is registered. Raises `Refusal`."""
-        if (found := self._known.pop(name := (context, form, schema), None)) is None:
+        if (found := self._known.get(name := (context, form, schema))) is None:
             began_ms = monotonic_ms()
             try:
                 async with asyncio.timeout((limits.STORE_MS - request.waited_ms) / 1000):
@@ -53,9 +54,7 @@ class Encoders:
             except TimeoutError:
                 raise Refusal(PASSING, "The schema registry did not answer in time.") from None
             request.waited_ms += monotonic_ms() - began_ms
-        self._known[name] = found
-        if len(self._known) > _MAX_ENCODERS:
-            del self._known[next(iter(self._known))]
+            self._known[name] = found
         return found
 
     def _fetch(self, context: Context, form: str, schema: str | int) -> _Encoder:

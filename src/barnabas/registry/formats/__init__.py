@@ -18,6 +18,8 @@ import threading
 from contextlib import suppress
 from typing import Final
 
+from cachetools import LRUCache
+
 from barnabas.registry.errors import Code, InvalidSchema
 from barnabas.registry.formats.json_text import without_comments
 from barnabas.registry.formats.source import Parsed, Problem, SchemaSource
@@ -38,38 +40,12 @@ MAX_TOTAL_CHARS: Final = 4_000_000
 """The size limit of a schema together with all the schemas that it refers to."""
 MAX_REFERENCES: Final = 500
 MAX_REFERENCE_DEPTH: Final = 50
-_CACHED_CHARS: Final = 4_000_000
 _MIN_CHARGE_CHARS: Final = 2_000
-
-
-class _Cache:
-    """A thread-safe LRU cache of parsed schemas, limited by the total length of their texts.
-
-    For a schema that does not parse, it holds the error message.
-    """
-
-    def __init__(self) -> None:
-        self._entries: dict[bytes, tuple[Parsed | str, int]] = {}
-        self._chars = 0
-        self._lock = threading.Lock()
-
-    def get(self, digest: bytes) -> Parsed | str | None:
-        with self._lock:
-            if digest not in self._entries:
-                return None
-            self._entries[digest] = entry = self._entries.pop(digest)
-            return entry[0]
-
-    def put(self, digest: bytes, parsed: Parsed | str, chars: int) -> None:
-        with self._lock:
-            if digest not in self._entries:
-                while self._entries and self._chars + chars > _CACHED_CHARS:
-                    self._chars -= self._entries.pop(next(iter(self._entries)))[1]
-                self._entries[digest] = (parsed, chars)
-                self._chars += chars
-
-
-_cache: Final = _Cache()
+_cache: Final[LRUCache[bytes, tuple[Parsed | str, int]]] = LRUCache(
+    MAX_TOTAL_CHARS, getsizeof=lambda entry: max(entry[1], _MIN_CHARGE_CHARS)
+)
+"""By a schema's digest: its parsed form or its error message, and the length of its texts."""
+_cache_lock: Final = threading.Lock()
 
 
 def parse(source: SchemaSource, *, strict: bool = False) -> Parsed:
@@ -78,7 +54,8 @@ def parse(source: SchemaSource, *, strict: bool = False) -> Parsed:
     Raises `InvalidSchema`, or `ImportError` if the extra `registry` is not installed.
     """
     try:
-        parsed = _cache.get(source.digest)
+        with _cache_lock:
+            parsed, _ = _cache.get(source.digest, (None, 0))
         if isinstance(parsed, str):
             raise InvalidSchema(parsed)
         if parsed is None:
@@ -87,9 +64,11 @@ def parse(source: SchemaSource, *, strict: bool = False) -> Parsed:
                 parsed = _parse(source)
             except InvalidSchema as error:
                 if "protoc crashed" not in error.reason:
-                    _cache.put(source.digest, error.reason, _MIN_CHARGE_CHARS)
+                    with _cache_lock:
+                        _cache[source.digest] = error.reason, 0
                 raise
-            _cache.put(source.digest, parsed, max(chars, _MIN_CHARGE_CHARS))
+            with _cache_lock:
+                _cache[source.digest] = parsed, chars
         if strict and not parsed.is_validated:
             parsed.validate()
             parsed.is_validated = True

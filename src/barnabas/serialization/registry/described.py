@@ -3,7 +3,10 @@
 It writes and reads the schema id in front of the data, and caches the parsed schemas.
 """
 
+import threading
 from typing import Final, Generic, TypeVar
+
+from cachetools import FIFOCache
 
 from barnabas.serialization.base import Context
 from barnabas.serialization.registry.client import RegistryClient
@@ -13,22 +16,26 @@ from barnabas.serialization.wire import header, unframed
 
 P = TypeVar("P")
 MAX_PARSED: Final = 1_000
+_WRITING: Final = threading.Lock()
 
 
-class Cache(dict[tuple[int | str, str], P]):
+class Cache(FIFOCache[tuple[int | str, str], P | None]):
     """A bounded cache of parsed schemas, by (id, subject). It is empty after pickling.
 
     The subject is part of the key because each schema context counts its ids separately.
+    `cache[key]` is None for an unknown key. Unlike `get`, it is one lookup, and needs no lock.
     """
 
-    def __reduce__(self) -> tuple[type, tuple[()]]:
-        return Cache, ()
+    def __missing__(self, _key: object) -> None:
+        return None
+
+    def __reduce__(self) -> tuple[type, tuple[int]]:
+        return Cache, (MAX_PARSED,)
 
     def keep(self, key: tuple[int | str, str], parsed: P) -> P:
         """Add a schema and return it. If the cache is full, the oldest entry is evicted."""
-        while len(self) >= MAX_PARSED:
-            self.pop(next(iter(self)), None)
-        self[key] = parsed
+        with _WRITING:
+            self[key] = parsed
         return parsed
 
 
@@ -42,8 +49,8 @@ class RegistrySerde(Generic[P]):
         self._registry = registry
         self._writer = writer
         self._kind = kind
-        self._for_reading: Cache[P] = Cache()
-        self._for_writing: Cache[P] = Cache()
+        self._for_reading: Cache[P] = Cache(MAX_PARSED)
+        self._for_writing: Cache[P] = Cache(MAX_PARSED)
 
     def _parse(self, schema: Schema) -> P:
         """Parse a schema. This may call the registry to fetch the schemas that it refers to."""
@@ -71,7 +78,7 @@ class RegistrySerde(Generic[P]):
         """Return the schema id header for a new record, and the parsed schema to encode it with."""
         registered = self._writer.registered(context)
         key = (registered.id, registered.subject)
-        parsed = self._for_writing.get(key)
+        parsed = self._for_writing[key]
         if parsed is None:
             parsed = self._for_writing.keep(key, self._checked(registered.id, registered.schema))
             if not registered.schema.rules:
@@ -85,7 +92,7 @@ class RegistrySerde(Generic[P]):
         """
         found, content = unframed(data, context)
         subject = self._writer.subject(context)
-        parsed = self._for_reading.get((found, subject))
+        parsed = self._for_reading[found, subject]
         if parsed is None:
             try:
                 schema = self._registry.schema(found, subject=subject)
