@@ -37,6 +37,7 @@ from barnabas.streams.topology.graph import Node, ProcessorNode, SourceNode
 from barnabas.streams.topology.plan import Layout, SubTopology, TopologyPlan
 from barnabas.streams.topology.serdes import WindowedSerde
 from barnabas.streams.topology.state.spec import StoreSpec
+from barnabas.wire.backoff import backoff_ms
 from barnabas.wire.partitions import TopicPartition
 
 MURMUR2: Final = "murmur2"
@@ -123,7 +124,7 @@ class _Group:
     """For each partition, keys that are known to fit murmur2 and need not be hashed again."""
     unverified: bool = False
     due_ms: int = 0
-    pause_ms: int = 1_000
+    searches: int = 0
     outliers: dict[bytes, TopicPartition] = field(default_factory=dict)
     """The keys that do not fit the most common hash, each with the partition where it was seen."""
     fits: Counter[str] = field(default_factory=Counter)
@@ -257,8 +258,8 @@ class Placement:
             if group.strays and (last or now >= group.due_ms):
                 if await self._search(group, manifest):
                     group.strays = {}
-                group.due_ms = now + group.pause_ms
-                group.pause_ms = min(2 * group.pause_ms, _MAX_PAUSE_MS)
+                group.due_ms = now + backoff_ms(group.searches, 1_000, _MAX_PAUSE_MS)
+                group.searches += 1
             if group.outliers and group.changelogs and (last or now >= group.sweep_ms):
                 for _ in range(_LAST_SWEEPS if last else 1):
                     if await self._sweep(group):

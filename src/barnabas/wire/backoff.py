@@ -1,6 +1,7 @@
 """Exponential backoff (KIP-580): the delay doubles up to a limit, with a jitter of 20 %."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import count
 
 _JITTER_PERCENT = 20
 
@@ -15,3 +16,8 @@ def backoff_ms(
     base = min(first_ms << min(attempt, 30), max_ms)
     spread = base * _JITTER_PERCENT // 100
     return base if below is None else base - spread + below(2 * spread + 1)
+
+
+def delays_ms(first_ms: int, max_ms: int) -> Iterator[int]:
+    """The endless series of `backoff_ms`, without jitter, for a loop that counts no attempts."""
+    return (backoff_ms(attempt, first_ms, max_ms) for attempt in count())

@@ -38,6 +38,7 @@ from barnabas.connect.runtime.topics import create_topic
 from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.sync import Producer
 from barnabas.telemetry import get_logger, message_of
+from barnabas.wire.backoff import delays_ms
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.partitions import TopicPartition
 
@@ -108,16 +109,16 @@ class BadRecords:
 
         This implements `pipeline.Recover`.
         """
-        timeout, delay = self._config["errors.retry.timeout"], FIRST_RETRY_MS
+        timeout = self._config["errors.retry.timeout"]
+        delays = delays_ms(FIRST_RETRY_MS, self._config["errors.retry.delay.max.ms"])
         deadline = monotonic_ms() + timeout
         while isinstance(failure.error, RetriableError):
             if timeout == 0:
                 raise failure.error  # not the record's fault, so the task restarts
             if timeout > 0 and monotonic_ms() >= deadline:
                 break
-            if self._context.wait(min(delay, self._config["errors.retry.delay.max.ms"]) / 1000):
+            if self._context.wait(next(delays) / 1000):
                 raise failure.error
-            delay *= 2
             try:
                 return again()
             except Failure as next_failure:

@@ -49,7 +49,7 @@ from barnabas.connect.runtime.counters import Counters
 from barnabas.connect.runtime.lease import Lease
 from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.telemetry import get_logger
-from barnabas.wire.backoff import backoff_ms
+from barnabas.wire.backoff import backoff_ms, delays_ms
 from barnabas.wire.partitions import TopicPartition
 
 T = TypeVar("T")
@@ -221,18 +221,18 @@ class TaskRunner:
 
         In the meantime the task stays RUNNING, and its status shows the error.
         """
-        delay_ms, before = FIRST_RETRY_MS, self._state
+        delays = delays_ms(FIRST_RETRY_MS, spec.config["errors.retry.delay.max.ms"])
+        before = self._state
         while True:
             try:
                 result = call()
             except RetriableError as error:
-                delay_ms = min(delay_ms, spec.config["errors.retry.delay.max.ms"])
+                delay_ms = next(delays)
                 trace = f"{self._describe(error)}\nThe next attempt is due at {due(delay_ms)}."
                 _log.warning("%s: %s", self.name, trace.replace("\n", " "))
                 self.set_state(RUNNING, trace)
                 if self.stopping.wait(delay_ms / 1000):
                     raise
-                delay_ms *= 2
             else:
                 self.set_state(*before or (RUNNING, None))
                 return result

@@ -44,6 +44,7 @@ from barnabas.host.clock import wall_ms
 from barnabas.metrics.prometheus import Metrics
 from barnabas.telemetry import get_logger
 from barnabas.wire.addresses import parse_addresses
+from barnabas.wire.backoff import backoff_ms
 from barnabas.wire.errors import KafkaError
 
 HOUSEKEEPING_SECONDS: Final = 30
@@ -293,7 +294,7 @@ class Worker:
                 await self.peers.signed(url, method, ("connectors", name, what), body, key[0])
             except RestError as error:
                 reason = error
-                await asyncio.sleep(0.05 * 2**attempt)
+                await asyncio.sleep(backoff_ms(attempt, 50, 6_400) / 1000)
             else:
                 await self.configs.read_to_end()
                 return

@@ -33,6 +33,7 @@ from barnabas.server.monitoring.combined import Absent, combined_routes
 from barnabas.server.monitoring.http import Page
 from barnabas.server.monitoring.monitor import Monitor
 from barnabas.telemetry import get_logger
+from barnabas.wire.backoff import backoff_ms
 
 log = get_logger("barnabas.cli")
 
@@ -79,19 +80,20 @@ class _Broker:
 
     async def keep_running(self, node: BrokerConfig) -> Failure:
         """Restart the broker whenever it ends. Returns only with a reason to end the node."""
-        pause_ms, problem, failures = FIRST_PAUSE_MS, "", 0
+        problem, failures = "", 0
         files = [f"{path}/{META_PROPERTIES}" for path in (node.metadata_log_dir, *node.log_dirs)]
         while True:
             began_ms = self._clock.monotonic_ms()
             problem = problem or f"Broker {self.id} {await self._watch()}."
             if self._clock.monotonic_ms() - began_ms > MAX_PAUSE_MS:
-                pause_ms, failures = FIRST_PAUSE_MS, 0
+                failures = 0
             if self.id == node.node_id and failures == FAILED_STARTS:
                 return Failure(f"The node stops after {failures} failed starts. {problem}")
+            pause_ms = backoff_ms(failures, FIRST_PAUSE_MS, MAX_PAUSE_MS)
             failures += 1
             log.error("%s It starts again in %.1f s", problem, pause_ms / 1000)
             await self._clock.sleep(pause_ms)
-            pause_ms, problem = min(2 * pause_ms, MAX_PAUSE_MS), ""
+            problem = ""
             if not await asyncio.to_thread(any, map(os.path.exists, files)):
                 text = f"The node stops: {files[0]} is gone or cannot be read."
                 return Failure(text, Exit.CANNOT_START, "Is its disk mounted?")

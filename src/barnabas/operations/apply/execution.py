@@ -38,6 +38,7 @@ from barnabas.operations.exits import Exit, Failure
 from barnabas.operations.explain import explain
 from barnabas.operations.ownership import Owners, read_owners
 from barnabas.security.scram import MECHANISMS
+from barnabas.wire.backoff import delays_ms
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 AFTER_A_FAILURE: Final = "A part of the file may have been applied. A new run does the rest."
@@ -151,7 +152,8 @@ class Applier:
 
     async def _wait_until_visible(self, done: Plan) -> None:
         clock = self._cluster.ports.clock
-        deadline_ms, pause_ms = clock.monotonic_ms() + self._cluster.config.api_timeout_ms, 20
+        deadline_ms = clock.monotonic_ms() + self._cluster.config.api_timeout_ms
+        delays = delays_ms(40, 1000)
         # The owners are not read again, because the new ACLs may show more or less of them.
         owners = replace(done.owners, pauses={**done.owners.pauses, **done.pauses})
         while True:
@@ -168,7 +170,7 @@ class Applier:
                 return
             if clock.monotonic_ms() >= deadline_ms:
                 raise Failure(f"The cluster still differs: {printable(left[0])}", Exit.TIMED_OUT)
-            await clock.sleep(pause_ms := min(2 * pause_ms, 1000))
+            await clock.sleep(next(delays))
 
 
 @contextmanager

@@ -10,6 +10,7 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.cluster import Cluster
 from barnabas.operations.exits import Failure
 from barnabas.ports import Clock
+from barnabas.wire.backoff import delays_ms
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.partitions import TopicPartition
 
@@ -72,7 +73,7 @@ async def missed_targets(
     admin: Admin, clock: Clock, ended: Mapping[TopicPartition, Move]
 ) -> dict[TopicPartition, Miss]:
     """The moves that have not reached their targets. Topics that this login cannot see pass."""
-    deadline_ms, pause_ms = clock.monotonic_ms() + LAG_MS, 10
+    deadline_ms, delays = clock.monotonic_ms() + LAG_MS, delays_ms(10, LAG_MS // 10)
     missed: dict[TopicPartition, Miss] = {}
     left = dict(ended)
     while left:
@@ -93,8 +94,7 @@ async def missed_targets(
         if clock.monotonic_ms() >= deadline_ms:
             break
         if left:
-            await clock.sleep(pause_ms)
-            pause_ms = min(2 * pause_ms, LAG_MS // 10)
+            await clock.sleep(next(delays))
     for key, move in left.items():
         missed[key] = Miss.CANCELLED if now.get(key) == move.before else Miss.REPLACED
     return missed
