@@ -9,6 +9,7 @@ PAUSED: Final = (
     "the original's store"
 )
 IF_MOVED: Final = "If the node was only moved, run `barnabas adopt node --data {}` and restart it. That ends both."
+_UNITS: Final = (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), ("second", 1000))
 
 
 def counted(number: int, noun: str) -> str:
@@ -27,9 +28,13 @@ def joined(brokers: Iterable[int]) -> str:
     return ",".join(map(str, brokers))
 
 
-def duration(ms: int) -> str:
-    """Format a duration for a message, such as `90 s`, `5 min`, `36 h` or `30 days`."""
-    for unit, size_ms in (("days", 86_400_000), ("h", 3_600_000), ("min", 60_000)):
-        if ms >= 2 * size_ms:
-            return f"{round(ms / size_ms)} {unit}"
-    return f"{round(ms / 1000)} s"
+def duration(ms: int, *, exact: bool = False) -> str:
+    """Format a duration for a message, such as `90 seconds`, `36 hours` or `30 days`.
+
+    A measured one is rounded. A configured one is `exact`, in the largest unit that divides it.
+    """
+    for unit, size_ms in _UNITS:
+        if (ms and not ms % size_ms) if exact else (ms >= 2 * size_ms or unit == "second"):
+            number = ms // size_ms if exact else round(ms / size_ms)
+            return f"{number:,} {unit}{'' if number == 1 else 's'}"
+    return f"{ms:,} ms"

@@ -286,8 +286,7 @@ def test_periodic_backups_continue_after_a_failure_and_the_metric_has_the_last_s
         return msgspec.structs.replace(manifest, time_ms=len(seen) * 1000), copied
 
     monkeypatch.setattr(command, "create_backup", scripted)
-    monkeypatch.setitem(command.MS, "s", 1)
-    options = ["--every", "1s", "--keep", 1, "--metrics-file", metrics]
+    options = ["--every", "1ms", "--keep", 1, "--metrics-file", metrics]
     result = backup("create", tmp_path / "b", "-b", broker.bootstrap_servers, *options, code=130)
     assert seen == [None, "1", "1", "3"]
     assert "the store is away" in result.err

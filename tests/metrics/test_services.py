@@ -132,10 +132,9 @@ def test_backups_report_each_run_on_the_port_and_in_the_file(tmp_path, monkeypat
         return made[0]
 
     monkeypatch.setattr(command, "create_backup", scripted)
-    monkeypatch.setitem(command.MS, "s", 1)
     with Broker(SMALL) as broker:
         fill({"bootstrap.servers": broker.bootstrap_servers}, "t", [b"x" * 1000])
-        options = ["--every", "1s", "--metrics-listener", 0, "--metrics-file", file]
+        options = ["--every", "1ms", "--metrics-listener", 0, "--metrics-file", file]
         backup("create", tmp_path / "b", "-b", broker.bootstrap_servers, *options, code=130)
     ((manifest, copied),) = made
     found = "completed_total", "failed_total", "last_timestamp_seconds"

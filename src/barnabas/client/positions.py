@@ -7,7 +7,6 @@ from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
 _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-_AGO = re.compile(r"-(\d{1,12})(ms|s|m|h|d|w)")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _HELP = (
     "use beginning, end, an offset (42), the last N (-10), a span ago (-1h), "
@@ -70,6 +69,12 @@ def time_zone(name: str) -> tzinfo:
         ) from None
 
 
+def span_ms(text: str) -> int | None:
+    """Parse a duration such as `30s`, `5m` or `7d` into ms. None for any other text."""
+    found = re.fullmatch(r"(\d{1,12})(ms|s|m|h|d|w)", text)
+    return int(found[1]) * _UNITS_MS[found[2]] if found else None
+
+
 def parse_start(text: str, zone: str | None = None) -> Start:
     """Parse a `--from` value. A time without a zone is in `zone`, by default the machine's.
 
@@ -80,8 +85,8 @@ def parse_start(text: str, zone: str | None = None) -> Start:
         return Start(Anchor.BEGINNING)
     if word.lower() in ("end", "latest"):
         return Start(Anchor.END)
-    if ago := _AGO.fullmatch(word):
-        return Start(Anchor.AGO, int(ago[1]) * _UNITS_MS[ago[2]])
+    if word.startswith("-") and (ago_ms := span_ms(word[1:])) is not None:
+        return Start(Anchor.AGO, ago_ms)
     if re.fullmatch(r"\d{1,19}", word):
         return Start(Anchor.OFFSET, int(word))
     if re.fullmatch(r"-\d{1,18}", word):

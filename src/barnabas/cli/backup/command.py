@@ -17,14 +17,13 @@ from barnabas.cli.backup.contents import failure_lines
 from barnabas.cli.backup.finish import finish
 from barnabas.cli.backup.location import (
     DAMAGE_HINT,
-    MS,
     choice_options,
     choose,
     key_option,
     location_options,
     open_repository,
     plain_errors,
-    quantity,
+    span,
     wait_until_cancelled,
 )
 from barnabas.cli.backup.mounts import check_mounted
@@ -48,6 +47,15 @@ from barnabas.wording import counted
 
 _CLOCK_SKEW_MS = 60_000
 _BYTES = {"": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9}
+
+
+def _bytes(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    match = re.fullmatch(r"([1-9][0-9]{0,11})([a-z]*)", text.lower())
+    if match is None or match[2] not in _BYTES:
+        raise click.BadParameter("write it as in 500kB, 50MB or 1GB.")
+    return int(match[1]) * _BYTES[match[2]]
 
 
 @click.group(
@@ -121,7 +129,7 @@ def _listener(
 @click.option(
     "--every",
     metavar="SPAN",
-    callback=quantity(MS, "30s, 5m, 1h or 1d"),
+    callback=span("30s, 5m, 1h or 1d"),
     help="Keep running, and start a backup at this interval, such as 30s, 5m or 1h. A restart "
     "keeps the schedule.",
 )
@@ -129,7 +137,7 @@ def _listener(
 @click.option(
     "--keep-for",
     metavar="SPAN",
-    callback=quantity(MS, "12h or 30d"),
+    callback=span("12h or 30d"),
     help="Delete backups older than this, such as 30d. With --keep, a backup stays if either "
     "option keeps it.",
 )
@@ -138,14 +146,14 @@ def _listener(
     metavar="SPAN",
     default="7d",
     show_default=True,
-    callback=quantity(MS, "0, 12h or 30d", zero=True),
+    callback=span("0, 12h or 30d", zero=True),
     help="If records disappear early, as when a topic is deleted or purged, keep the last "
     "backup that has them for at least this long.",
 )
 @click.option(
     "--throttle",
     metavar="BYTES",
-    callback=quantity(_BYTES, "500kB, 50MB or 1GB"),
+    callback=_bytes,
     help="Read at most this many bytes a second, such as 50MB.",
 )
 @click.option("--full", is_flag=True, help="Copy everything again, and reuse nothing.")

@@ -1,9 +1,8 @@
 """Code that the backup commands share: their options, the choice of a backup, and errors."""
 
 import asyncio
-import re
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 import click
@@ -14,13 +13,13 @@ from barnabas.backup.source import ClusterChanged
 from barnabas.cli.common.options import Command, parse_pairs
 from barnabas.cli.common.output import note
 from barnabas.cli.common.positions import option_position
+from barnabas.client.positions import span_ms
 from barnabas.host.object_stores import open_object_store
 from barnabas.host.object_stores.waiting import WaitingStore
 from barnabas.operations.exits import Exit, Failure, sentence
 from barnabas.operations.explain import explain
 from barnabas.records.errors import CorruptRecord
 
-MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 KEY_BYTES = range(16, 4097)
 DAMAGE_HINT = (
     "`barnabas backup restore --skip-damaged` restores the intact records, and reports the gaps. "
@@ -29,23 +28,18 @@ DAMAGE_HINT = (
 )
 
 
-def quantity(
-    units: Mapping[str, int], example: str, *, zero: bool = False
+def span(
+    example: str, *, zero: bool = False
 ) -> Callable[[click.Context, click.Parameter, str | None], int | None]:
-    """Make a click callback that parses a positive number followed by one of `units`, such as 5m.
-
-    `units` maps each suffix to its multiplier. With `zero`, 0 is accepted too.
-    """
+    """Make a click callback that parses a duration such as 5m into ms. `zero` allows 0."""
 
     def parse(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
         if text is None:
             return None
-        if zero and text in ("0", *(f"0{unit}" for unit in units)):
-            return 0
-        match = re.fullmatch(r"([1-9][0-9]{0,11})([a-z]*)", text.lower())
-        if match is None or match[2] not in units:
+        ms = 0 if text == "0" else span_ms(text.lower())
+        if ms is None or not (ms or zero):
             raise click.BadParameter(f"write it as in {example}.")
-        return int(match[1]) * units[match[2]]
+        return ms
 
     return parse
 
@@ -74,7 +68,7 @@ def location_options(command: Command) -> Command:
         metavar="SPAN",
         default="15m",
         show_default=True,
-        callback=quantity(MS, "0, 30s or 1h", zero=True),
+        callback=span("0, 30s or 1h", zero=True),
         help="How long to keep retrying while the object store is unavailable.",
     )(command)
     command = click.option(

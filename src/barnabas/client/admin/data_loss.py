@@ -20,6 +20,7 @@ from barnabas.client.admin.configs import (
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.wire.events import CONFIG as STORE
+from barnabas.wording import duration
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -50,7 +51,6 @@ _CLUSTER_STATE: Final = {
     "__share_group_state": "the progress of every share group",
     "_schemas": "every schema of the registry, without which their records cannot be read",
 }
-_SPANS: Final = (("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), ("second", 1000))
 
 
 class Count(NamedTuple):
@@ -316,7 +316,7 @@ async def _losses(
     if _is_tighter(before.retention_ms, after.retention_ms):
         old = await count_records(admin, topic, now_ms - after.retention_ms)
         found.append(
-            f"{topic} will keep records for {_span(after.retention_ms)}. That deletes up to {old} "
+            f"{topic} will keep records for {duration(after.retention_ms, exact=True)}. That deletes up to {old} "
             f"now, of {await count_records(admin, topic)}."
         )
     if _is_tighter(before.retention_bytes, after.retention_bytes):
@@ -336,7 +336,7 @@ async def _losses(
         )
     elif after.compacts and after.tombstone_ms < before.tombstone_ms:
         found.append(
-            f"{topic} will keep tombstones for {_span(after.tombstone_ms)}, so a slower consumer "
+            f"{topic} will keep tombstones for {duration(after.tombstone_ms, exact=True)}, so a slower consumer "
             f"misses deletions. It has {await count_records(admin, topic)}."
         )
     if after.unclean and not before.unclean:
@@ -383,8 +383,3 @@ async def _excess(admin: BasicAdmin, topic: str, limit: int, tiered: bool) -> st
 
 def _counted(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
-
-
-def _span(ms: int) -> str:
-    fitting = (_counted(ms // unit, name) for name, unit in _SPANS if ms and not ms % unit)
-    return next(fitting, f"{ms:,} ms")
