@@ -11,7 +11,6 @@ import json
 import logging
 import sys
 from collections import Counter
-from dataclasses import fields
 from functools import cache
 from itertools import groupby
 from random import Random
@@ -21,7 +20,6 @@ from typing import NamedTuple
 import duckdb
 
 from barnabas.records.kernels.hashing import murmur2
-from barnabas.streams.topology.config import TaskConfig
 from tests.sim.stream_queries import KEYS, MINUTE, Query
 from tests.sim.stream_run import START_MS
 from tests.sim.stream_world import StreamWorld
@@ -34,8 +32,6 @@ CLOCKS = ("right", "future records", "jumps", "fast partition", "slow partition"
 FEEDS = ("backlog", "live", "skew")
 FOLLOWERS = 100
 """How many of the following records vote on a jump in time."""
-KEEPS_LATE = any(each.name == "late_records_topic_name" for each in fields(TaskConfig))
-"""False when the generator is run against release 0.2.0."""
 
 
 class Input(NamedTuple):
@@ -79,7 +75,8 @@ class History:
             "statestore.cache.max.bytes": random.choice((0, 3_000, 1 << 20)),
             "num.standby.replicas": random.choice((0, 0, 1)),
             "max.partition.fetch.bytes": random.choice((150, 1 << 20)),
-        } | ({"late.records.topic.name": "late"} if KEEPS_LATE else {})
+            "late.records.topic.name": "late",
+        }
         self.sim = StreamWorld(number)
         self.faults = Random(f"clocks {number}")
         self.clock = self.faults.choice(self.clocks)
@@ -305,10 +302,9 @@ class History:
             for each in (await self.sim.read("out"))[0]:
                 assert each.timestamp >= last.get(each.key, 0), f"{each.key} is out of order"
                 last[each.key] = each.timestamp
-        if KEEPS_LATE:
-            late = Counter(value and int(value) for _, value in await self.sim.rows("late"))
-            wanted = Counter(value for (value,) in answer(self.query.late_sql, self.written))
-            assert late == wanted, f"the late records are {late}, not {wanted}"
+        late = Counter(value and int(value) for _, value in await self.sim.rows("late"))
+        wanted = Counter(value for (value,) in answer(self.query.late_sql, self.written))
+        assert late == wanted, f"the late records are {late}, not {wanted}"
 
 
 def main(kind):

@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-from dataclasses import replace
 
 import pytest
 
@@ -97,23 +96,6 @@ async def test_instances_get_their_own_ids(shop):
     shop.start(count, {"group.instance.id": "b"})
     await shop.sell()
     await shop.sim.settle()
-    await shop.expect(1)
-
-
-@in_shop
-async def test_instances_that_cannot_wait_for_another_topology_are_stopped_first(shop):
-    def wider(stream):
-        count(stream, "added")
-        return count(stream)
-
-    old = shop.start(count)
-    await shop.sim.settle()
-    rebalancer = old.worker.rebalancer
-    rebalancer._identity = replace(rebalancer._identity, can_wait=False)
-    await shop.sell()
-    assert "Stop them all" in await shop.refusal(wider)
-    await old.stop()
-    await shop.run(wider)
     await shop.expect(1)
 
 

@@ -3,13 +3,10 @@
 import asyncio
 import json
 from datetime import timedelta
-from functools import partial
-from unittest.mock import patch
 
 import pytest
 
 from barnabas.streams import JoinWindows, Processor, StreamsBuilder, TimeWindows
-from barnabas.streams.protocol import Subscription
 from tests.sim.stream_histories import BEGIN
 from tests.sim.stream_queries import SERDES
 from tests.sim.stream_world import STATE, StreamWorld
@@ -162,35 +159,6 @@ async def test_a_record_from_the_future_is_set_aside_by_the_advice(sim):
     await send(sim, 0, [(app.worker.context.clock.wall_ms() - BEGIN) // 1_000 + 1_800, 1, 3])
     await send(sim, 1, [2])
     assert await values(sim, 4) == [1, 2]
-
-
-@pytest.mark.slow
-@simulated
-async def test_no_task_with_waiting_records_goes_to_a_release_that_cannot_sort(sim):
-    topology = program(lambda source: to_one_key(source).repartition().process_values(Forward))
-
-    async def earlier_release():
-        with patch("barnabas.streams.worker.Subscription", partial(Subscription, can_wait=False)):
-            old = sim.instance(topology, PATIENT).start()
-            await sim.until(lambda: old.life is None or old.running, "it has joined")
-        return old
-
-    await sim.create("in", 2)
-    old = await earlier_release()
-    new = sim.instance(topology, PATIENT).start()
-    await send(sim, 0, [1])
-    assert await values(sim, 6) == [1], "a record waits during the rolling upgrade"
-    await old.stop()
-    await sim.until(lambda: new.running and len(new.tasks()) == 4, "it has all tasks")
-    await send(sim, 0, [9])
-    await send(sim, 1, [2])
-    assert await values(sim, 4) == [1, 2]
-    assert "with max.task.idle.ms=-1" in str(await failure(sim, await earlier_release()))
-    await new.stop()
-    sim.instance(topology, PATIENT | {"max.task.idle.ms": -1}).start()
-    await sim.settle()
-    assert (await earlier_release()).running
-    assert await values(sim, 4) == [1, 2, 9]
 
 
 @pytest.mark.slow

@@ -2,15 +2,11 @@
 
 import asyncio
 from datetime import timedelta
-from functools import partial
-from unittest.mock import patch
 
 import pytest
 
 from barnabas.serialization import Json, String
 from barnabas.streams import StreamsBuilder, TimeWindows
-from barnabas.streams.protocol import Subscription
-from barnabas.streams.topology.engine.metadata import UNFINISHED, TaskTimes
 from tests.sim.stream_run import START_MS
 from tests.sim.stream_slices import SlicedHistory, SlicedOrderHistory
 from tests.sim.stream_world import StreamWorld
@@ -89,35 +85,3 @@ def test_a_repartition_divides_the_results_of_one_record(advised, caplog):
     many.map_values(look_up, concurrency=1).to("out", **JSON)
     assert len(drain(builder, [(b"k", b"150")])) == 150
     assert ("call repartition()" in caplog.text) != advised
-
-
-def test_no_commit_divides_a_window_while_an_earlier_release_is_in_the_group(monkeypatch):
-    builder, divided, encode = StreamsBuilder(), [], TaskTimes.encode
-    totals = summed(builder.stream("in", **JSON).group_by_key())
-    totals.map_values(look_up, concurrency=2).to("out", value=Json())
-    topology, settings = builder.build(), SETTINGS | {"stop.when.drained": False}
-    monkeypatch.setattr(
-        TaskTimes, "encode", lambda at: divided.append(at.get(UNFINISHED) > 0) or encode(at)
-    )
-
-    async def scenario(sim):
-        async def close_window(number):
-            times = [BEGIN + 600_000 * number] * 60 + [BEGIN + 600_000 * (number + 1)]
-            await sim.send("in", [*ROWS[:60], ROWS[0]], timestamps_ms=times)
-            await sim.settle()
-            assert len(await sim.rows("out")) == 60 * (number + 1)
-
-        await sim.create("in", 1)
-        await sim.create("out", 1)
-        with patch("barnabas.streams.worker.Subscription", partial(Subscription, can_resume=False)):
-            old = sim.instance(topology, settings).start()
-            await sim.until(lambda: old.running, "it has joined")
-        sim.instance(topology, settings).start()
-        await close_window(0)
-        assert not any(divided)
-        await old.stop()
-        await sim.settle()
-        await close_window(1)
-        assert any(divided)
-
-    StreamWorld().run(scenario)

@@ -34,13 +34,6 @@ class Subscription:
     """A hash of the sub-topologies, their sources and their stores."""
     endpoint: str | None
     state: MemberState
-    can_wait: bool = True
-    """Whether the member can wait without tasks while the leader runs another topology.
-
-    Members of releases up to 0.2.0 cannot, because they do not understand `Assignment.waits`.
-    """
-    can_resume: bool = True
-    """Whether the member can continue a job paused at a commit. Releases up to 0.4.0 cannot."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,15 +43,6 @@ class Topics:
     layout: Layout
     ids: Mapping[str, str]
     """The topic id of each changelog, in hex."""
-    may_sort: bool = field(default=True, compare=False)
-    """Whether tasks may buffer the records of repartition topics, to process them in order of time.
-
-    A task that does so commits extra metadata, which says which records after its committed offset
-    it has already processed. Releases up to 0.2.0 cannot resume from such a commit, so this is
-    False while the group has a member of such a release.
-    """
-    may_pause: bool = field(default=True, compare=False)
-    """Whether tasks may commit in the middle of a job, which needs `can_resume` of all members."""
 
     def inputs(self, task: TaskId) -> list[tuple[str, int]]:
         """The partitions that a task reads."""
@@ -116,8 +100,9 @@ def encode_subscription(subscription: Subscription, topics: Iterable[str]) -> by
     content = {
         "join_id": subscription.join_id,
         "topology": subscription.topology,
-        "can_wait": subscription.can_wait,
-        "can_resume": subscription.can_resume,
+        # A leader of release 0.7 turns off sorting and pausing unless all members send these.
+        "can_wait": True,
+        "can_resume": True,
         "endpoint": subscription.endpoint,
         "instance": state.instance,
         "generation": state.generation,
@@ -139,14 +124,7 @@ def decode_subscription(data: bytes) -> Subscription:
             frozenset(map(TaskId.parse, found["caught_up"])),
             {TaskId.parse(task): offset for task, offset in found["offsets"].items()},
         )
-        return Subscription(
-            found["join_id"],
-            found["topology"],
-            found["endpoint"],
-            state,
-            found.get("can_wait", False),
-            found.get("can_resume", False),
-        )
+        return Subscription(found["join_id"], found["topology"], found["endpoint"], state)
     except (ProtocolError, ValueError, KeyError, TypeError) as error:
         raise _unreadable("a member's subscription", error) from error
 
@@ -170,8 +148,9 @@ def encode_assignment(assignment: Assignment) -> bytes:
         "subtopologies": [[n, layout.source_topics[n], count] for n, count in layout.tasks.items()],
         "partitions": layout.partitions,
         "ids": topics.ids,
-        "may_sort": topics.may_sort,
-        "may_pause": topics.may_pause,
+        # Without these, a member of release 0.7 neither sorts by time nor pauses jobs.
+        "may_sort": True,
+        "may_pause": True,
         "active": _names(tasks.active),
         "standby": _names(tasks.standby),
         "warmup": _names(tasks.warmup),
@@ -205,9 +184,7 @@ def decode_assignment(data: bytes) -> Assignment:
         return Assignment(
             found["join_id"],
             None,
-            Topics(
-                layout, found["ids"], found.get("may_sort", False), found.get("may_pause", False)
-            ),
+            Topics(layout, found["ids"]),
             MemberTasks(active, standby, warmup, found["rejoin"]),
             {TaskId.parse(t): url for url, tasks in found["endpoints"].items() for t in tasks},
         )

@@ -30,17 +30,12 @@ Invariants:
   or that receives the assignment of an earlier join, treats itself as evicted.
 - Only one topology has tasks at a time: the leader's. During a rolling deployment, members with
   another topology first commit and give up their tasks, and then wait (`Assignment.waits`).
-
-Members of releases up to 0.2.0 cannot wait in that way. Nor can they take over a task that has been
-sorting the records of a repartition topic by time. Where either would be needed, the leader sends
-an error that stops the members that do not fit.
 """
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final
 
 from barnabas import GroupMetadata
 from barnabas.client.cluster import Cluster
@@ -56,16 +51,6 @@ from barnabas.streams.task_manager import TaskManager
 from barnabas.streams.topics import changelog_ends
 from barnabas.streams.topology.errors import StreamsError
 from barnabas.wire.errors import ErrorCode, KafkaError
-
-_OTHER_TOPOLOGY: Final = (
-    "Other instances of this application run an earlier release of Barnabas, with other sources or "
-    "stores. Stop them all before you start the new version."
-)
-_WOULD_REPEAT: Final = (
-    "Other instances of this application run a later release of Barnabas, which sorts repartition "
-    "topics. This release would process some of those records again. Restart the other instances "
-    "with max.task.idle.ms=-1, and start this one once they have caught up."
-)
 
 
 class Rebalancer:
@@ -164,12 +149,10 @@ class Rebalancer:
     async def assign(self, generation: Compute) -> Mapping[str, bytes]:
         """As the leader, create the internal topics and assign the tasks."""
         members = {m: protocol.decode_subscription(d) for m, d in generation.members.items()}
-        result = await self._compute(members, generation.leader_id)
+        result = await self._compute(members)
         return {member: protocol.encode_assignment(each) for member, each in result.items()}
 
-    async def _compute(
-        self, members: Mapping[str, Subscription], leader: str
-    ) -> dict[str, Assignment]:
+    async def _compute(self, members: Mapping[str, Subscription]) -> dict[str, Assignment]:
         """Return each member's assignment.
 
         Only members with the leader's topology get tasks. The others wait until a member with their
@@ -178,23 +161,6 @@ class Rebalancer:
         others = {
             m: each for m, each in members.items() if each.topology != self._identity.topology
         }
-        if others and not all(each.can_wait for each in members.values()):
-            # Some member runs a release that cannot wait. So keep the topology that ran most
-            # recently, and stop the members that have another topology. When they leave, a new
-            # rebalance assigns the tasks.
-            senior = max(members, key=lambda m: (members[m].state.generation, m == leader))
-            kept = members[senior].topology
-            return {
-                member: Assignment(each.join_id, None if each.topology == kept else _OTHER_TOPOLOGY)
-                for member, each in members.items()
-            }
-        flow = self._tasks.dataflow
-        earlier = [member for member, each in members.items() if not each.can_wait]
-        if earlier and flow and any(map(flow.timing.sorts, flow.timing.sources)):
-            return {
-                member: Assignment(each.join_id, _WOULD_REPEAT if member in earlier else None)
-                for member, each in members.items()
-            }
         ours = {member: each for member, each in members.items() if member not in others}
         waiting = {
             member: Assignment(
@@ -212,9 +178,7 @@ class Rebalancer:
 
     async def _share(self, members: Mapping[str, Subscription]) -> dict[str, Assignment]:
         """Deploy the leader's topology, and divide its tasks among these members."""
-        may_sort = all(each.can_wait for each in members.values())
-        may_pause = all(each.can_resume for each in members.values())
-        topics = replace(await self._deployer.deploy(), may_sort=may_sort, may_pause=may_pause)
+        topics = await self._deployer.deploy()
         ends = await changelog_ends(self._deployer.access.cluster, self._deployer.plan, topics)
         shares = assign(ends, {m: each.state for m, each in members.items()}, self._config)
         endpoints = {

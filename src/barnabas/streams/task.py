@@ -282,12 +282,10 @@ class Task:
     def runs_as_in(self, dataflow: Dataflow) -> bool:
         """Whether the task can keep running under `dataflow`, which comes from a new assignment.
 
-        A `Dataflow` says, among other things, which repartition topics are in order of time and
-        whether tasks sort the others. The task has to restart if that changes.
+        A `Dataflow` says, among other things, which repartition topics are in order of time. The
+        task has to restart if that changes.
         """
-        return self.executor is None or (
-            dataflow.in_order == self._dataflow.in_order and dataflow.sorts == self._dataflow.sorts
-        )
+        return self.executor is None or dataflow.in_order == self._dataflow.in_order
 
     def suspend(self) -> None:
         """Stop the task, and discard everything that was not committed. The stores stay open."""

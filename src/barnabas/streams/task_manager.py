@@ -133,9 +133,9 @@ class TaskManager:
             await self._clock.sleep(0)
 
     def _dataflow_of(self, topics: Topics) -> Dataflow:
-        sorts = topics.may_sort and self._context.settings.streams.max_task_idle_ms >= 0
-        if self.dataflow and (self.dataflow.topics, self.dataflow.sorts) == (topics, sorts):
+        if self.dataflow and self.dataflow.topics == topics:
             return self.dataflow
+        sorts = self._context.settings.streams.max_task_idle_ms >= 0
         return Dataflow(self._context.plan, topics, sorts=sorts)
 
     def _keeps(self, task: Task, topics: Topics, wanted: MemberTasks) -> bool:
@@ -170,7 +170,6 @@ class TaskManager:
                 self._closed.pop(task_id, None)
                 await self._clock.sleep(0)
             task = self.tasks[task_id]
-            task.pace.may_pause = topics.may_pause
             if task.state is TaskState.SUSPENDED:
                 task.active = task_id in wanted.active
                 task.inputs = topics.inputs(task_id)

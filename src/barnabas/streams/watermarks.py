@@ -72,7 +72,6 @@ class Dataflow:
 
     def __init__(self, plan: TopologyPlan, topics: Topics, *, sorts: bool) -> None:
         self.topics = topics
-        self.sorts = sorts
         self.timing = timing = Timing(plan, sorts=sorts)
         nodes = {node.name: node for node in timing.sources}
         self.source_of = {

@@ -504,7 +504,6 @@ class TaskExecutor:
         self._task.now_ms = now_ms
         self._work = work
         if self._pace is not None:
-            self._slicer.may_pause = self._pace.may_pause
             if self._fixed_ms:
                 # Extend the slice by one round's duration, to give it time to fill a round.
                 duration_ms += min(max(self._fixed_ms.values()), ASYNC_SLICE_MS)

@@ -90,10 +90,6 @@ class Pace:
     """The longest round of calls in the last flush. The runtime reads it and resets it to None."""
     max_rounds: int = FOREVER
     """Caps the result of `emitted` after a slice took far too long. Each commit doubles it."""
-    may_pause: bool = True
-    """Whether jobs may pause. False while a member of the group runs an older release, which would
-    repeat a paused job's results if it took over the task.
-    """
     _updates: int = 0
     _measured_for_ms: int = 1
     _floor: int = 0
@@ -175,7 +171,6 @@ class Slicer:
         self.in_step = False
         """The argument of the latest `run`, for the job that it starts."""
         self.interrupted = False
-        self.may_pause = True
 
     def begin(self, clock: Callable[[], int], duration_ms: int) -> None:
         """Start a slice."""
@@ -224,9 +219,7 @@ class Slicer:
             for _ in job.running or ():
                 if flushes:
                     self._task.pass_on_updates()
-                if self.may_pause and (
-                    self.interrupted or self._clock() >= self._deadline or (is_full and is_full())
-                ):
+                if self.interrupted or self._clock() >= self._deadline or (is_full and is_full()):
                     self._pause(job)
                     return
         finally:
