@@ -128,10 +128,10 @@ def test_a_chosen_schema_id_is_used(make):
     assert make("Avro", use_schema_id=wire.schema_id_of(data)).encode("t", Schema.INT32, 1) == data
 
 
-def test_a_setting_that_releases_ignored_is_refused_only_in_the_java_form(make):
-    make("Avro", "barnabas", use_latest_with_metadata="a=b")
+@pytest.mark.parametrize("form", ["java", "barnabas"])
+def test_an_unsupported_setting_is_refused_with_advice(make, form):
     with pytest.raises(ConfigError, match=r"use\.schema\.id"):
-        make("Avro", use_latest_with_metadata="a=b")
+        make("Avro", form, use_latest_with_metadata="a=b")
 
 
 def test_debeziums_binary_converter_passes_bytes_and_delegates_the_rest(make):

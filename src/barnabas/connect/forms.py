@@ -146,4 +146,4 @@ class RegistryConverter(_Table):
 
     java_defaults: ClassVar = {"null.collections": "empty", "flatten.unions": False}
     confluent_schemas = _IN_JAVA  # see `AvroStyle`, `ProtobufStyle` and `json_schema.py`
-    confluent_settings = _IN_JAVA  # follows `use.schema.id`, `decimal.format` and `java_only`
+    confluent_settings = _IN_JAVA  # follows `use.schema.id` and `decimal.format`

@@ -154,7 +154,7 @@ def test_the_type_of_server_is_chosen_as_by_pgjdbc(postgres):
         pass
 
 
-def test_passwords_with_any_character_log_in(postgres, caplog):
+def test_passwords_with_any_character_log_in(postgres):
     url, rules = postgres.url("postgres"), postgres.data / "pg_hba.conf"
     sql(url, "CREATE USER ada PASSWORD 'é€@:/?#+ x'")
     rules.write_text(f"host all ada {HOST}/32 scram-sha-256\n{rules.read_text()}")
@@ -170,8 +170,11 @@ def test_passwords_with_any_character_log_in(postgres, caplog):
 
     eventually(lambda: is_refused("wrong"))
     assert not is_refused("é€@:/?#%2B+x")
-    with sink(f"{url}&password=old", {"connection.password": "é€@:/?#+ x"}):
-        assert "as earlier releases read it" in caplog.text
+    with (
+        pytest.raises(ConnectError, match="authentication failed"),
+        sink(f"{url}&password=old", {"connection.password": "é€@:/?#+ x"}),
+    ):
+        pass  # As in pgjdbc, the URL's parameter wins.
 
 
 @pytest.mark.usefixtures("libraries")

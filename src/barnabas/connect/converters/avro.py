@@ -639,8 +639,8 @@ class AvroConverter(RegistryConverter):
 
     kind = schemas.AVRO
     settings = (*RegistryConverter.settings, *STYLE_SETTINGS, SCRUB)
-    java_only = (
-        *RegistryConverter.java_only,
+    refused = (
+        *RegistryConverter.refused,
         Refused("generalized.sum.type.support allow.optional.map.keys", unless=["false"]),
     )
 

@@ -390,8 +390,8 @@ class ProtobufConverter(RegistryConverter):
             "Schemas keep their full names.",
         ),
     )
-    java_only = (
-        *RegistryConverter.java_only,
+    refused = (
+        *RegistryConverter.refused,
         Refused("generate.struct.for.nulls", "An absent message is null.", unless=["false"]),
         Refused("wrapper.for.raw.primitives optional.for.proto2", unless=["true"]),
     )

@@ -132,16 +132,19 @@ class RegistryConverter(Converter):
         Unused("schemas.* *.cache.* max.schemas.per.subject http.*.timeout.ms *retries*"),
         Unused("*.compatibility.strict", "Each record is checked against the schema."),
     )
-    java_only: ClassVar[Sequence[Refused]] = (
+    refused: ClassVar[Sequence[Refused]] = (
         Refused(
             "*basic.auth.credentials.source",
-            "Set basic.auth.user.info.",
+            "Set basic.auth.user.info, or remove it to use the worker's login.",
             unless=["URL", "USER_INFO"],
         ),
         Refused(
             "*bearer.auth.credentials.source", "Set bearer.auth.token.", unless=["STATIC_TOKEN"]
         ),
-        Refused("use.latest.with.metadata", "Set use.schema.id."),
+        Refused(
+            "use.latest.with.metadata",
+            "Set use.latest.version, or use.schema.id and output.form=java.",
+        ),
         Refused("context.name.strategy", "End schema.registry.url in /contexts/NAME."),
         Refused("rule.*", "Rules are not run; use a transform."),
         Refused(
@@ -153,11 +156,6 @@ class RegistryConverter(Converter):
             "proxy.* schema.registry.proxy.*", "Give the worker a direct route to the registry."
         ),
     )
-    """Unsupported settings that are refused only in the Java form.
-
-    With `output.form=barnabas` a config may have them, and they have no effect. That keeps configs
-    from releases up to 0.2.0 working, because those releases ignored them too.
-    """
     bad_start: ClassVar[str] = "0123456789"
     """The characters that a field name may not begin with; see `scrub.invalid.names`."""
     kind: ClassVar[str]
@@ -168,8 +166,8 @@ class RegistryConverter(Converter):
 
     def __init__(self, config: Config, part: str = "value") -> None:
         super().__init__(config, part)
-        if follows := forms.RegistryConverter(config).confluent_settings:
-            raise_problems(refusals(self.settings, config.raw, self.java_only)[0])
+        raise_problems(refusals(self.settings, config.raw, self.refused)[0])
+        follows = forms.RegistryConverter(config).confluent_settings
         self._fixed_id: int = config["use.schema.id"] if follows else -1
         self.has_fixed_schema: bool = config["use.latest.version"] or self._fixed_id >= 0
         self._tls = {k: v for k, v in config.raw.items() if k.startswith(f"{PREFIX}ssl.") and v}

@@ -178,9 +178,7 @@ _ONLY_JAVA: Final = {
     "money.fraction.digits": range(10),
 }
 UNUSED_WITHOUT_JAVA: Final = ("heartbeat.*", "topic.heartbeat.*", "extended.*", "message.prefix.*")
-"""Settings that have an effect only with `output.form=java`. With `output.form=barnabas` they are
-accepted but cause no records, to stay compatible with releases up to 0.2.0.
-"""
+"""Settings for records that only `output.form=java` sends. The other form logs them as unused."""
 
 
 def check_form(config: Config) -> None:

@@ -3,18 +3,12 @@
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
-from urllib.parse import parse_qsl
 from zoneinfo import ZoneInfo
 
 from barnabas.connect.config import Config, Refused, Setting
 from barnabas.connect.connector import Context
-from barnabas.connect.connectors.sql.failures import explain, is_refused_login, is_transient
-from barnabas.connect.connectors.sql.parameters import (
-    NAMES,
-    attempts,
-    login_options,
-    transaction_settings,
-)
+from barnabas.connect.connectors.sql.failures import explain, is_transient
+from barnabas.connect.connectors.sql.parameters import NAMES, attempts, transaction_settings
 from barnabas.connect.connectors.sql.urls import DatabaseUrl, parse_url
 from barnabas.connect.errors import ConfigError, ConnectError, require
 
@@ -113,17 +107,7 @@ def open_engine(config: Config, context: Context) -> Any:
         def to_server(options: dict[str, Any]) -> Any:
             return dialect.connect(*arguments, **common | options)
 
-        try:
-            connection = _first_connection(to_server, servers, dialect.loaded_dbapi.Error)
-        except dialect.loaded_dbapi.Error as error:
-            if not is_refused_login(error) or not (login := _earlier_login(config, url)):
-                raise
-            retried = [each | login for each in servers]
-            connection = _first_connection(to_server, retried, dialect.loaded_dbapi.Error)
-            context.log.warning(
-                "The database refuses the login as Java's driver reads it, and takes it as earlier "
-                "releases read it. Move it from the URL to connection.user and connection.password."
-            )
+        connection = _first_connection(to_server, servers, dialect.loaded_dbapi.Error)
         if url.backend == "postgresql":
             connection.settings |= transaction_settings(url, config["db.timezone"])
         return connection
@@ -147,20 +131,6 @@ def _first_connection(
         except kind as error:
             errors.append(error)
     raise next(filter(is_transient, errors), errors[0])
-
-
-def _earlier_login(config: Config, url: DatabaseUrl) -> dict[str, Any] | None:
-    """Return the login as earlier releases read it, or None if that is the same login.
-
-    Those releases URL-decoded the parameters for every database, and let the settings override the
-    URL.
-    """
-    given = dict(parse_qsl(config["connection.url"].partition("?")[2]))
-    user = config["connection.user"] or given.get("user", url.user)
-    password = config["connection.password"] or given.get("password", url.password)
-    if (user, password) == (url.user, url.password):
-        return None
-    return login_options(url.backend, user, password)
 
 
 @contextmanager

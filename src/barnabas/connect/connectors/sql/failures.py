@@ -78,12 +78,6 @@ def is_conflict(error: Exception) -> bool:
     return is_mysqls or getattr(error, "pgcode", None) in ("40001", "40P01", "55P03", "57014")
 
 
-def is_refused_login(error: Exception) -> bool:
-    """Return whether the server has rejected the user name or the password."""
-    is_mysqls = error.args[:1] in ((1044,), (1045,), (1698,))
-    return is_mysqls or bool(re.search('authentication failed|role ".*" does not', str(error)))
-
-
 def explain(error: Exception) -> ConnectError:
     """Translate an error to `Unavailable`, which restarts the task, or to a fatal `ConnectError`."""
     if is_conflict(error):
