@@ -339,7 +339,7 @@ class _Orders(Tracer):
 
     def are_text(self, values: list[str]) -> bool:
         """Whether the values are compared as text. One that is a number makes DuckDB cast the rest."""
-        for each in set(values) - {"NULL"}:  # DuckDB 1 returns a bare NULL as an integer.
+        for each in set(values):
             with suppress(duckdb.Error):
                 (kind,) = self._cursor.sql(f"select {each} from {self._tables}").types
                 if not re.search("VARCHAR|JSON|NULL", str(kind)):

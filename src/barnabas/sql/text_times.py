@@ -202,7 +202,7 @@ class _Finder(Tracer):
                 self.changes[id(each)] = key
             elif name in ("min", "max"):
                 call = self._call(f"arg_{name}", self.changed(each), key, *arguments(node)[1:])
-                own = ("function_name", "qualified_name", "arguments", "children")
+                own = ("function_name", "qualified_name", "arguments")
                 self.changes[id(node)] = node | {part: call[part] for part in own if part in call}
             else:  # Leave it, or the function would return the sort key instead of the text.
                 self.unchanged.update(trace(each))

@@ -124,8 +124,7 @@ def constant_text(node: Node) -> str | None:
     """Return the value of a literal as text, or None for any other expression."""
     if node.get("class") != "CONSTANT":
         return None
-    # DuckDB 2 has the key "literal", and DuckDB 1 has "value".
-    return str(node["literal"].get("text") if "literal" in node else node["value"].get("value"))
+    return str(node["literal"].get("text"))
 
 
 def whole_number(node: Node) -> int | None:
@@ -135,7 +134,7 @@ def whole_number(node: Node) -> int | None:
 
 
 def arguments(node: Node) -> list[Node]:
-    """Return the arguments of a function, which DuckDB 1 calls children."""
+    """Return the arguments of a function, or the operands of an operator such as COALESCE."""
     return [each["expression"] for each in node.get("arguments", ())] or node.get("children", [])
 
 

@@ -32,7 +32,7 @@ from barnabas.serialization.text import TextError, Transcoder
 from barnabas.wording import counted
 
 
-class Escaped(click.ParamType):  # type: ignore[type-arg]  # It is generic only since click 8.4.
+class Escaped(click.ParamType[bytes]):
     """The click type of an option that may contain backslash escapes, such as the one for a tab."""
 
     name = "text"

@@ -218,9 +218,7 @@ class DuckDbTables(Transactions):
         for name in TopologicalSorter(parents).static_order():
             dropped = [text for c, p, text in keys if c == name and tables & {c, p}]
             if dropped or copied.keys() & parents.get(name, ()):
-                # DuckDB 1 has no SQL text for a foreign key from a table to itself, so rebuilding a
-                # table always loses such a key.
-                copied[name] = dropped or [text for c, _, text in keys if c == name and not text]
+                copied[name] = dropped
         created = {name: self._created(name) + self._comments(name) for name in copied}
         with self._transaction():
             for name in reversed(copied):
@@ -235,10 +233,8 @@ class DuckDbTables(Transactions):
                 created[name] += f"INSERT INTO {self._sql_name(name)} ({columns}) FROM {copy}"
             for name, dropped in copied.items():
                 for text in dropped:
-                    what = text or "the foreign key to itself"
-                    self._context.log.warning("Removing %s from the table %s.", what, name)
-                    if text:
-                        created[name] = created[name].replace(f", {text}", "")
+                    self._context.log.warning("Removing %s from the table %s.", text, name)
+                    created[name] = created[name].replace(f", {text}", "")
                 self._db.execute(created[name])
 
     def _comments(self, table: str) -> str:
