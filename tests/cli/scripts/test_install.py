@@ -57,10 +57,3 @@ def test_windows_gets_batch_files() -> None:
     assert list(files) == ["kafka-topics.bat", "kafka-topics.sh"]
     assert files["kafka-topics.bat"].startswith(r'@"C:\100%% mine\python.exe" ')
     assert files["kafka-topics.bat"].endswith(" kafka-topics %*\r\n")
-
-
-def test_a_users_own_script_for_what_0_3_lacked_stays_beside_the_others(tmp_path: Path) -> None:
-    (tmp_path / "kafka-acls.sh").write_text("exec java")
-    assert run(["scripts", "install", str(tmp_path)]) == 0
-    assert (tmp_path / "kafka-acls.sh").read_text() == "exec java"
-    assert (tmp_path / "kafka-topics.sh").exists()

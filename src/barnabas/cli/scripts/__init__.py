@@ -30,15 +30,3 @@ SCRIPTS: Final = {
     "cub": "barnabas.cli.scripts.cub",
 }
 """The module of each script. Its `main` takes the arguments and returns the exit code."""
-
-#: Release 0.3 lacked these scripts, so users may keep their own beside the installed ones.
-OPTIONAL: Final = (
-    "kafka-acls",
-    "kafka-reassign-partitions",
-    "kafka-get-offsets",
-    "kafka-metadata-quorum",
-    "kafka-leader-election",
-    "kafka-delete-records",
-    "kafka-producer-perf-test",
-    "kafka-consumer-perf-test",
-)

@@ -14,7 +14,7 @@ import click
 
 from barnabas.cli.common.options import examples
 from barnabas.cli.common.output import note
-from barnabas.cli.scripts import OPTIONAL, SCRIPTS
+from barnabas.cli.scripts import SCRIPTS
 from barnabas.cli.scripts.others import COUNTERPARTS, RUN_CLASS
 from barnabas.operations.exits import Failure
 
@@ -47,10 +47,8 @@ def install(directories: tuple[Path, ...], cub: bool) -> None:
     names = [name for name in SCRIPTS if cub or name != "cub"]
     files = launchers(names, sys.executable, windows=os.name == "nt")
     try:
-        paths = (directory / name for directory in directories for name in files)
-        taken = [path for path in paths if os.path.lexists(path) and not _is_ours(path)]
-        for path in taken:
-            if path.stem not in OPTIONAL:
+        for path in (directory / name for directory in directories for name in files):
+            if os.path.lexists(path) and not _is_ours(path):
                 hint = "Nothing was installed. Choose another directory."
                 raise Failure(f"{path} exists, and is not one of Barnabas's scripts.", hint=hint)
         other = shutil.which("kafka-topics") or shutil.which("kafka-topics.sh")
@@ -59,9 +57,6 @@ def install(directories: tuple[Path, ...], cub: bool) -> None:
         for directory in directories:
             directory.mkdir(parents=True, exist_ok=True)
             for name, text in (files | _stubs(directory)).items():
-                if directory / name in taken:
-                    note(f"warning: {directory / name} is not one of Barnabas's scripts, and stays")
-                    continue
                 # cmd.exe reads batch files in the console's code page.
                 data = text.encode("oem") if name.endswith(".bat") else os.fsencode(text)
                 (directory / name).write_bytes(data)
