@@ -6,8 +6,6 @@ import pytest
 
 from barnabas.server.config.own import FIRST_BROKER_ID
 from barnabas.server.controller import lifecycle
-from barnabas.server.metadata.balancer.reports import Report
-from barnabas.server.replicas import disk_reports
 from tests.server.balancing import ENABLE, QUICK, RATE, simulated
 from tests.sim.cluster_hosts import BOTH, BROKER
 
@@ -67,18 +65,6 @@ async def test_a_move_is_cancelled_if_its_target_gets_a_shorter_retention(rig):
     await rig.moving()
     await rig.set(MS, "3600000", "2")
     await rig.until(lambda: rig.layout("t") == [[1], [1]])
-
-
-@simulated()
-async def test_the_balancer_waits_while_a_broker_reports_no_defaults(rig, monkeypatch):
-    monkeypatch.setattr(disk_reports, "Report", lambda *fields, **_: Report(*fields))
-    await rig.start(1)
-    await rig.create("t", [1], [1])
-    await rig.start(2)
-    await rig.still(10)
-    assert "the upgrade of broker" in rig.status.detail
-    monkeypatch.undo()
-    await rig.even(1, 2)
 
 
 async def retention_of(rig, broker):

@@ -41,8 +41,7 @@ UNSEEN_RECORDS: Final = 16_101
 #: In an UnregisterBroker request, with no payload. The broker is unregistered even if it is running
 #: or holds replicas.
 FORCE: Final = 16_100
-#: With this payload instead, it may be running, but must hold no replica. Releases up to 0.5 ignore
-#: the payload.
+#: With this payload instead, it may be running, but must hold no replica.
 EVEN_IF_RUNNING: Final = b"running"
 
 

@@ -34,7 +34,7 @@ def connections(clients: tuple[str, ...], bootstrap: str, output: str) -> None:
         note(f"warning: these brokers are left out: {error}")
         found = error.results
     if not any(found.values()):
-        text = "The brokers do not report their connections. Only Barnabas after 0.3.0 does."
+        text = "The brokers do not report their connections. Only Barnabas does."
         raise Failure(text, Exit.FAILED)
     for broker, each in sorted(found.items()):
         if each is None or each.omitted:

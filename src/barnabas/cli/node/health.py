@@ -93,7 +93,7 @@ def command(
             "--address; with TLS, add --ca-file. `barnabas doctor` checks a node without one.",
         ) from None
     if status == HTTPStatus.NOT_FOUND:
-        raise Failure(f"{address} has no page {probe.path}: it is an older node, or no node.")
+        raise Failure(f"{address} has no page {probe.path}, so it is not a node's metrics port.")
     click.echo(body.rstrip("\n"))
     if status != HTTPStatus.OK:
         raise Failure(f"The node is not {probe.state}.")

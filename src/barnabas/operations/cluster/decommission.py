@@ -143,7 +143,6 @@ class Decommission:
     async def _unregister(self, broker: int) -> None:
         """Unregister a broker. That can't be undone, so the controller checks that it is empty."""
         registered = await _registration(self._admin, broker)
-        # Older controllers skip all checks if the tag is present, so send it only if needed.
         running = registered is not None and not registered.fenced
         try:
             await _unregister(self._cluster, broker, EVEN_IF_RUNNING if running else None)

@@ -23,8 +23,7 @@ REMOVED_TOPICS: Final = 16_105
 TIER_EPOCHS: Final = 16_106
 """Like `SEEN_METADATA`, for when a restore can be neither shown nor ruled out.
 
-Only the leader epochs of tiered partitions then skip ahead. It is a separate tag because release
-0.2 would take `SEEN_METADATA` as proof of a restore.
+Only the leader epochs of tiered partitions then skip ahead.
 """
 PUT_BACK: Final = 16_107
 """In BrokerRegistrationRequest: an encoded `OldCopyReport`, which says that the broker's files may

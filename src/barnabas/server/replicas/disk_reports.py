@@ -54,7 +54,7 @@ async def report(node: NodeContext, logs: LogManager, moves: DirectoryMoves, ask
         (topics[t].id, n): size for (t, n), size in largest_sizes(disks).items() if t in topics
     }
     defaults = {name: to_text(node.config.value(name)) for name in _COMPARED}
-    return Report(request, disks, sizes, local, overflow=overflow, defaults=defaults).encode()
+    return Report(request, disks, sizes, defaults, local, overflow=overflow).encode()
 
 
 def cancel_unwanted(node: NodeContext, moves: DirectoryMoves) -> None:

@@ -5,7 +5,6 @@
 | off     | the config says so, or a broker is Apache Kafka             | are cancelled |
 | waiting | a user's reassignment runs, a broker with replicas is down, | go on         |
 |         | the delay has not passed, or a broker's report is missing   |               |
-|         | or lacks its defaults                                       |               |
 | moving  | the plan has changes left                                   | go on         |
 | idle    | otherwise                                                   |               |
 
@@ -231,8 +230,6 @@ class Machine:
             if (left_ms := policy.lost_ms - self._down_ms(broker)) > 0:
                 return f"broker {broker} to return, or to count as lost in {left_ms // 1000} s"
         self._lost |= away
-        if older := [broker for broker, each in self._reports.items() if each.defaults is None]:
-            return f"the upgrade of {named(older)}, whose retention it cannot compare"
         for (topic, index), awaited in self._census.users_moves.items():
             # One that needs a lost broker never ends, and must not hold up the repairs.
             if self._lost.isdisjoint(awaited):
@@ -466,9 +463,7 @@ class Machine:
             if overdue or self._agenda is None:
                 waits_for = f"the disk report of {named(silent)}"
             if overdue:
-                problems.append(
-                    f"No disk report from {named(silent)}: a disk hangs, or the release is old."
-                )
+                problems.append(f"No disk report from {named(silent)}: a disk may hang.")
         if reasons:
             state, detail = "moving", "; ".join(list(dict.fromkeys(reasons))[:MOVES])
         elif waits_for or due:

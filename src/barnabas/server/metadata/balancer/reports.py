@@ -43,14 +43,14 @@ class Report(NamedTuple):
     request: ReportRequest
     disks: Sequence[Disk]
     sizes: Mapping[TopicIdPartition, int]
+    defaults: Configs
+    """The configs that `placement/defaults.py` compares."""
     local_move: str = ""
     """Describes the move between the broker's own disks, if the balancer runs one."""
     usual_size: int = 0
     """The mean size of the replicas that did not fit into the report."""
     overflow: Sequence[TopicPartition] = ()
     """Replicas on a full disk that fit on none of the broker's other disks."""
-    defaults: Configs | None = None
-    """The configs that `placement/defaults.py` compares. Release 0.4.0 does not report them."""
 
     def encode(self) -> bytes:
         listed = nlargest(MAX_SIZES, self.sizes.items(), key=lambda item: item[1])
@@ -64,7 +64,7 @@ class Report(NamedTuple):
     @classmethod
     def decode(cls, payload: bytes) -> Report:
         head, _, rest = payload.partition(b"\n")
-        request, disks, local_move, usual, overflow, *later = json.loads(head)
+        request, disks, local_move, usual, overflow, defaults, *_ = json.loads(head)
         sizes = {(topic, index): size for topic, index, size in _SIZE.iter_unpack(rest)}
         disks, overflow = [Disk(*each) for each in disks], [tuple(key) for key in overflow]
-        return cls(ReportRequest(*request), disks, sizes, local_move, usual, overflow, *later[:1])
+        return cls(ReportRequest(*request), disks, sizes, defaults, local_move, usual, overflow)

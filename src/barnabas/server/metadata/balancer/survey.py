@@ -150,7 +150,7 @@ def full_disks(reports: Mapping[int, Report]) -> list[str]:
 
 def defaults_of(image: MetadataImage, reports: Mapping[int, Report]) -> Defaults:
     """The defaults that brokers have reported. Topics' configs are read only if brokers differ."""
-    brokers = {broker: each.defaults for broker, each in reports.items() if each.defaults}
+    brokers = {broker: each.defaults for broker, each in reports.items()}
     older = without_stores(image)
     if not (alike := Defaults(brokers, {})).differences and not older:
         return alike
