@@ -4,14 +4,14 @@ import asyncio
 import base64
 import os
 import ssl
-from contextlib import closing, suppress
+from contextlib import suppress
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from barnabas.host import run
 from barnabas.host.clock import monotonic_ms
+from barnabas.host.net.http import HttpFailed, HttpRequest, exchange
 from barnabas.launch.companions import LOGIN, READ_LOGIN
 from barnabas.operations.addresses import parse_bootstrap
 from barnabas.operations.exits import Exit, Failure
@@ -21,7 +21,7 @@ from barnabas.telemetry import get_logger
 if TYPE_CHECKING:
     from barnabas.container.images.companions import Companion
 
-TIMEOUT_S = 5.0
+TIMEOUT_S = 5
 
 log = get_logger("barnabas.cli")
 
@@ -71,22 +71,22 @@ def await_cluster(companion: Companion) -> str | None:
 
 def check_health(url: str) -> None:
     """Raise `Failure` unless this container's registry or worker responds at `url`."""
-    parts = urlsplit(url)
-    connection = HTTPConnection(parts.netloc, timeout=TIMEOUT_S)
-    if parts.scheme == "https":
+    parts, context = urlsplit(url), None
+    if secure := parts.scheme == "https":
         # The request stays in the container, whose local address is not in the certificate.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        connection = HTTPSConnection(parts.netloc, timeout=TIMEOUT_S, context=context)
     login = os.environ.get(READ_LOGIN) or os.environ.get(LOGIN, "")
     if parts.path == "/health" and (path := os.environ.get("CONNECT_REST_AUTH_FILE")):
         login = ":".join(next(iter(load_properties(path).items()), ()))
     headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"}
+    host, port = parts.hostname or "", parts.port or (443 if secure else 80)
+    request = HttpRequest(secure, host, port, "GET", parts.path, headers if login else {})
     try:
-        with closing(connection):
-            connection.request("GET", parts.path, headers=headers if login else {})
-            status = connection.getresponse().status
-    except (OSError, HTTPException) as error:
-        raise Failure(f"{url} does not respond: {error}.") from None
+        status = exchange(
+            request, timeout_ms=1000 * TIMEOUT_S, max_bytes=0, context=context, is_probe=True
+        ).status
+    except HttpFailed as error:
+        raise Failure(f"{url} does not respond: {error.__cause__}.") from None
     if status != HTTPStatus.OK:
         raise Failure(f"{url} responds with status {status}.")

@@ -1,19 +1,22 @@
 """`barnabas health`: calls a node's HTTP health checks, for container engines and scripts."""
 
 import asyncio
+import ssl
+from collections.abc import Callable
+from functools import partial
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import NamedTuple
 
 import click
 
 from barnabas.cli.common.options import examples
 from barnabas.host.clock import HostClock
+from barnabas.host.net.http import HttpFailed, HttpRequest, HttpResponse, exchange
 from barnabas.operations.addresses import parse_address
 from barnabas.operations.exits import Exit, Failure
 
 DEFAULT = "localhost:9404"
-TIMEOUT_S = 5.0
+TIMEOUT_S = 5
 BODY_BYTES = 64 * 1024
 POLL_MS = 500
 
@@ -82,56 +85,56 @@ def command(
     if len(asked) > 1:
         raise Failure("Give only one of --live, --in-sync and --can-stop.", Exit.USAGE)
     probe = asked[0] if asked else _READY
-    connection = _connection(address, ca_file)
+    host, port = parse_address(address)
+    ask = partial(
+        exchange,
+        HttpRequest(ca_file is not None, host, port, "GET", probe.path),
+        timeout_ms=1000 * TIMEOUT_S,
+        max_bytes=BODY_BYTES,
+        context=None if ca_file is None else _trusting(ca_file),
+        is_probe=True,
+    )
     try:
-        status, body = asyncio.run(_poll(connection, probe, wait))
-    except (OSError, HTTPException) as error:
+        response = asyncio.run(_poll(ask, probe, wait))
+    except HttpFailed as error:
         raise Failure(
-            f"No metrics port answers at {address}: {error or type(error).__name__}.",
+            f"No metrics port answers at {address}: {error.__cause__}.",
             Exit.CANNOT_CONNECT,
             "A node has one only if it was started with --metrics-port. Give that address with "
             "--address; with TLS, add --ca-file. `barnabas doctor` checks a node without one.",
         ) from None
-    if status == HTTPStatus.NOT_FOUND:
+    if response.status == HTTPStatus.NOT_FOUND:
         raise Failure(f"{address} has no page {probe.path}, so it is not a node's metrics port.")
-    click.echo(body.rstrip("\n"))
-    if status != HTTPStatus.OK:
+    click.echo(response.body.decode("utf-8", "replace").rstrip("\n"))
+    if response.status != HTTPStatus.OK:
         raise Failure(f"The node is not {probe.state}.")
 
 
-def _connection(address: str, ca_file: str | None) -> HTTPConnection:
-    host, port = parse_address(address)
-    if ca_file is None:
-        return HTTPConnection(host, port, timeout=TIMEOUT_S)
+def _trusting(ca_file: str) -> ssl.SSLContext:
     from barnabas.host.credentials.keystores import client_context
     from barnabas.security.errors import SecurityConfigError
     from barnabas.security.settings import TlsSettings
 
     try:
-        context = client_context(TlsSettings(truststore_location=ca_file))
+        return client_context(TlsSettings(truststore_location=ca_file))
     except SecurityConfigError as error:
         raise Failure(str(error), Exit.USAGE) from None
-    return HTTPSConnection(host, port, timeout=TIMEOUT_S, context=context)
 
 
-async def _poll(connection: HTTPConnection, probe: _Probe, wait_s: int) -> tuple[int, str]:
+async def _poll(ask: Callable[[], HttpResponse], probe: _Probe, wait_s: int) -> HttpResponse:
     """Repeat the probe for up to `wait_s` while the node responds with 503 or cannot be reached.
 
-    Returns the last response's status and body, or raises the last connection error.
+    Returns the last response, or raises the last connection error.
     """
     clock = HostClock(asyncio.get_running_loop())
     deadline_ms = clock.monotonic_ms() + 1000 * wait_s
     while True:
         is_last = clock.monotonic_ms() >= deadline_ms
         try:
-            connection.request("GET", probe.path)
-            response = connection.getresponse()
-            if is_last or response.status != HTTPStatus.SERVICE_UNAVAILABLE:
-                return response.status, response.read(BODY_BYTES).decode("utf-8", "replace")
-            response.close()
-        except (OSError, HTTPException) as error:
-            if is_last or (probe is _CAN_STOP and isinstance(error, ConnectionRefusedError)):
+            if (response := ask()).status != HTTPStatus.SERVICE_UNAVAILABLE or is_last:
+                return response
+        except HttpFailed as error:
+            is_refused = isinstance(error.__cause__, ConnectionRefusedError)
+            if is_last or (probe is _CAN_STOP and is_refused):
                 raise
-        finally:
-            connection.close()
         await clock.sleep(POLL_MS)

@@ -73,17 +73,12 @@ def _ask_zookeeper(connect: str) -> None:
 
 
 def _ask_service(host: str, port: int, path: str, field: str) -> None:
-    from http.client import HTTPConnection, HTTPException
+    from barnabas.host.net.http import HttpFailed, HttpRequest, exchange
 
+    request, timeout_ms = HttpRequest(False, host, port, "GET", path), 1000 * zookeeper.ATTEMPT_S
     try:
-        connection = HTTPConnection(host, port, timeout=zookeeper.ATTEMPT_S)
-        try:
-            connection.request("GET", path)
-            with connection.getresponse() as response:
-                ready = response.status == 200 and field.encode() in response.read(65_536)
-        finally:
-            connection.close()
-    except (OSError, HTTPException, ValueError, OverflowError) as error:
-        raise CannotConnect(f"{host}:{port}: {error}") from None
-    if not ready:
+        response = exchange(request, timeout_ms=int(timeout_ms), max_bytes=65_536, is_probe=True)
+    except HttpFailed as error:
+        raise CannotConnect(f"{host}:{port}: {error.__cause__}") from None
+    if response.status != 200 or field.encode() not in response.body:
         raise CannotConnect(f"{host}:{port} answers {response.status} without {field}")

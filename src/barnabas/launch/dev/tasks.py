@@ -2,9 +2,9 @@
 
 import asyncio
 import re
-from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException
 from urllib.parse import quote
+
+from barnabas.host.net.http import HttpFailed, HttpRequest, exchange
 
 
 def failed_connector(line: str) -> str | None:
@@ -15,12 +15,12 @@ def failed_connector(line: str) -> str | None:
 
 async def restart_failed(host: str, port: int, name: str) -> bool:
     """Restart what has failed of a connector. Returns False if the worker does not have it."""
-
-    def post() -> bool:
-        path = f"/connectors/{quote(name, safe='')}/restart?includeTasks=true&onlyFailed=true"
-        with suppress(OSError, HTTPException), closing(HTTPConnection(host, port, 5)) as connection:
-            connection.request("POST", path)
-            return connection.getresponse().status < 300
+    path = f"/connectors/{quote(name, safe='')}/restart?includeTasks=true&onlyFailed=true"
+    request = HttpRequest(False, host, port, "POST", path)
+    try:
+        response = await asyncio.to_thread(
+            exchange, request, timeout_ms=5000, max_bytes=0, is_probe=True
+        )
+    except HttpFailed:
         return False
-
-    return await asyncio.to_thread(post)
+    return response.status < 300
