@@ -245,7 +245,7 @@ def producer_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @click.option(
     "--decimal", type=click.Choice([".", ","]), help="csv: like --numbers, with this decimal mark."
 )
-@click.option("--encoding", help="The input's encoding, such as cp1252. Default: UTF-8 or UTF-16.")
+@click.option("--encoding", help="Such as cp1252. Default: by byte order mark, else UTF-8.")
 @click.option(
     "-H",
     "--header",

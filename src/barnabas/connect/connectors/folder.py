@@ -122,7 +122,7 @@ class FolderSource(Source):
         Setting(
             "encoding",
             default=None,
-            doc="The encoding of files without a byte order mark. Default: UTF-8.",
+            doc="Such as cp1252. Default: by byte order mark, else UTF-8.",
             check=_check_encoding,
         ),
         Setting(
