@@ -1,4 +1,4 @@
-"""`barnabas dev` goes on with the file and the `.barnabas/` of a project that 8d03ec8f ran."""
+"""`barnabas dev` goes on with the file and the `.barnabas/` of a project that a release ran."""
 
 import json
 import re
@@ -17,8 +17,15 @@ pytestmark = [
 ]
 
 
-def test_every_part_resumes_without_a_gap_or_a_repeat(tmp_path):
-    unpack("dev-8d03ec8f", tmp_path)
+@pytest.mark.parametrize(
+    ("release", "unused"),
+    [
+        ("270050b5", "barnabas-streams"),
+        pytest.param("8d03ec8f", ".barnabas/streams-state", marks=pytest.mark.release),
+    ],
+)
+def test_every_part_resumes_without_a_gap_or_a_repeat(release, unused, tmp_path):
+    unpack(f"dev-{release}", tmp_path)
     with Dev(tmp_path) as dev:
         registry = start(dev)
         assert json.loads(registry.schema(1).text) == json.loads(SCHEMA)
@@ -28,4 +35,4 @@ def test_every_part_resumes_without_a_gap_or_a_repeat(tmp_path):
         for word in ("invoice", "counted"):
             assert re.findall(rf"(?m){word} (\d+)$", dev.output) == ["4", "5"]
         assert not dev.count(r"^dev +\| [+~-] "), "the file has been applied already"
-        assert not (tmp_path / ".barnabas" / "streams-state").exists(), "the state stays in place"
+        assert not (tmp_path / unused).exists(), "the state stays in place"

@@ -1,4 +1,4 @@
-"""The folders that `cluster init` wrote in 73137bb9 and 3c7131c4 stay usable.
+"""The folders that `cluster init` wrote in 73137bb9, 3c7131c4 and 270050b5 stay usable.
 
 No test makes a TLS connection, so they outlive the stored certificates.
 """
@@ -31,7 +31,7 @@ from tests.support.waiting import eventually
 SUPER_USERS = "User:admin;User:node;User:ANONYMOUS"
 
 
-@pytest.fixture(params=["73137bb9", "3c7131c4"])
+@pytest.fixture(params=["73137bb9", "3c7131c4", "270050b5"])
 def prod(request, tmp_path, monkeypatch):
     unpack(f"init-{request.param}", tmp_path)
     ca = load_pem_x509_certificate((tmp_path / "prod/ca.pem").read_bytes())
@@ -56,7 +56,7 @@ def test_later_runs_keep_the_authority_the_ids_and_the_passwords(prod):
     ca = load_pem_x509_certificate((prod / "ca.pem").read_bytes())
     kept = files(prod, "ca.*", "passwords/*", "cluster-id", "machine.env", "server.properties")
     issued = files(prod / "machines", "node.pem", "tls.pem")
-    assert len(issued) == 16
+    assert len(issued) == (20 if (prod / "passwords/gateway").exists() else 16)
 
     barnabas("cluster", "init", prod, "six")
     assert {path: path.read_bytes() for path in issued} == issued
@@ -80,6 +80,7 @@ def test_later_runs_keep_the_authority_the_ids_and_the_passwords(prod):
     assert {path: path.read_bytes() for path in kept} == kept
 
 
+@pytest.mark.parametrize("prod", ["73137bb9", "3c7131c4"], indirect=True)
 def test_the_gateway_is_added_only_on_request_and_takes_no_secret_away(prod, capsys):
     barnabas("cluster", "init", prod)
     assert f"barnabas cluster init {prod} --gateway" in capsys.readouterr().err
@@ -111,7 +112,9 @@ def test_the_stored_configs_and_units_are_still_valid(prod):
         assert list(support.check(node_config(prod, host)).errors) == []
     units = prod.glob("machines/one/systemd/*.service")
     commands = [each.read_text().split("ExecStart=")[1].splitlines()[0] for each in units]
-    assert [missing(each) for each in commands] == [[]] * 5
+    assert [missing(each) for each in commands] == [[]] * (
+        5 + (prod / "passwords/gateway").exists()
+    )
 
 
 @pytest.mark.release
