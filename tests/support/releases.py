@@ -10,6 +10,8 @@ from tests.support.paths import REPOSITORY
 _CHANGELOG = (REPOSITORY / "CHANGELOG.md").read_text("utf-8")
 COMMITS = dict(re.findall(r"(?m)^\| (\d[\d.]+) \| ([0-9a-f]{8}) \|", _CHANGELOG))
 """The commit of each release since 0.3.0, newest first, from the changelog's table."""
+LAST_RELEASE = next(iter(COMMITS.values()))
+"""The commit of the newest release, the only one from which a rolling upgrade is promised."""
 
 
 def source_of(commit: str) -> Path:

@@ -15,7 +15,7 @@ STRING = "org.apache.kafka.connect.storage.StringConverter"
 class WorkerProcess(RestApi):
     """A distributed worker of `group`. It is launched at once, and killed at the end of a block."""
 
-    def __init__(self, kind, address, group, directory, jvm=None, jars=None, **more):
+    def __init__(self, kind, address, group, directory, jvm=None, jars=None, env=None, **more):
         port = free_port()
         self.url = f"http://{HOST}:{port}"
         settings = {
@@ -38,7 +38,7 @@ class WorkerProcess(RestApi):
             command = [str(program), "connect", "start", "--config", str(path)]
         self.log = path.with_suffix(".log")
         with self.log.open("wb") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=env)
 
     def answers(self, path="/connectors"):
         assert self.process.poll() is None, self.log.read_text()[-3000:]
