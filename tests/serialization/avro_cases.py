@@ -1,11 +1,6 @@
-"""Generated Avro schemas and values, and what the serializer and Connect's converter make of them.
-
-Run as a script, it prints the outcomes of a range of seeds. It uses only what 0.4.0 had, so that it
-runs on that release too.
-"""
+"""Generated Avro schemas and values, and what the serializer and Connect's converter make of them."""
 
 import json
-import sys
 from dataclasses import make_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
@@ -121,7 +116,7 @@ class Case:
                 return self._record(depth)
             case 10:
                 item = self._type(depth + 1)
-                # In 0.4.0, a damaged count of items without bytes would fill the memory.
+                # Each item takes a byte. `UNBOUNDED` has the arrays whose items take none.
                 empty = kind_of(item) in ("null", "record")
                 return {"type": "array", "items": [item] if empty else item}
             case 11:
@@ -266,8 +261,3 @@ def outcomes(seed):
             for each in (value, case.spoiled(value), case.spoiled(value)):
                 attempt("encode", each, lambda v, schema=schema: converter.encode("t", schema, v))
     return lines
-
-
-if __name__ == "__main__":
-    for number in range(int(sys.argv[1]), int(sys.argv[2])):
-        sys.stdout.writelines(f"{line}\n" for line in outcomes(number))

@@ -1,10 +1,7 @@
 """Unless Java differs from fastavro, plans change neither values, bytes nor errors."""
 
 import json
-import os
 import re
-import subprocess
-import sys
 from collections import Counter
 from decimal import Decimal
 from io import BytesIO
@@ -14,12 +11,11 @@ import pytest
 
 from barnabas.connect.errors import DataError
 from barnabas.records import kernels
-from barnabas.serialization.avro_plans import departs, limits_plan, reading_plan
+from barnabas.serialization.avro_plans import reading_plan
 from barnabas.serialization.avro_schema import AvroSchema
 from barnabas.serialization.wire import varint
 from tests.serialization import avro_cases
 from tests.serialization.avro_cases import CONTEXT, HEAD, UNBOUNDED, Case, converter_for, serde_for
-from tests.support.releases import source_of
 
 
 @pytest.fixture(autouse=True)
@@ -37,33 +33,21 @@ def record(name, *fields):
     }
 
 
-def is_corrected(old, new):
-    """Whether 0.4.0 was wrong: it misread some defaults and unions, and had no limits."""
-    case = Case(int(old.split()[0]))
-    writer = AvroSchema(json.dumps(case.schema))
-    reader = AvroSchema(json.dumps(case.reader)) if " resolved " in new else None
-    if reader and departs(writer, reader):
+def is_fastavros_fault(plain, planned):
+    """fastavro fails on some defaults of logical types, and accepts some damage or finds it later."""
+    if " resolved " in plain and "-> TypeError" in plain:
         return True
-    if " damaged " in new and re.search(r"-> \w+Error", new):
-        return limits_plan(writer) is not None
-    return bool(reader) and ("-> TypeError" in old or reader.has_branch_defaults)
+    return " damaged " in planned and bool(re.search(r"-> \w+Error", planned))
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [120, pytest.param(1_000, marks=pytest.mark.release)])
-def test_generated_schemas_give_what_the_last_release_gave(count):
-    # Both sides need the same fastavro, which the test of lowest versions puts on the path.
-    path = [str(source_of("73137bb9")), *filter(None, [os.environ.get("LOWER_BOUNDS")])]
-    released = subprocess.run(
-        [sys.executable, "-P", avro_cases.__file__, "0", str(count)],
-        env=os.environ | {"PYTHONPATH": os.pathsep.join(path)},
-        capture_output=True,
-        text=True,
-        check=True,
-    ).stdout.splitlines()
+def test_generated_schemas_give_the_same_with_plans_as_with_fastavro(count, monkeypatch):
     lines = [line for seed in range(count) for line in avro_cases.outcomes(seed)]
-    pairs = [(old, new) for old, new in zip(released, lines, strict=True) if old != new]
-    assert [pair for pair in pairs if not is_corrected(*pair)] == []
+    monkeypatch.setattr(kernels, "COMPILED", False)
+    plain = [line for seed in range(count) for line in avro_cases.outcomes(seed)]
+    pairs = [(old, new) for old, new in zip(plain, lines, strict=True) if old != new]
+    assert [pair for pair in pairs if not is_fastavros_fault(*pair)] == []
     assert len(pairs) < len(lines) / 100
     kinds = Counter(
         (line.split()[1], bool(re.search(r"-> (\w+Error|Mis)", line))) for line in lines

@@ -1,11 +1,7 @@
-"""A random topology with many partitions and a slow async step, and the rounds that it takes.
-
-It runs on release 0.4.0 too: python -m tests.sim.stream_rounds SEED
-"""
+"""A random topology with many partitions and a slow async step, and the rounds that it takes."""
 
 import asyncio
 import json
-import sys
 from collections import defaultdict
 from datetime import timedelta
 from random import Random
@@ -109,8 +105,3 @@ class Rounds:
             return self._by_key((k.decode(), json.loads(v)) for k, v in await sim.rows("out"))
 
         return StreamWorld(self.seed).run(scenario)
-
-
-if __name__ == "__main__":
-    (history := Rounds(int(sys.argv[1]))).run()
-    print(json.dumps([history.calls, history.rounds]))

@@ -1,23 +1,16 @@
-"""Topics of generated Avro, Protobuf and JSON, and a program that stores the answers to queries.
-
-`python -m tests.sql.generated_topics FILE SERVERS REGISTRY TOPIC...` runs with earlier releases too.
-With `as_before`, a topic has no maps, durations or times past 9999, which those read differently.
-"""
+"""Topics of generated Avro, Protobuf and JSON, and queries of them."""
 
 import io
 import json
 import math
-import sys
 from base64 import b64decode
 from importlib import import_module
 from itertools import count
-from pathlib import Path
 
 import fastavro
 from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
 
 from barnabas.serialization import Schema, header
-from barnabas.sql import Session
 from barnabas.sync import Producer
 
 QUERIES = (
@@ -82,16 +75,16 @@ def _record(fields):
     return schema, lambda: {name: make() for name, (_, make) in fields.items()}
 
 
-def _avro_type(draw, as_before, depth=0):
+def _avro_type(draw, depth=0):
     if depth == 3 or draw.random() < 0.5:
         kind, values = draw.choice(AVRO)
-        return kind, _one_of(draw, [each for each in values if not (as_before and each == 2**60)])
-    kind, make = _avro_type(draw, as_before, depth + 1)
+        return kind, _one_of(draw, values)
+    kind, make = _avro_type(draw, depth + 1)
     return draw.choice(
         [
-            _record({"x": (kind, make), "y": _avro_type(draw, as_before, depth + 1)}),
+            _record({"x": (kind, make), "y": _avro_type(draw, depth + 1)}),
             ({"type": "array", "items": kind}, lambda: [make() for _ in range(draw.randrange(3))]),
-            *[({"type": "map", "values": kind}, lambda: {"k": make()})] * (not as_before),
+            ({"type": "map", "values": kind}, lambda: {"k": make()}),
             (kind, make)
             if isinstance(kind, list)
             else (["null", kind], lambda: draw.choice([None, make()])),
@@ -99,7 +92,7 @@ def _avro_type(draw, as_before, depth=0):
     )
 
 
-def avro_writers(draw, registry, as_before=False):
+def avro_writers(draw, registry):
     """Two versions of a schema. Each function returns the framing and the content of a new value."""
 
     def writer(fields):
@@ -113,10 +106,10 @@ def avro_writers(draw, registry, as_before=False):
 
         return write
 
-    fields = {name: _avro_type(draw, as_before) for name in "abcde"}
+    fields = {name: _avro_type(draw) for name in "abcde"}
     return [
         writer(fields),
-        writer(fields | {"c": _avro_type(draw, as_before), "A": _avro_type(draw, as_before)}),
+        writer(fields | {"c": _avro_type(draw), "A": _avro_type(draw)}),
     ]
 
 
@@ -133,17 +126,14 @@ def protobuf_file(registry, number):
     return pool.AddSerializedFile(data)
 
 
-def protobuf_writers(draw, registry, as_before=False, kinds=PROTOBUF):
+def protobuf_writers(draw, registry, kinds=PROTOBUF):
     """Two messages of one schema, whose fields have some of the types `kinds`."""
-    kinds = [each for each in kinds if not (as_before and "Duration" in each[0])]
     shapes = {
         "{}": lambda v: v,
         "optional {}": lambda v: v,
         "repeated {}": lambda v: [v, v],
         "map<bool, {}>": lambda v: {"true": v},
     }
-    if as_before:
-        del shapes["map<bool, {}>"]
     fields = {name: (draw.choice(list(shapes)), *draw.choice(kinds)) for name in "abcdef"}
     lines = [f"{s.format(k)} {n} = {9 - at};" for at, (n, (s, k, _)) in enumerate(fields.items())]
     text = f'syntax = "proto3"; {IMPORTS} message A {{ {"".join(lines[:4])} }} message B {{ {"".join(lines)} }} {TYPES}'
@@ -163,7 +153,7 @@ def protobuf_writers(draw, registry, as_before=False, kinds=PROTOBUF):
     return [lambda: write("A", b"\0"), lambda: write("B", b"\2\2")]
 
 
-def json_writers(draw, _registry, _as_before=False):
+def json_writers(draw, _registry):
     """Objects whose later ones have more fields and wider types."""
 
     def write(names, values):
@@ -196,14 +186,8 @@ def answers(session, topic):
         result = session.execute(sql.format(topic))
         table = result.table()
         found += [
-            [each for each in result.warnings if "holds both" not in each],
+            result.warnings,
             table.column_names,
             *(each.to_pylist() for each in table.columns),
         ]
     return found
-
-
-if __name__ == "__main__":
-    path, servers, url, *topics = sys.argv[1:]
-    with Session(bootstrap_servers=servers, schema_registry=url) as opened:
-        Path(path).write_text(json.dumps({each: answers(opened, each) for each in topics}))

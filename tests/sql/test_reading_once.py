@@ -1,9 +1,6 @@
 """A record is decoded once and only if it may match, and that changes no answer."""
 
 import json
-import os
-import subprocess
-import sys
 from random import Random
 
 import duckdb
@@ -19,11 +16,8 @@ from barnabas.sql import Session, columns, spool
 from barnabas.sync import Producer
 from barnabas.testing import Broker
 from tests.serialization.registry import unchecked_registry
-from tests.sql import generated_topics
 from tests.sql.generated_topics import WRITERS, answers, fill
 from tests.sql.querying import forget, rows, send
-from tests.support.paths import REPOSITORY
-from tests.support.releases import source_of
 
 pytestmark = pytest.mark.slow
 
@@ -50,10 +44,10 @@ def session(broker, url):
         yield made
 
 
-def grown(broker, url, session, form, seed, topic, as_before=False):
+def grown(broker, url, session, form, seed, topic):
     """The answers of a session that has also queried the topic before its second schema came."""
     draw = Random(f"{seed}/{topic}")
-    writers = WRITERS[form](draw, RegistryClient(url), as_before)
+    writers = WRITERS[form](draw, RegistryClient(url))
     for some in (writers[:1], writers):
         fill(broker.bootstrap_servers, topic, draw, some)
         found = answers(session, topic)
@@ -66,32 +60,6 @@ def test_answers_are_those_of_one_record_at_a_time(broker, url, session, form, s
     monkeypatch.setattr(RecordDecoder, "groups", lambda *_: ())
     with opened(broker, url, keep_columns=False) as plain:
         assert found == answers(plain, form)
-
-
-@pytest.mark.release
-@pytest.mark.parametrize(("form", "count"), [("avro", 10), ("protobuf", 6), ("json", 4)])
-def test_answers_are_those_of_the_last_release(broker, url, session, form, count, seed, tmp_path):
-    found = {
-        f"{form}{n}": grown(broker, url, session, form, seed, f"{form}{n}", as_before=True)
-        for n in range(count)
-    }
-    path = tmp_path / "answers"
-    subprocess.check_call(
-        [
-            sys.executable,
-            "-m",
-            generated_topics.__name__,
-            path,
-            broker.bootstrap_servers,
-            url,
-            *found,
-        ],
-        cwd=REPOSITORY,
-        env=os.environ | {"PYTHONPATH": str(source_of("73137bb9"))},
-    )
-    for topic, before in json.loads(path.read_text()).items():
-        for now, then in zip(found[topic], before, strict=True):
-            assert now == then, topic
 
 
 def test_protobuf_values_are_those_of_googles_library(url, seed):

@@ -1,14 +1,8 @@
-"""Random logs on a fake node, and what a consumer reads from them. It runs on release 0.4.0 too.
-
-As a program, it takes a file and seeds, and stores their readings there.
-"""
+"""Random logs on a fake node, and what a consumer reads from them."""
 
 import asyncio
-import pickle
 import re
-import sys
 from contextlib import contextmanager
-from pathlib import Path
 from random import Random
 from typing import NamedTuple
 
@@ -32,7 +26,6 @@ from tests.client.fake_node import TOPIC_ID, FakeConnection, FakeNode
 
 NAME = "t", 0
 LIMIT = 200_000
-WAYS = "loop", "get_many", "get_batch"
 CONTENT = "bit", "count", "bomb"
 """Kinds of damage that show when a batch is unpacked."""
 FRAMING = "magic", "length", "control", "backwards"
@@ -53,7 +46,7 @@ class Stored(NamedTuple):
 class Log:
     """Batches of all codecs, with transactions, compaction's gaps, new leaders and damage."""
 
-    def __init__(self, seed, damages=CONTENT):
+    def __init__(self, seed):
         self.draw = draw = Random(seed)
         self.batches, self.aborts, self.end, self.epoch = [], [], 0, 0
         self.is_committed, self.is_append_time = draw.random() < 0.7, False
@@ -69,7 +62,8 @@ class Log:
                 _, aborts = transactions.setdefault(producer, (self.end, draw.random() < 0.5))
                 self.append(producer, aborts, None)
             else:
-                self.append(-1, False, draw.choice(damages) if draw.random() < 0.06 else None)
+                damage = draw.choice(CONTENT + FRAMING) if draw.random() < 0.06 else None
+                self.append(-1, False, damage)
         for producer, transaction in transactions.items():
             self.mark(producer, *transaction)
         self.start = draw.choice((0, draw.choice(self.batches).end - 1))
@@ -192,8 +186,3 @@ def reading(log, way):
                     consumer.seek(NAME, damaged.end)
                 events = iter(consumer)
     return seen
-
-
-if __name__ == "__main__":
-    readings = [reading(Log(seed), way) for seed in sys.argv[2:] for way in WAYS]
-    Path(sys.argv[1]).write_bytes(pickle.dumps(readings))

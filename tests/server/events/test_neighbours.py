@@ -1,7 +1,5 @@
 """Stores beside the other features, on nodes with real sockets and files."""
 
-import os
-import signal
 import urllib.request
 
 import pytest
@@ -15,14 +13,13 @@ from barnabas.sync import Admin, EventStore
 from barnabas.testing import Broker
 from barnabas.wire.errors import KafkaError
 from barnabas.wire.events import CONFIG, KEEP
-from tests.backup.support import SMALL, backup, barnabas, config, on, read, send
+from tests.backup.support import SMALL, backup, config, on, read, send
 from tests.connect.workers import LocalWorker, read_topic
 from tests.registry.validating import with_registry
 from tests.server.events.stores import STORE
 from tests.support.clusters import partitions_of
 from tests.support.node import Node
 from tests.support.ports import free_port
-from tests.support.releases import COMMITS, source_of
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.slow
@@ -43,13 +40,6 @@ def check(address, topic="t"):
             assert [event.value for event in store.read(key)] == values
             with pytest.raises(Conflict):
                 store.append(key, [b"loser"], expected=len(values) - 1)
-
-
-def fill_a_file(address):
-    """Append so many events that the index writes its first file."""
-    with EventStore("t", bootstrap_servers=address) as store:
-        for n in range(9):
-            store.append(f"long-{n}", [b"x"] * 1000, expected=0)
 
 
 def test_a_store_is_restored_as_a_topic_and_as_a_node(tmp_path):
@@ -141,24 +131,3 @@ def test_a_node_with_several_brokers_serves_a_store_and_reports_its_index(tmp_pa
         eventually(lambda: lags() == ["0"] * 4)
     finally:
         node.stop()
-
-
-@pytest.mark.interop
-def test_the_last_release_starts_on_a_stores_folder_and_its_writes_become_strays(tmp_path):
-    old = ["env", f"PYTHONPATH={source_of(COMMITS['0.6.0'])}"]
-    data, port = tmp_path / "data", free_port()
-    node = Node(data, port=port)
-    try:
-        fill(node.address)
-        fill_a_file(node.address)
-        eventually(lambda: any("-keys-" in name for name in os.listdir(data / "t-0")))
-        assert node.stop() == 0
-        node = Node(data, port=port, before=old)
-        send(node.address, "t", [b"stray"], key=b"key-0")
-        assert node.stop() == 0
-        node = Node(data, port=port)
-        check(node.address)
-        said = barnabas("doctor", "-b", node.address, code=None).out
-        assert "(1 in t-0)" in " ".join(said.split())
-    finally:
-        node.end(signal.SIGKILL)
