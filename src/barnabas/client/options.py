@@ -127,7 +127,7 @@ class ConsumerOptions(_ReaderOptions, total=False):
     group_instance_id: str | None
     group_protocol: Literal["classic", "consumer"]
     group_remote_assignor: str | None
-    partition_assignment_strategy: str | Assignor | Iterable[str | Assignor]
+    partition_assignment_strategy: "str | Assignor | Iterable[str | Assignor]"  # noqa: UP037
     session_timeout_ms: int
     heartbeat_interval_ms: int
     enable_auto_commit: bool

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from importlib import import_module
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from barnabas.connect.errors import ConnectError
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from barnabas.connect.converters.base import Converter
     from barnabas.connect.transforms.base import Predicate, Transform
 
-PluginClass: TypeAlias = "type[Connector | Converter | Transform | Predicate]"
+type PluginClass = type[Connector | Converter | Transform | Predicate]
 
 
 @dataclass(frozen=True, slots=True)
