@@ -93,3 +93,9 @@ def test_the_other_ending_is_found(tmp_path):
         (tmp_path / name).touch()
         found.append(default_file(tmp_path).name)
     assert found == ["barnabas.yaml", "barnabas.yml", "barnabas.yaml"]
+
+
+def test_values_that_double_on_each_line_are_refused_before_they_are_expanded(tmp_path):
+    (tmp_path / ".env").write_text("A=a\n" + "A=${A}${A}\n" * 24)
+    with pytest.raises(Failure, match=r"line 1\d: the value is too long"):
+        read_dotenv(tmp_path)

@@ -2,10 +2,14 @@
 
 import io
 import re
+from collections import Counter
 from pathlib import Path
+from typing import Final
 
 from barnabas.operations.exits import Exit, Failure
 from barnabas.operations.properties_file import read_text
+
+_MAX_EXPANDED: Final = 128 * 1024
 
 
 def default_file(folder: str | Path = ".") -> Path:
@@ -25,13 +29,17 @@ def read_dotenv(folder: str | Path) -> dict[str, str]:
     from dotenv.main import DotEnv
     from dotenv.parser import parse_stream
 
-    text = read_text(str(path))
+    text, sizes = read_text(str(path)), Counter[str | None]()
     for name, value, (source, number), is_wrong in parse_stream(io.StringIO(text)):
         # The library takes `NAME:VALUE` for a name without a value. No variable can hold a NUL.
         is_lost = name and not re.fullmatch(r"[\w.-]+" if value is None else "[^=]+", name)
+        place = f"{path}, line {number + source.removesuffix(source.lstrip()).count('\n')}"
         if is_wrong or is_lost or "\0" in source:
-            number += source.removesuffix(source.lstrip()).count("\n")
-            problem = "expected NAME=VALUE, with any quotes closed"
-            raise Failure(f"{path}, line {number}: {problem}.", Exit.USAGE)
+            raise Failure(f"{place}: expected NAME=VALUE, with any quotes closed.", Exit.USAGE)
+        # Lines that each repeat the one before would fill the memory.
+        expanded = sum(sizes[each] for each in re.findall(r"\$\{([^}:]*)", value or ""))
+        if expanded > _MAX_EXPANDED:
+            raise Failure(f"{place}: the value is too long for a variable.", Exit.USAGE)
+        sizes[name] = expanded + len(source)
     found = DotEnv(None, io.StringIO(text), override=False).dict()
     return {name: value for name, value in found.items() if value is not None}
