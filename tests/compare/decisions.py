@@ -1,244 +1,283 @@
 """The differences from a release that we mean. Each names its row in the changelog's upgrade table.
 
-Keep each as narrow as its row: a wide pattern would hide the next regression.
+An outcome is what the row promises, which may be less than what the code does. A regression gets no
+decision, so the comparison of two releases goes on reporting it.
 """
 
-from tests.compare.differences import Decision
+from tests.compare.outcomes import AtMost, Decision, Fails, FromOld, Is, NoLongerWarns, Right, Warns
 
 
-def _under(*names):
-    return tuple(f"{each}/*" for each in names)
+def _each(pattern, *words):
+    return tuple(map(pattern.format, words))
 
 
-def _filters(*names):
-    return tuple(f"{each}/*/filter *" for each in names)
+def _replaced(*pairs):
+    """A text, or a file's lines, with these replacements."""
+
+    def replace(old):
+        text = old if isinstance(old, str) else "\n".join(old)
+        for before, after in pairs:
+            text = text.replace(before, after)
+        return text if isinstance(old, str) else text.split("\n")
+
+    return FromOld(replace)
 
 
-_RESOLVED = _under(
-    *("avro/added with a default", "avro/removed, and back as text", "avro/renamed with an alias"),
-    *("avro/long to timestamp/F", "avro/date to timestamp", "protobuf/added", "protobuf/renamed"),
-    *("protobuf/symbol renamed", "protobuf/number reused for another type"),
-    *("captured */column added", "captured */column added with a default"),
-    "captured protobuf/column renamed",
+def _by_window_and_key(results):
+    """The same results in another order. Their keys are "key@start"."""
+    return sorted(results, key=lambda result: result[0].split("@")[::-1])
+
+
+def _row(since, row, *outcomes):
+    """The decisions of one row. Each outcome comes with the names that it is for."""
+    return [Decision(since, row, names, outcome) for names, outcome in outcomes]
+
+
+_CONFLICTS = (
+    *("*avro/text to decimal", "avro/bytes to decimal", "avro/large long to double"),
+    "protobuf/int32 to bool",
 )
-_WIDENED = (
-    *("*/int to long to double", "*/long to float", "*/integer to number", "*/text to object"),
-    *("*/more decimal places", "*/int to decimal", "captured */date to timestamp"),
+_KEPT = (
+    *_CONFLICTS,
+    *("*avro/decimal to text", "avro/text to bytes", "protobuf/text to bytes"),
+    *("avro/symbol dropped, with a default", "protobuf/symbol renamed", "protobuf/made required"),
+    *("captured protobuf/column dropped", "captured protobuf/column added in the middle"),
 )
-_TYPED_FILTERS = _filters(
-    *("*/unchanged time*", "*/unchanged code in text", "*/* to timestamp", "*/millis to micros"),
-    *("captured */last column dropped", "captured */more decimal places"),
-    *("captured */int to decimal", "captured envelope/*decimal*"),
-    *("captured json schema/*decimal*", "captured protobuf/*decimal*"),
-)
-_MESSAGES = "a test or an alert that matches a message"
-_SCHEMAS = "SQL on a topic whose schema has changed"
-_WRITTEN = _under(
-    *("*avro/text to decimal", "*avro/decimal to text", "avro/bytes to decimal", "*/text to bytes"),
-    *(
-        "avro/large long to double",
-        "avro/symbol dropped, with a default",
-        "protobuf/symbol renamed",
-    ),
-    *("protobuf/int32 to bool", "protobuf/made required"),
-    *("protobuf/renumbered", "captured protobuf/column dropped"),
-    *("captured protobuf/column added in the middle", "captured protobuf/date to timestamp"),
-)
-_OPEN = _under(
+_OPEN = (
     *("json schema/unchanged open object", "json schema/unchanged object of any values"),
     *("avro/unchanged map of unions", "protobuf/unchanged map of Values"),
 )
-_AVRO = "`Avro` with a schema that differs from the writer's"
-_VARIABLE = "a connection or session in a context variable"
-_ZONE = "the SQL sink on PostgreSQL, with triggers and without `db.timezone`"
-_SHARING = "the SQL sink with triggers, text keys or deferred foreign keys"
-_OWN_STATEMENTS = "the SQL sink with triggers, or with a key whose collation ignores case"
-_COLLATION = "The key of T has the collation"
-_ZONE_WARNING = "new: The server's time zone is"
-_CLOCKS = ("defaults", "partitions", "updated_at trigger*", "audit trigger", "SQLAlchemy*")
-_CLOCKS += ("history trigger*",)
-_APPLY_NOTES = "a script that matches the messages of `apply`"
-_SKIPS = "history trigger that skips duplicates"
+_PARTS = ("values", "peek", "oldest", "newest")
+_AS_WRITTEN = "; `--as-written` reads each record by its own version"
+_SAME_NUMBER = "{} {} of version N is taken to hold the same number, although it has another type in version N"  # fmt: skip
+_NEW_FIELD = "{} {} of version N is taken for a new field; {} has the values that had this name in version N"  # fmt: skip
+_NEW_NAME = "{} {} of version N is taken for a new name of {} which has its number in version N"
+_AS_TEXT = (
+    "{} {} holds numbers as text, and is ordered or compared as text, where 'N' is less than 'N'; "
+    "write `try_cast({} as double)` for numbers, or `{}::text` to keep this order"
+)
+_NO_KEY = "{} no record in or near the range has {} so it is NULL; check for a typo or a new name"
+_ORDERED = ("largest", "sorted", "greater", "ranks", "through a subquery")
 
-DECISIONS = [
-    Decision("0.6.0", _APPLY_NOTES, ("application/apply app.yaml*",), "` is left out"),
-    Decision("0.6.0", _APPLY_NOTES, ("application/apply attempts.yaml",), "new: .*, which is 10"),
-    Decision(
+
+def _types(changes, field):
+    return tuple(f"{change}/{field}/{part}/types" for change in changes for part in _PARTS)
+
+
+def _ordered(changes):
+    return tuple(f"{change}/*/{query}" for change in changes for query in _ORDERED)
+
+
+_SQL = [
+    *_row(
         "0.6.0",
-        _VARIABLE,
-        ("variable set by each call/*/a finished job has lost its row",),
-        "new: false",
-    ),
-    Decision("0.6.0", _VARIABLE, ("variable *", "django atomic/*"), "A call has failed, so the"),
-    Decision(
-        "0.6.0",
-        _VARIABLE,
-        tuple(
-            f"variable with a session/{each}"
-            for each in ("*/all other jobs succeed", "*/connections")
+        "SQL on a topic whose schema has changed",
+        (_each("{}/*", *_KEPT), Right()),
+        (_types(_CONFLICTS, "*"), Is(["string"])),
+        (("avro/long to timestamp/F/*",), Warns(_SAME_NUMBER + _AS_WRITTEN)),
+        (
+            ("protobuf/retyped under a new number/F/*", "legal/kept, *", "legal/deprecated, *"),
+            Warns(_NEW_FIELD + _AS_WRITTEN),
+        ),
+        (
+            (
+                *("*protobuf/*renamed/*", "legal/*, without a gap in the numbers/fields"),
+                *("legal/deprecated, *", "legal/kept, and back as a wider type/fields"),
+            ),
+            Warns(_NEW_NAME + _AS_WRITTEN),
         ),
     ),
-    Decision("0.6.0", _VARIABLE, ("variable with a session/*",), "new: .*TimeoutError"),
-    Decision("0.6.0", _SCHEMAS, _WRITTEN),
-    Decision(
-        "0.6.0",
-        _SCHEMAS,
-        ("avro/long to timestamp/F/*", "*protobuf/*renamed/*"),
-        "new: .* is taken ",
-    ),
-    Decision(
-        "0.6.0",
-        _SCHEMAS,
-        ("protobuf/retyped under a new number/*", "legal/kept, *", "legal/deprecated, *"),
-        "new: .* is taken for a new",
-    ),
-    Decision(
+    *_row(
         "0.6.0",
         "SQL on a map whose values may have several types",
-        (*_OPEN, "json schema/text to object/F/newest*"),
+        ((*_each("{}/*", *_OPEN), "json schema/text to object/F/newest*"), Right()),
+        (_types(_OPEN[:3], "F*.n"), Is(["int64"])),
+        (_types(_OPEN[3:], "F.n"), Is(["double"])),
+        (_ordered(_OPEN), NoLongerWarns(_AS_TEXT)),
+        (_each("missing key/{}", *_OPEN), Warns(_NO_KEY)),
     ),
-    Decision(
+    *_row("0.6.0", "a query that orders numbers in text", (_ordered(_CONFLICTS), Warns(_AS_TEXT))),
+    *_row(
         "0.6.0",
-        "SQL on a map whose values may have several types",
-        ("missing key/*",),
-        "new: .* so it is NULL",
+        "`Avro` with a schema that differs from the writer's",
+        (("avro/long to float/consumer *", "avro/text to uuid/consumer *"), Right()),
     ),
-    Decision("0.6.0", _AVRO, ("avro/long to float/consumer *",), ": result"),
-    Decision(
-        "0.6.0",
-        "a query that orders numbers in text",
-        ("*",),
-        r"old: \(nothing\)\n  new: .* holds numbers as text",
-    ),
-    Decision(
-        "0.6.0", "the console's order, if timestamps are out of order", ("pages/*",), ": result"
-    ),
-    Decision(
+    *_row("0.6.0", "the console's order, if timestamps are out of order", (("pages/*",), Right())),
+    *_row(
         "0.6.0",
         "the console's filter after a schema change",
-        _filters("protobuf/made repeated", "protobuf/retyped under a new number"),
-        ": result",
+        (_each("protobuf/{}/F/filter *", "made repeated", "retyped under a new number"), Right()),
     ),
-    Decision(
-        "0.6.0", "`create_queue` in several processes at once", ("create_queue/overtaken at *",)
-    ),
-    Decision(
+    *_row(
         "0.6.0",
-        _ZONE,
-        ("*updated_at trigger*/*ated_at",),
-        r'old: "all UTC\+9"\n  new: "all UTC\+0"',
-    ),
-    Decision("0.6.0", _ZONE, _CLOCKS, _ZONE_WARNING),
-    Decision(
-        "0.6.0",
-        _SHARING,
-        ("*text key", "updated_at trigger*", "audit trigger", "history trigger*", "Django"),
-        "old: Each record for T gets its own",
-    ),
-    Decision("0.6.0", _SHARING, (_SKIPS,), "new: Each record for T gets its own"),
-    Decision(
-        "0.6.0",
-        _SHARING,
-        ("audit trigger",),
-        "new: Each record for T gets its own statement, as it has a trigger or rule",
-    ),
-    Decision("0.6.0", _SHARING, ("*text key",), _COLLATION),
-    Decision("0.6.0", _SHARING, ("silent database/*/the worker answers",), "new: true"),
-    Decision(
-        "0.6.0",
-        'a sink without a key converter, whose keys are JSON strings such as `"ann"`',
-        ("keys/JSON text/no converter",),
-        "new: .*the key is a JSON string",
-    ),
-    Decision(
-        "0.6.0",
-        "a sink that is paused or rebalanced near a bad record",
-        (
-            "pause before a bad record/all earlier rows are written",
-            "pause before a skipped record/dead letters",
-        ),
-    ),
-    Decision("0.5.0", _SCHEMAS, _under("*/bytes to text", "protobuf/made repeated")),
-    Decision(
-        "0.5.0",
-        _OWN_STATEMENTS,
-        ("audit trigger", _SKIPS),
-        "new: Each record for T gets its own statement",
-    ),
-    Decision(
-        "0.5.0",
-        _OWN_STATEMENTS,
-        tuple(
-            f"{each}/statements"
-            for each in ("audit trigger", "fixed text key", "check and three keys")
-        ),
-        ": count",
-    ),
-    Decision("0.5.0", _OWN_STATEMENTS, (f"{_SKIPS}/statements", f"{_SKIPS}/commits"), ": count"),
-    Decision("0.5.0", _OWN_STATEMENTS, ("history by system versioning/versions",), ": result"),
-    Decision(
-        "0.5.0",
-        _SCHEMAS,
-        ("protobuf/retyped under a new number/F/*", "legal/*/other fields*", "legal/kept, *"),
-        ": result",
-    ),
-    Decision("0.5.0", _SCHEMAS, ("legal/deprecated, */F", "legal/* takes the name/F"), ": result"),
-    # The pool ran dry in 0.6.0 too, so this shows only against 0.5.0.
-    Decision("0.6.0", _VARIABLE, ("variable filled from a pool that rolls back/*",)),
-    Decision(
-        "0.5.0",
-        "a connection in a context variable",
-        ("variable with a connection*/connections",),
-        ": count",
-    ),
-    Decision("0.5.0", _MESSAGES, ("*text key",), _COLLATION),
-    Decision("0.5.0", _MESSAGES, _CLOCKS, _ZONE_WARNING),
-    Decision("0.5.0", _SCHEMAS, _RESOLVED),
-    Decision("0.5.0", _SCHEMAS, tuple(f"{each}/*/oldest*" for each in _WIDENED), ": result"),
-    Decision(
-        "0.5.0",
-        _AVRO,
-        tuple(f"avro/{each}/consumer *" for each in ("long to *", "text to uuid")),
-        ": result",
-    ),
-    Decision("0.5.0", "`!=` in the console's filter", ("conditions/filter/*",), "!=|<>"),
-    Decision(
-        "0.5.0",
-        "other conditions in the console's filter",
-        (*_TYPED_FILTERS, "conditions/filter/*"),
-        ": result",
-    ),
-    Decision("0.5.0", "a number against a text column in SQL", ("conditions/sql/*price*",)),
-    Decision(
-        "0.5.0",
-        "a connection in a context variable",
-        ("variable with a */a failed job has left a row",),
-        "new: false",
-    ),
-    Decision(
-        "0.5.0",
-        "the offsets of a sink that has failed",
-        ("bad records/*/stop/committed",),
-        "old: 0",
-    ),
-    Decision(
-        "0.5.0",
-        "a folder that you put back after a purge",
-        ("files/a folder is put back after a purge/new folders",),
-    ),
-    Decision("0.5.0", _MESSAGES, ("consumer/with defaults",), "new: group .* starts at the end"),
-    Decision("0.5.0", _MESSAGES, ("*",), "old: SqlError.*\n  new: SqlError.* write `try_cast"),
-    Decision("0.5.0", _MESSAGES, ("generated types/*",), "new: .* and it holds both"),
-    Decision("0.5.0", _MESSAGES, ("worker",), "old: .* was renamed, retyped"),
-    Decision(
-        "0.6.0",
-        "`?split=` or `?keep_headers=` in a request to the gateway's plain route",
-        ("plain/a sender's own split",),
-    ),
-    Decision(
-        "0.6.0",
-        "a decommissioned broker that returns with its disk",
-        ("return after a decommission/partitions and disks",),
-        r"old: .*stray.*\n  new: \[\]",
+        "`_key` or `_headers` in the console's filter and columns",
+        (("own fields/*",), Right()),
     ),
 ]
+
+_ROLLED_BACK = (
+    "A call has failed, so the connections in its context variables are rolled back. That also "
+    "undoes any work that other calls have left uncommitted on them, so commit in each call."
+)
+_FORGOTTEN = (
+    "A call has failed, so the connection in the context variable 'connection' is forgotten. It is "
+    "not rolled back, closed or returned to its pool, and may keep its locks. Take a connection for "
+    "each call instead: `with pool.connection() as connection:`. If you put that in the variable, "
+    "reset the variable before the block ends."
+)
+_POOL_IS_EMPTY = (
+    "Skipped a record after a processing error (TimeoutError), at topic {} partition N, offset N "
+    "(N so far)."
+)
+_PROGRAMS = [
+    *_row(
+        "0.6.0",
+        "a connection or session in a context variable",
+        (("variable set by each call/*/a finished job has lost its row",), Is(False)),
+        (("variable *",), NoLongerWarns(_ROLLED_BACK)),
+        (("variable *",), Warns(_FORGOTTEN)),
+        # The forgotten sessions keep all four places of the pool.
+        (("variable with a session/*/connections",), AtMost(4)),
+        (("variable with a session/*/all other jobs succeed",), Is(False)),
+        (("variable with a session/*/other errors",), Is(["TimeoutError"])),
+        (("variable with a session/step*",), Warns(_POOL_IS_EMPTY)),
+    ),
+    *_row(
+        "0.6.0",
+        "`create_queue` in several processes at once",
+        (("create_queue/overtaken at *",), Right()),
+    ),
+    *_row(
+        "0.6.0",
+        "a test that expects a client's start to fail",
+        (("killed, while a client has the same address",), Is([])),
+    ),
+    *_row(
+        "0.6.0",
+        "a join of two tables of final windows",
+        (("final windows/*/driver/in order",), FromOld(_by_window_and_key)),
+    ),
+    *_row("0.6.0", "programs under `barnabas dev`", (("from_file",), Is(["file"]))),
+    *_row(
+        "0.6.0",
+        "Streams under `barnabas dev`",
+        (("default_state",), Is([".barnabas/streams-state/new-app"])),
+    ),
+    *_row(
+        "0.6.0",
+        "`?split=` or `?keep_headers=` in a request to the gateway's plain route",
+        (
+            ("plain/a sender's own split",),
+            Fails('400 {"error_code":400,"message":"The parameter split must be lines or array."}'),
+        ),
+    ),
+]
+
+_CLOCKS = ("defaults", "partitions", "updated_at trigger*", "audit trigger", "SQLAlchemy*")
+_ZONE = (
+    "The server's time zone is Asia/Tokyo, but the defaults and triggers of T and other tables see "
+    "UTC. Set db.timezone to the server's zone to change that, which also applies to records' times "
+    "in columns without a zone. Or set it to UTC."
+)
+_ALONE = "Each record for T gets its own statement, as "
+_STAGING = ". A staging table without them would be faster."
+_EQUAL_KEYS = (
+    "different values may be equal in its key column id. Integers, uuid, and text with a "
+    "deterministic collation would be faster."
+)
+_STATEMENT_TRIGGER = (
+    "it has a trigger or rule that can tell where a statement ends. A BEFORE trigger for each row, "
+    "or a staging table, would be faster."
+)
+_COLLATION = "The key of T has the collation {} so keys that differ in case or accents are one row."
+_EQUAL_MYSQL_KEYS = (
+    "different values may be equal in its key column id. Integers, and VARCHAR with the collation "
+    "{} would be faster."
+)
+_QUOTED_KEY = (
+    "TASK_PUT failed on T-0 at offset 0: the key is a JSON string, and no converter says whether its "
+    "quotes belong to it. To remove them set key.converter=JsonConverter and "
+    "key.converter.schemas.enable=false. To keep them set key.converter=StringConverter."
+)
+_SINKS = [
+    *_row(
+        "0.6.0",
+        "the SQL sink on PostgreSQL, with triggers and without `db.timezone`",
+        (("updated_at trigger*/*ated_at",), Is("all UTC+0")),
+        ((*_CLOCKS, "history trigger*"), Warns(_ZONE)),
+    ),
+    *_row(
+        "0.6.0",
+        "the SQL sink with triggers, text keys or deferred foreign keys",
+        (("* trigger*",), NoLongerWarns(f"{_ALONE}it has triggers{_STAGING}")),
+        (
+            ("Django*",),
+            NoLongerWarns(
+                f"{_ALONE}it has a deferrable constraint, or a foreign key to itself{_STAGING}"
+            ),
+        ),
+        (("fixed text key",), NoLongerWarns(_ALONE + _EQUAL_KEYS)),
+        (("*text key",), NoLongerWarns(_ALONE + _EQUAL_MYSQL_KEYS)),
+        (("*text key",), NoLongerWarns(_COLLATION + " Use {} to keep them apart.")),
+        (("*text key",), Warns(_COLLATION)),
+        (("audit trigger",), Warns(_ALONE + _STATEMENT_TRIGGER)),
+        (("silent database/*/the worker answers",), Is(True)),
+    ),
+    *_row(
+        "0.6.0",
+        'a sink without a key converter, whose keys are JSON strings such as `"ann"`',
+        (("keys/JSON text/no converter",), Fails(_QUOTED_KEY)),
+    ),
+    *_row(
+        "0.6.0",
+        "a sink that is paused or rebalanced near a bad record",
+        (("pause before a bad record/all earlier rows are written",), Is(True)),
+        (("pause before a skipped record/dead letters",), Is(1)),
+    ),
+]
+
+_WITH_THE_GATEWAY = _replaced(
+    *(
+        (before, before + added)
+        for before, added in {
+            "service.users=registry,connect,backup": ",gateway",
+            '"node_user": "node-a"': ',\n"gateway": true',
+            "passwords/backup}}": "\ngateway: {password: {file: passwords/gateway}}",
+            'describe, transactional_id: "*"}': "\n- {user: gateway, operations: read, topic: _webhooks}",
+            "console/* backup/*": " gateway/*",
+            "/var/lib/barnabas-backup": "\nu barnabas-gateway - - /var/lib/barnabas-gateway",
+        }.items()
+    )
+)
+_NOTES = (
+    NoLongerWarns("note: {} is left out, because only `barnabas dev` runs {}"),
+    Warns("note: `programs` is left out. Give the file a `name` to give them logins."),
+    Warns(
+        "note: `connectors` is left out. Give the file a `name` to deploy them, or use "
+        "`barnabas connect create --update app.yaml`."
+    ),
+)
+_OPERATIONS = [
+    *_row(
+        "0.6.0",
+        "a script that matches the messages of `apply`",
+        *((("application/apply app.yaml*",), each) for each in _NOTES),
+        (("application/apply attempts.yaml",), _replaced(("limit. ", "limit, which is 10. "))),
+    ),
+    *_row(
+        "0.6.0",
+        "a folder of `cluster init`",
+        (
+            ("files/connect.properties",),
+            Is(["connect.url=https://b:8083", "connect.user=connect:connect"]),
+        ),
+        (("files/*",), _WITH_THE_GATEWAY),
+    ),
+    *_row(
+        "0.6.0",
+        "a decommissioned broker that returns with its disk",
+        (("return after a decommission/partitions and disks",), Is([])),
+    ),
+]
+
+DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS]

@@ -6,7 +6,6 @@ error, a warning that comes or goes.
 """
 
 import json
-import re
 from typing import NamedTuple
 
 NOTHING = "(nothing)"
@@ -19,30 +18,15 @@ class Difference(NamedTuple):
     kind: str
     old: str
     new: str
+    is_right: bool = False
+    """Whether the scenario has checked the new result, and found it right."""
 
     def __str__(self):
         return f"{self.name}: {self.kind}\n  old: {self.old}\n  new: {self.new}"
 
 
-class Decision(NamedTuple):
-    """Differences that we mean. They first show against the release `since`.
-
-    `row` is the first cell of their row in the changelog's table for that release. In `names`, a `*`
-    stands for any text. `shows` is a regular expression that must be found in the printed difference.
-    """
-
-    since: str
-    row: str
-    names: tuple[str, ...]
-    shows: str = ""
-
-    def covers(self, difference):
-        patterns = (".*".join(map(re.escape, each.split("*"))) for each in self.names)
-        is_named = any(re.fullmatch(each, difference.name) for each in patterns)
-        return is_named and bool(re.search(self.shows, str(difference)))
-
-
-def _text(value):
+def as_text(value):
+    """A result as a `Difference` holds it."""
     return json.dumps(value, ensure_ascii=False, sort_keys=True)
 
 
@@ -54,7 +38,7 @@ def _is_under(name, others):
 def _answer(run, name):
     """The results under a name, to be shown beside the other side's error."""
     found = {key: value for key, value in run["result"].items() if _is_under(key, {name})}
-    return _text(found.get(name, found)) if found else NOTHING
+    return as_text(found.get(name, found)) if found else NOTHING
 
 
 def mended(old, new):
@@ -76,7 +60,8 @@ def _errors(old, new, answered):
             )
 
 
-def _changes(name, kind, before, after):
+def _changes(name, kind, old, new):
+    before, after = old[kind], new[kind]
     if kind == "warnings":
         before, after = set(before.get(name, ())), set(after.get(name, ()))
         yield from (Difference(name, kind, each, NOTHING) for each in sorted(before - after))
@@ -87,9 +72,9 @@ def _changes(name, kind, before, after):
         if now >= 2 * was and now > was + noise:
             yield Difference(name, kind, str(was), str(now))
     else:
-        was, now = (_text(each[name]) if name in each else NOTHING for each in (before, after))
+        was, now = (as_text(each[name]) if name in each else NOTHING for each in (before, after))
         if was != now:
-            yield Difference(name, kind, was, now)
+            yield Difference(name, kind, was, now, name in new["right"])
 
 
 def differences(old, new):
@@ -97,7 +82,7 @@ def differences(old, new):
     answered = {each.name for each in mended(old, new)}
     found = list(_errors(old, new, answered))
     found += (
-        Difference(name, "wrong answer", "an error", f"{_text(new['result'][name])}, not {right}")
+        Difference(name, "wrong answer", "an error", f"{as_text(new['result'][name])}, not {right}")
         for name, right in new["wrong"].items()
         if _is_under(name, answered)
     )
@@ -106,7 +91,7 @@ def differences(old, new):
     for kind in ("result", "warnings", "count"):
         for name in {**old[kind], **new[kind]}:
             if not _is_under(name, apart):
-                found += _changes(name, kind, old[kind], new[kind])
+                found += _changes(name, kind, old, new)
     return found
 
 

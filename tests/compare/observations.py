@@ -18,12 +18,14 @@ from random import Random
 import barnabas
 from tests.support.seed import FIXED
 
+_FIXED_DAYS = "2025-12-31|2026-01-0"
+"""The scenarios' own timestamps fall on these days, and are compared."""
 _CHANGING = [
     (r"\b(localhost|127\.0\.0\.1):\d+", "HOST:PORT"),
     (r"\bdb_[0-9a-z_]+", "DATABASE"),
     (r"\b[0-9a-f]{32}\b|\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b|0x[0-9a-f]{8,}", "ID"),
     (r"(?<![\w-])(?=[\w-]*[A-Z])(?=[\w-]*[a-z])[\w-]{21}[AQgw](?![\w-])", "ID"),
-    (r"\b20\d\d-\d\d-\d\d[T ]\d\d:\d\d(:[\d.]+)?(Z|[+-]\d\d:?\d\d)?", "TIME"),
+    (rf"\b(?!{_FIXED_DAYS})20\d\d-\d\d-\d\d[T ]\d\d:\d\d(:[\d.]+)?(Z|[+-]\d\d:?\d\d)?", "TIME"),
     (r"\b\d[\d,.]* ?(ms|s|seconds?|bytes|B|[kKMG]i?B)\b", "AMOUNT"),
     (rf"\b{re.escape(barnabas.__version__)}\b", "VERSION"),
 ]
@@ -57,7 +59,9 @@ class Seen:
     """The observations of one run, as `{kind: {name: value}}`."""
 
     def __init__(self):
-        self.found = {"result": {}, "error": {}, "warnings": {}, "count": {}, "wrong": {}}
+        self.found = {
+            kind: {} for kind in ("result", "error", "warnings", "count", "right", "wrong")
+        }
 
     def _add(self, kind, name, value):
         assert name not in self.found[kind], f"the {kind} {name} is recorded twice"
@@ -70,8 +74,7 @@ class Seen:
     def checked(self, name, value, *, right):
         """A result that the scenario can judge. An error must not become a wrong answer."""
         self.result(name, value)
-        if value != right:
-            self._add("wrong", name, repr(right))
+        self._add("right" if value == right else "wrong", name, repr(right))
 
     def error(self, name, text):
         """A failure that may be mended. It stands in place of everything under this name."""

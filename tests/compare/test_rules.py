@@ -3,12 +3,25 @@
 import ast
 import json
 import re
+from typing import get_args
+from unittest.mock import ANY, Mock
 
 import pytest
 
 from tests.compare.decisions import DECISIONS
-from tests.compare.differences import Decision, Difference, confirmed, differences, mended
+from tests.compare.differences import NOTHING, Difference, confirmed, differences, mended
 from tests.compare.observations import Seen
+from tests.compare.outcomes import (
+    AtMost,
+    Decision,
+    Fails,
+    FromOld,
+    Is,
+    NoLongerWarns,
+    Outcome,
+    Right,
+    Warns,
+)
 from tests.compare.running import decisions_between
 from tests.project.public_api import MODULES, SNAPSHOT
 from tests.support.paths import REPOSITORY
@@ -60,7 +73,7 @@ def test_what_needs_a_decision(case):
 
 
 def test_a_mended_error_is_reported_with_its_answer():
-    ((name, _, old, new),) = mended(seen(FAILURE), seen(ANSWER))
+    ((name, _, old, new, _),) = mended(seen(FAILURE), seen(ANSWER))
     assert (name, old, new) == ("a", "refused", '{"a/b": 1}')
 
 
@@ -70,18 +83,91 @@ def test_only_a_warning_or_a_count_must_come_twice():
     assert confirmed(first, [first[2], first[3]._replace(new="3")]) == first
 
 
-def test_a_decision_covers_only_its_names_and_its_text():
-    decision = Decision("0.5.0", "row", ("a.b/*/sum",), "new: 0")
+def _warned(*texts):
+    return "warnings", "a", texts
+
+
+ONE = ("result", "a", 1)
+# Each outcome has the old observation, the new one that it means, and others.
+OUTCOMES = {
+    Is(2): (ONE, ("result", "a", 2), [("result", "a", 3), ("result", "a", "2"), ("error", "a", "2")]),
+    Right(): (
+        ONE,
+        ("checked", "a", 2, ("right", 2)),
+        [("checked", "a", 3, ("right", 2)), ("result", "a", 2), ("error", "a", "refused")],
+    ),
+    FromOld(lambda old: old + 1): (ONE, ("result", "a", 2), [("result", "a", 3), ("error", "a", "2")]),
+    AtMost(30): (("count", "a", 10), ("count", "a", 30), [("count", "a", 31), ("error", "a", "3")]),
+    Warns("{} is late"): (
+        _warned(),
+        _warned("t is late"),
+        [_warned("t is late or lost"), _warned("lost, or is late"), ("error", "a", "t is late")],
+    ),
+    NoLongerWarns("{} is late"): (
+        _warned("t is late", "t is lost"),
+        _warned("t is lost"),
+        [_warned(), _warned("t is lost", "u is late")],
+    ),
+    Fails("no {} here"): (ONE, ("error", "a", "no t here"), [("error", "a", "no"), ("result", "a", 2)]),
+}  # fmt: skip
+
+
+@pytest.mark.parametrize("outcome", OUTCOMES, ids=lambda each: type(each).__name__)
+def test_a_decision_covers_its_outcome_and_no_other(outcome):
+    old, meant, others = OUTCOMES[outcome]
+    decision = Decision("0.6.0", "row", ("*",), outcome)
+
+    def is_covered(new):
+        found = differences(seen(old), seen(new))
+        assert found
+        return all(map(decision.covers, found))
+
+    assert is_covered(meant)
+    assert not any(map(is_covered, others))
+    assert not decision.covers(Difference("a", "result", "1", NOTHING))
+    assert not decision.covers(Difference("a", "wrong answer", "an error", "2"))
+
+
+def test_each_kind_of_outcome_is_tested():
+    assert set(map(type, OUTCOMES)) == set(get_args(Outcome.__value__))
+
+
+class Anything(Right):
+    def holds(self, _difference):
+        return True
+
+
+@pytest.mark.parametrize("outcome", [(), [None], [""], [".*"], [bool], [Mock()], [Anything()]])
+def test_a_decision_needs_one_of_those_outcomes(outcome):
+    with pytest.raises(TypeError):
+        Decision("0.6.0", "row", ("a",), *outcome)
+
+
+@pytest.mark.parametrize("text", ["", "{}", "{} {}", "error: {}", "{}: {} is {}"])
+def test_a_message_must_give_most_of_its_words(text):
+    for kind in (Warns, NoLongerWarns, Fails):
+        with pytest.raises(ValueError, match="most words"):
+            kind(text)
+
+
+def test_no_value_stands_for_all():
+    other = Difference("a", "result", "1", "2")
+    assert not Warns(".* .*").holds(Difference("a", "warnings", NOTHING, "a b"))
+    for call in (Is(ANY).holds, FromOld(lambda _: ANY).holds, lambda _: AtMost(float("inf"))):
+        with pytest.raises(TypeError):
+            call(other)
+
+
+def test_a_decision_covers_only_its_names():
+    decision = Decision("0.6.0", "row", ("a.b/*/sum",), Is(0))
     assert decision.covers(Difference("a.b/c/d/sum", "result", "null", "0"))
-    assert not decision.covers(Difference("a.b/c/sum", "result", "null", "1"))
     assert not decision.covers(Difference("a.b/c/sum/types", "result", "null", "0"))
     assert not decision.covers(Difference("axb/c/sum", "result", "null", "0"))
 
 
 def test_a_decision_holds_only_across_its_release():
-    since = {each.since for each in decisions_between("0.5.0", "0.6.0")}
-    assert since == {"0.5.0"}
-    assert "0.5.0" not in {each.since for each in decisions_between("0.6.0", "tree")}
+    assert {each.since for each in decisions_between("0.6.0", "0.7.0")} == {"0.6.0"}
+    assert "0.6.0" not in {each.since for each in decisions_between("0.7.0", "tree")}
 
 
 def test_each_decision_has_its_row_in_the_upgrade_table():

@@ -178,6 +178,9 @@ def altered_tables(seen, chance, url):
                 )
                 seen.checked(f"{place}/columns unlike the database's", changed, right=[])
                 for column in MIGRATIONS[name].asked.split():
-                    asker.probe(
-                        f"{place}/{column}", topic, paths[label] + column, literals(column)[0]
-                    )
+                    rows, field = stored[table], paths[label] + column
+                    is_known = not MIGRATIONS[name].added or all(column in row for row in rows)
+                    written = [row.get(column) for row in rows] if is_known else None
+                    # Without `connect.meta.data`, Protobuf has a time as a number.
+                    written = None if (label, column) == ("protobuf", "day") else written
+                    asker.probe(f"{place}/{column}", topic, field, literals(column)[0], written)

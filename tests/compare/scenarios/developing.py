@@ -9,7 +9,6 @@ from tests.compare.processes import BARNABAS, Node, command
 from tests.support.waiting import eventually
 
 FILES = {
-    ".env": "SHELL_WINS=file\nBARNABAS_BOOTSTRAP=production.invalid:9092\n",
     "named.py": """
 import os, sys
 from barnabas.sync import Admin
@@ -26,6 +25,15 @@ app = KafkaStreams(builder.build(), application_id="a", bootstrap_servers=server
 app.run(until_drained=True)
 print(os.listdir("s"))
 """,
+    "default_state.py": """
+import glob, os
+from barnabas.streams import KafkaStreams, StreamsBuilder
+builder = StreamsBuilder()
+builder.stream("own").foreach(print)
+servers = os.environ["BARNABAS_BOOTSTRAP"]
+KafkaStreams(builder.build(), application_id="new-app", bootstrap_servers=servers).run(until_drained=True)
+print(*glob.glob("**/new-app", recursive=True, include_hidden=True))
+""",
     "barnabas.yaml": """
 topics: {own: }
 programs:
@@ -35,9 +43,11 @@ programs:
   option: barnabas topics list -o json -b $OTHER | grep -o 'own\\|other'
   env: {command: "barnabas topics list -o json | grep -o 'own\\\\|other'", env: {BARNABAS_BOOTSTRAP: {env: OTHER}}}
   state: python state.py
+  default_state: python default_state.py
+  from_file: echo "${ONLY_IN_FILE:-unset}"
 """,
 }
-PROGRAMS = "variable", "address", "command", "option", "env", "state"
+PROGRAMS = "variable", "address", "command", "option", "env", "state", "default_state", "from_file"
 
 
 def programs(seen, _chance):
@@ -45,11 +55,16 @@ def programs(seen, _chance):
         Path(name).write_text(text)
     with Node() as other, (log := Path("dev.log")).open("w") as file:
         other.create("other")
+        Path(".env").write_text(
+            f"SHELL_WINS=file\nONLY_IN_FILE=file\nBARNABAS_BOOTSTRAP={other.address}\n"
+        )
         variables = os.environ | {"OTHER": other.address, "SHELL_WINS": "shell"}
         with subprocess.Popen([*BARNABAS, "dev", "--port=0"], env=variables, stdout=file) as dev:
             try:
                 ended = re.compile(r"(?m)^dev +\| (\w+) has (finished|failed)")
-                eventually(lambda: len(ended.findall(log.read_text())) == 6, log.read_text)
+                eventually(
+                    lambda: len(ended.findall(log.read_text())) == len(PROGRAMS), log.read_text
+                )
             finally:
                 dev.terminate()
         seen.result("ends", [dev.returncode, dict(ended.findall(log.read_text()))])

@@ -2,6 +2,9 @@
 
 import gzip
 import json
+import struct
+from contextlib import suppress
+from math import isfinite
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
@@ -42,6 +45,24 @@ PROXY = {
     "binary": ['"AA=="', '"AA\\nAA"', '"AA"', '"!"', '""'],
     "text": ['"null"', '"é"', "1"],
 }
+NESTING = ("array_value", "kvlist_value")
+
+
+def nested(kind, depth):
+    value = {"string_value": "x"}
+    for _ in range(depth):
+        value = {kind: {"values": [value if kind == "array_value" else {"value": value}]}}
+    return value
+
+
+def nearest(kind, text):
+    """The bytes of the `float` or `double` nearest to a number, or None if there is none."""
+    with suppress(KeyError, OverflowError, ValueError):
+        number = json.loads(text)
+        return (
+            struct.pack({"float": "<f", "double": "<d"}[kind], number) if isfinite(number) else None
+        )
+    return None
 
 
 class Sender:
@@ -49,7 +70,7 @@ class Sender:
         self._seen, self._node, self._ends = seen, node, {}
 
     def post(self, name, topic, path, body, headers):
-        """Record the answer and the new records, or else the error."""
+        """Record the answer and the new records, or else the error. Return the records."""
         request = Request(self._node.urls["gateway"] + path, body, headers)
         try:
             with build_opener(ProxyHandler({})).open(request, timeout=PATIENCE_S) as response:
@@ -57,19 +78,25 @@ class Sender:
         except HTTPError as error:
             with error:
                 self._seen.error(name, f"{error.code} {error.read().decode(errors='replace')}")
-            return
+            return []
         records = self._node.records(topic)
         new, self._ends[topic] = records[self._ends.get(topic, 0) :], len(records)
         # Offsets and schema ids depend on how many earlier requests were refused.
         fields = sorted(json.loads(answer)) if answer.startswith(b"{") else answer
         found = [(each.key, each.value, list(each.headers)) for each in new]
         self._seen.result(name, [fields, found])
+        return new
 
     def produce(self, name, topic, form, value, schema=None):
         given = f'"value_schema": {json.dumps(schema)}, ' if schema else ""
         body = f'{{{given}"records": [{{"value": {value}}}]}}'.encode()
         kind = {"Content-Type": f"application/vnd.kafka.{form}.v2+json"}
-        self.post(name, topic, f"/topics/{topic}", body, kind)
+        return self.post(name, topic, f"/topics/{topic}", body, kind)
+
+    def check_number(self, name, records, right):
+        """In both formats, the number is the end of the value. Protobuf leaves out a zero."""
+        if records and right and any(right):
+            self._seen.checked(f"{name}/number", records[0].value[-len(right) :], right=right)
 
 
 def records(seen, chance):
@@ -82,18 +109,21 @@ def records(seen, chance):
                 sender.produce(f"{form}/{value}", form, form, value)
         for at, kind in enumerate(TYPES):
             for value in NUMBERS:
-                sender.produce(f"avro/{kind}/{value}", f"a{at}", "avro", value, json.dumps(kind))
+                name = f"avro/{kind}/{value}"
+                made = sender.produce(name, f"a{at}", "avro", value, json.dumps(kind))
+                sender.check_number(name, made, nearest(str(kind), value))
         for kind in ("float", "double", "int64"):
             schema = f'syntax = "proto3"; message M {{ {kind} n = 1; }}'
             for value in NUMBERS:
                 name = f"protobuf/{kind}/{value}"
-                sender.produce(name, kind, "protobuf", f'{{"n": {value}}}', schema)
+                made = sender.produce(name, kind, "protobuf", f'{{"n": {value}}}', schema)
+                sender.check_number(name, made, nearest(kind, value))
         values = [logs.value(chance)[0] for _ in range(50)]
-        for kind in ("array_value", "kvlist_value"):
-            deep = {"string_value": "x"}
-            for _ in range(24):
-                deep = {kind: {"values": [deep if kind == "array_value" else {"value": deep}]}}
-            values.append(deep)
+        values += [nested(kind, 24) for kind in NESTING]
         message = logs.request(*({"body": each, "time_unix_nano": 1} for each in values))
         sender.post("logs/Protobuf", "logs", "/v1/logs", message.SerializeToString(), logs.PROTOBUF)
         sender.post("logs/JSON", "logs", "/v1/logs", logs.as_json(message), JSON)
+        for kind in NESTING:
+            scopes = [{"logRecords": [{"body": nested(kind, 60), "timeUnixNano": 1}]}]
+            body = json.dumps({"resourceLogs": [{"scopeLogs": scopes}]}).encode()
+            sender.post(f"logs/deep {kind}", "logs", "/v1/logs", body, JSON)

@@ -165,13 +165,24 @@ def slow_brokers(seen, _chance):
 
 
 def addresses(seen, _chance):
-    """A program checks a node by connecting to it, before and after the node is killed."""
+    """A program checks a node by connecting to it, before and after the node is killed.
+
+    Another client stays open, with all addresses. For one check, a third has that node's address.
+    """
+
+    def check(name):
+        try:
+            with Admin(bootstrap_servers=address) as admin:
+                seen.result(name, list(admin.list_topics()))
+        except Exception as error:
+            seen.result(name, type(error).__name__)
+
     with Cluster(3) as cluster, Admin(bootstrap_servers=cluster.bootstrap_servers) as whole:
-        for state in ("running", "killed"):
-            whole.list_topics()
-            try:
-                with Admin(bootstrap_servers=cluster.node(1).bootstrap_servers) as admin:
-                    seen.result(state, list(admin.list_topics()))
-            except Exception as error:
-                seen.result(state, type(error).__name__)
+        address = cluster.node(1).bootstrap_servers
+        whole.list_topics()
+        check("running")
+        with Admin(bootstrap_servers=address) as same:
+            same.list_topics()
             cluster.kill(1)
+            check("killed, while a client has the same address")
+        check("killed")

@@ -7,8 +7,12 @@ version each changes, and their values.
 import io
 import json
 import re
+from base64 import b64encode
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from itertools import count
+from typing import NamedTuple
 from unittest.mock import Mock
 
 import fastavro
@@ -21,7 +25,7 @@ from tests.compare.scenarios.querying import asking
 from tests.console import generated_filters
 from tests.sql import generated_topics
 
-VERSIONS, FIELDS_PER_TOPIC = 3, 4
+VERSIONS, FIELDS_PER_TOPIC, PAGE = 3, 4, 20
 START_MS = 1_767_225_600_000
 
 
@@ -30,8 +34,15 @@ def named(text, place):
     return re.sub(r"\b([FG])(?=\b|_)", lambda found: f"{found[1].lower()}{place}", text)
 
 
+class Version(NamedTuple):
+    """What each format returns for a registered schema. `kind` is Protobuf's class."""
+
+    names: list[str]
+    encode: Callable
+    kind: type | None = None
+
+
 def avro(registry, topic, fields):
-    """Each format returns the names of a version's fields, and a function that encodes a record."""
     listed = [json.loads(named(json.dumps(form), place)) for place, form in fields.items()]
     schema = {"type": "record", "name": "Row", "fields": listed}
     head = header(registry.register(f"{topic}-value", Schema(json.dumps(schema), "AVRO")))
@@ -40,7 +51,7 @@ def avro(registry, topic, fields):
         fastavro.schemaless_writer(out := io.BytesIO(), fastavro.parse_schema(schema), value)
         return head + out.getvalue()
 
-    return [each["name"] for each in listed], encode
+    return Version([each["name"] for each in listed], encode)
 
 
 def protobuf_version(registry, topic, body):
@@ -51,6 +62,7 @@ def protobuf_version(registry, topic, body):
     kind = message_factory.GetMessageClass(row)
 
     def encode(value):
+        value = {k: b64encode(v).decode() if isinstance(v, bytes) else v for k, v in value.items()}
         return header(number) + b"\0" + json_format.ParseDict(value, kind()).SerializeToString()
 
     return kind, encode
@@ -65,22 +77,21 @@ def protobuf(registry, topic, fields):
         for at, form in fields.items()
     ]
     kind, encode = protobuf_version(registry, topic, " ".join(lines))
-    return [
-        each.name for each in kind.DESCRIPTOR.fields if not each.GetOptions().deprecated
-    ], encode
+    names = [each.name for each in kind.DESCRIPTOR.fields if not each.GetOptions().deprecated]
+    return Version(names, encode, kind)
 
 
 def plain_json(_registry, _topic, fields):
     names = [named(name, place) for place, form in fields.items() for name in form]
-    return names, lambda value: json.dumps(value).encode()
+    return Version(names, lambda value: json.dumps(value).encode())
 
 
 def json_schema(registry, topic, fields):
-    names, encode = plain_json(registry, topic, fields)
+    names, encode, _ = plain_json(registry, topic, fields)
     forms = (each for form in fields.values() for each in form.values())
     schema = {"type": "object", "title": "Row", "properties": dict(zip(names, forms, strict=True))}
     head = header(registry.register(f"{topic}-value", Schema(json.dumps(schema), "JSON")))
-    return names, lambda value: head + encode(value)
+    return Version(names, lambda value: head + encode(value))
 
 
 FORMATS = {
@@ -97,34 +108,95 @@ def history(chance, change):
     return [change.forms[sum(step <= n for step in steps)] for n in range(VERSIONS)]
 
 
+class Written(NamedTuple):
+    version: Version
+    value: dict
+    data: bytes
+
+
 def write(asker, producer, topic, form, changes):
-    """Write each version's records, among them each value of each field. Return their bytes."""
+    """Write each version's records, among them each value of each field."""
     chance, written = asker.chance, []
     histories = [history(chance, change) for change in changes]
-    for version in range(VERSIONS):
-        fields = {at: each[version] for at, each in enumerate(histories) if each[version]}
-        names, encode = form(asker.registry, topic, {at: each[0] for at, each in fields.items()})
-        pools = [chance.sample(values, len(values)) for _, values in fields.values()]
+    for number in range(VERSIONS):
+        fields = {at: each[number] for at, each in enumerate(histories) if each[number]}
+        version = form(asker.registry, topic, {at: each[0] for at, each in fields.items()})
+        pools = [
+            [named(v, at) if isinstance(v, str) else v for v in chance.sample(values, len(values))]
+            for at, (_, values) in fields.items()
+        ]
         for n in range(5):
-            written.append(
-                encode({k: pool[n % len(pool)] for k, pool in zip(names, pools, strict=True)})
-            )
-    for n, value in enumerate(written):
-        producer.send(topic, value, timestamp_ms=START_MS + n)
+            value = {k: pool[n % len(pool)] for k, pool in zip(version.names, pools, strict=True)}
+            written.append(Written(version, value, version.encode(value)))
+    for n, each in enumerate(written):
+        producer.send(topic, each.data, timestamp_ms=START_MS + n)
     producer.flush()
     return written
 
 
-def consume(asker, name, change):
-    """What a consumer with the field's last form gets for its first, and the reverse."""
-    forms = [each for each in change.forms if each]
-    for way, (writer, reader) in (("old", (forms[0], forms[-1])), ("new", (forms[-1], forms[0]))):
-        (field,), encode = avro(asker.registry, "consumed", {0: writer[0]})
+def values_of(written, field):
+    """A field's value in each record. None unless all versions have it, since defaults may apply."""
+    name, *path = field.split(".")
+    if not all(name in each.value for each in written):
+        return None
+    values = [each.value[name] for each in written]
+    for key in path:
+        values = [each.get(key) if isinstance(each, dict) else None for each in values]
+    return values
+
+
+def _is_kept(change, way):
+    """The changes between text and decimals are each other's reverse. A symbol needs the registry."""
+    if way == "new records":
+        return change in ("text to decimal", "decimal to text")
+    return way == "old records" or "symbol" not in change
+
+
+def consume_avro(asker, name, topic, change):
+    """What a consumer with the field's last form gets for its first, and the reverse.
+
+    The first of them runs before its own schema is registered.
+    """
+    first, *_, last = filter(None, schema_changes.AVRO[change].forms * 2)
+    ways = {
+        "old records, unregistered": (first, last),
+        "new records": (last, first),
+        "old records": (first, last),
+    }
+    for way, (writer, reader) in ways.items():
+        (field,), encode, _ = avro(asker.registry, topic, {0: writer[0]})
         text = named(json.dumps({"type": "record", "name": "Row", "fields": [reader[0]]}), 0)
-        read, context = Avro(asker.registry, text).deserialize, Context("consumed", "value")
-        with asker.seen.attempt(f"{name}/consumer of {way} records"):
-            found = [read(encode({field: each}), context) for each in writer[1]]
-            asker.seen.result(f"{name}/consumer of {way} records", found)
+        read, context = Avro(asker.registry, text).deserialize, Context(topic, "value")
+        values = [{field: each} for each in writer[1]]
+        with asker.seen.attempt(place := f"{name}/consumer of {way}"):
+            found = [read(encode(each), context) for each in values]
+            if change in schema_changes.KEPT_BY_CONSUMERS and _is_kept(change, way):
+                asker.seen.checked(place, found, right=values)
+            else:
+                asker.seen.result(place, found)
+
+
+def consume_protobuf(asker, name, topic, kind, records):
+    """No field of these schemas takes another's number, so plain Protobuf reads them right."""
+    read, context = Protobuf(asker.registry, kind).deserialize, Context(topic, "value")
+    with asker.seen.attempt(name):
+        found = [read(data, context).SerializeToString(deterministic=True) for data in records]
+        right = [
+            kind.FromString(data[6:]).SerializeToString(deterministic=True) for data in records
+        ]
+        asker.seen.checked(name, found, right=right)
+
+
+def ask_about(asker, label, change, topic, place, written):
+    name, probes = f"{label}/{change}", FORMATS[label][1][change].probes
+    for field, text in probes.items():
+        own, literal = named(field, place), named(text, place)
+        values = None if change == "bytes to text" else values_of(written, own)
+        is_kept = change not in schema_changes.CONVERTED
+        asker.probe(f"{name}/{field}", topic, own, literal, values, is_kept=is_kept)
+    if any("." in field for field in probes):
+        missing = f"select _offset from {topic} where f{place}['coupon'] is null order by 1"
+        asker.sql(f"missing key/{name}", missing, written=list(range(len(written))))
 
 
 def changed_fields(asker, producer, formats):
@@ -135,38 +207,34 @@ def changed_fields(asker, producer, formats):
         for first in range(0, len(order), FIELDS_PER_TOPIC):
             topic, chosen = f"t{next(numbers)}", order[first : first + FIELDS_PER_TOPIC]
             asker.node.create(topic)
-            write(asker, producer, topic, form, [table[each] for each in chosen])
+            written = write(asker, producer, topic, form, [table[each] for each in chosen])
             newest, *_, oldest = asker.browse(name := f"{label}/page/{', '.join(chosen)}", topic)
-            for side, record in (("oldest", oldest), ("newest", newest)):
+            for side, record, at in (("oldest", oldest, 0), ("newest", newest, -1)):
                 shown = record["value"]
                 with suppress(ValueError):  # The order of a Protobuf map's keys is left to chance.
                     shown["text"] = json.loads(shown["text"])
                 asker.seen.result(f"{name}/{side} as shown", [shown["format"], shown["text"]])
+                if kind := written[at].version.kind:
+                    records = [each.data for each in written[::2]]
+                    consume_protobuf(asker, f"{name}/{side} consumer", topic, kind, records)
             for place, change in enumerate(chosen):
-                for field, literal in table[change].probes.items():
-                    name = f"{label}/{change}/{field}"
-                    asker.probe(name, topic, named(field, place), named(literal, place))
-                if change in schema_changes.OPEN and form is not plain_json:
-                    missing = f"select _offset from {topic} where f{place}['coupon'] is null"
-                    asker.sql(f"missing key/{label}/{change}", f"{missing} order by 1")
+                ask_about(asker, label, change, topic, place, written)
                 if form is avro and len(table[change].forms) > 1:
-                    consume(asker, f"{label}/{change}", table[change])
+                    consume_avro(asker, f"{label}/{change}", f"{topic}-{place}", change)
 
 
 def legal_changes(asker, producer):
     """Protobuf's own ways to replace a field, for consumers of either version and for SQL."""
-    for number, (label, versions) in enumerate(schema_changes.LEGAL_PROTOBUF.items()):
-        asker.node.create(topic := f"legal{number}")
+    topics = [f"legal{number}" for number in range(len(schema_changes.LEGAL_PROTOBUF))]
+    asker.node.create(*topics)
+    for topic, (label, versions) in zip(topics, schema_changes.LEGAL_PROTOBUF.items(), strict=True):
         made = [protobuf_version(asker.registry, topic, body) for body, _ in versions]
         records = [encode(value) for (_, encode), (_, value) in zip(made, versions, strict=True)]
         for way, data, (kind, _) in zip(("old", "new"), records, made[::-1], strict=True):
-            with asker.seen.attempt(name := f"legal/{label}/consumer of {way} records"):
-                found = Protobuf(asker.registry, kind).deserialize(data, Context(topic, "value"))
-                asker.seen.result(name, found.SerializeToString().hex())
+            consume_protobuf(asker, f"legal/{label}/consumer of {way} records", topic, kind, [data])
             producer.send(topic, data).result()
-        asker.sql(f"legal/{label}/F", f"select F from {topic} order by _offset")
-        others = "columns('^(id|note|remark|old|next|first)$|^_offset$')"
-        asker.sql(f"legal/{label}/other fields", f"select {others} from {topic} order by _offset")
+        fields = f"select columns('^[^_]|^_offset$') from {topic} order by _offset"
+        asker.sql(f"legal/{label}/fields", fields)
 
 
 def without_a_registry(asker):
@@ -178,14 +246,24 @@ def without_a_registry(asker):
             asker.seen.result(name, read(encode({"name": "tea"}), Context("t", "value")).name)
 
 
+GENERATED = (
+    "select columns('^[^_]')::text, typeof(columns('^[^_]')) from {} order by _offset",
+    "select _key::text, _value::json->'a', length(_value) from {} order by _offset",
+)
+
+
 def generated_types(asker):
     """Deeply nested types, extreme values and damaged records."""
     for label, writers in generated_topics.WRITERS.items():
         asker.node.create(label)
-        made = writers(asker.chance, asker.registry, True)
+        made = writers(asker.chance, asker.registry)
         generated_topics.fill(asker.node.address, label, asker.chance, made)
-        for number, text in enumerate(generated_topics.QUERIES[:2]):
+        for number, text in enumerate(GENERATED):
             asker.sql(f"generated types/{label}/{number}", text.format(label))
+
+
+DIGITS_BOTH_WAYS = ("price = '9' or price > 12", "price > '12' and n > 9")
+"""The generator has none of these, because SQL and the filter may answer them differently."""
 
 
 def conditions(asker, producer):
@@ -197,33 +275,48 @@ def conditions(asker, producer):
         generated_filters.condition(asker.chance)
         for _ in range(60 if asker.chance.thorough else 15)
     )
+    drawn |= {text: text for text in DIGITS_BOTH_WAYS}
     for text, sql in drawn.items():
         name = text.replace("/", "|")
         asker.browse(f"conditions/filter/{name}", "objects", where=text)
         asker.sql(f"conditions/sql/{name}", f"select _offset from objects where {sql} order by 1")
 
 
+def _right_page(matching, late, found):
+    """Records come newest first. Those with a `late` clock only keep their order in the partition."""
+    places = {f"{n % 3}:{n // 3}": n for n in sorted(matching, reverse=True)}
+    numbers, whole = [places.get(each, -1) for each in found], list(places.values())
+    parts = [set(whole) - late, *({n for n in whole if n % 3 == at} for at in range(3))]
+
+    def is_in_order(part):
+        listed = [n for n in numbers if n in part]
+        return listed == [n for n in whole if n in part][: len(listed)]
+
+    is_right = len(found) == min(PAGE, len(whole)) and -1 not in numbers
+    return found if is_right and all(map(is_in_order, parts)) else list(places)[:PAGE]
+
+
 def pages(asker, producer):
     """The first page of a topic, when a few producers' clocks are far behind."""
     asker.node.create("clocks", partitions=3)
-    for n in range(90):
-        behind = asker.chance.choice([*[0] * 9, 1, 24 * 400])
-        at_ms = START_MS + (n - 60 * behind) * 60_000
-        producer.send(
-            "clocks", b'{"n": %d}' % n, key=b"k%d" % n, partition=n % 3, timestamp_ms=at_ms
-        )
+    minutes = [n - 60 * asker.chance.choice([*[0] * 9, 1, 24 * 400]) for n in range(90)]
+    for n, minute in enumerate(minutes):
+        place = {"partition": n % 3, "timestamp_ms": START_MS + minute * 60_000}
+        producer.send("clocks", b'{"n": %d}' % n, key=b"k%d" % n, **place)
     producer.flush()
+    late = {n for n, minute in enumerate(minutes) if minute != n}
     requests = {
-        "newest": {},
-        "of one partition": {"partition": 1},
-        "from a time": {"from": "2026-01-01 00:30"},
-        "until a time": {"until": "2026-01-01 01:00"},
-        "last records": {"from": "-5"},
-        "search": {"search": "k1"},
-        "filter": {"where": "n > 40"},
+        "newest": ({}, range(90)),
+        "of one partition": ({"partition": 1}, range(1, 90, 3)),
+        "from a time": ({"from": "2026-01-01 00:30"}, None),
+        "until a time": ({"until": "2026-01-01 01:00"}, [n for n in range(90) if minutes[n] < 60]),
+        "last records": ({"from": "-5"}, None),
+        "search": ({"search": "k1"}, [1, *range(10, 20)]),
+        "filter": ({"where": "n > 40"}, range(41, 90)),
     }
-    for name, request in requests.items():
-        asker.browse(f"pages/{name}", "clocks", limit=20, **request)
+    for name, (request, matching) in requests.items():
+        right = matching and partial(_right_page, matching, late)
+        asker.browse(f"pages/{name}", "clocks", limit=PAGE, right=right, **request)
     bound = "_timestamp >= '2026-01-01 00:30:00'"
     asker.sql("pages/sql with a bound", f"select n from clocks where {bound} order by 1")
 

@@ -99,6 +99,13 @@ AVRO = {
         {"F.n": "10", "F.s": "'tea'"},
     ),
 }  # fmt: skip
+KEPT_BY_CONSUMERS = {
+    *("long to float", "large long to double", "text to uuid", "bytes to decimal"),
+    *("text to decimal", "decimal to text", "symbol dropped, with a default"),
+}
+"""After these changes, a consumer with the later version gets the written value."""
+CONVERTED = {"long to timestamp", "made repeated", "retyped under a new number"}
+"""After these changes, SQL is meant to give an old record another value than the written one."""
 
 _KINDS = "enum F_kind {{ F_NONE = 0; {} }} F_kind F = 1;"
 _INT, _STRING = ("int64 F = 1;", NUMBERS), ("string F = 1;", WORDS)
@@ -123,21 +130,22 @@ PROTOBUF = {
     "int32 to bool": Change([("int32 F = 1;", NUMBERS), ("bool F = 1;", [True, False])], {"F": "'10'"}),
     "made required": Change([("optional int64 F = 1;", [None, 9, 10]), _INT], NUMBER),
     "made repeated": Change([_STRING, ("repeated string F = 1;", [["tea"], []])], {"F": "'[tea]'"}),
-    "bytes to text": Change([("bytes F = 1;", ["dGVh", "amFt"]), _STRING], WORD),
+    "bytes to text": Change([("bytes F = 1;", [b"tea", b"jam"]), _STRING], WORD),
     "int64 to double": Change([_INT, ("double F = 1;", FRACTIONS)], NUMBER),
     "made optional": Change([_INT, ("optional int64 F = 1;", NUMBERS)], NUMBER),
-    "text to bytes": Change([_STRING, ("bytes F = 1;", ["dGVh", "/w=="])], WORD),
+    "text to bytes": Change([_STRING, ("bytes F = 1;", [b"tea", b"\xff"])], WORD),
     "symbol renamed": Change(
-        [(_KINDS.format(f"F_{name} = 7;"), [7, 0]) for name in ("HELD", "WAITING")], {"F": "'F_HELD'"}
+        [(_KINDS.format(f"F_{name} = 7;"), [f"F_{name}", "F_NONE"]) for name in ("HELD", "WAITING")], {"F": "'F_HELD'"}
     ),
     "symbol dropped": Change(
-        [(_KINDS.format("F_HELD = 7;"), [7, 0]), (_KINDS.format("F_PAID = 8;"), [8, 0])], {"F": "'F_HELD'"}
+        [(_KINDS.format("F_HELD = 7;"), ["F_HELD", "F_NONE"]), (_KINDS.format("F_PAID = 8;"), ["F_PAID", "F_NONE"])], {"F": "'F_HELD'"}
     ),
 }  # fmt: skip
 
 
-_BEFORE = "int32 id = 1; {} F = 2; string note = 3; bool last = 9;".format
-_AFTER = "int32 id = 1; string remark = 3; {} F = 4; bool last = 9; {}".format
+_BEFORE = "int32 id = 1; {} F = 2; string note = 3; {}".format
+_AFTER = "int32 id = 1; string remark = 3; {} F = 4; {} {}".format
+_ENDS = {"": "bool last = 9;", ", without a gap in the numbers": ""}
 _RETURNS = {
     "the same type": ("string", "tea", "string", "jam"),
     "a list": ("string", "tea", "repeated string", ["jam"]),
@@ -148,17 +156,21 @@ _RETURNS = {
 }  # fmt: skip
 # Each entry has two whole versions of a message that Protobuf allows, each with a record.
 LEGAL_PROTOBUF = {
-    f"{how}, and back as {name}": [
-        (_BEFORE(old), {"id": 1, "F": before, "note": "a"}),
-        (_AFTER(new, rest.format(old)), {"id": 2, "F": after, "remark": "b"}),
+    f"{how}, and back as {name}{gap}": [
+        (_BEFORE(old, end), {"id": 1, "F": before, "note": "a"}),
+        (_AFTER(new, end, rest.format(old)), {"id": 2, "F": after, "remark": "b"}),
     ]
     for name, (old, before, new, after) in _RETURNS.items()
     for how, rest in (("reserved", "reserved 2;"), ("deleted", ""), ("kept", "{} old = 2;"))
-    if how != "kept" or name not in ("the same type", "another message")
+    for gap, end in _ENDS.items()
 } | {
     "deprecated, and back as the same type": [
         ("int64 F = 1;", {"F": 5}),
         ("int64 old = 1 [deprecated = true]; int64 F = 2;", {"old": 6, "F": 600}),
+    ],
+    "kept as the only field, and back as the same type": [
+        ("int64 F = 1;", {"F": 5}),
+        ("int64 old = 1; int64 F = 2;", {"old": 6, "F": 600}),
     ],
     "kept, and back as a wider type": [
         ("int32 F = 1;", {"F": 5}),
@@ -201,7 +213,3 @@ JSON = {
     "text to object": Change([_json("string", WORDS), _json("object", _FREE)], WORD),
     "symbol dropped": Change([_json("string", each, enum=each) for each in (["NEW", "HELD"], ["NEW"])], SYMBOL),
 }  # fmt: skip
-OPEN = {
-    *("unchanged map of unions", "unchanged map of Values"),
-    *("unchanged open object", "unchanged object of any values"),
-}

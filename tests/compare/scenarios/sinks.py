@@ -135,7 +135,6 @@ def disturb(run, sink):
     match run.chance.choice(["pause", "stop", "restart", "change"]):
         case "pause" | "stop" as action:
             ask("PUT", f"{name}/{action}")
-            # Up to 0.6.0, a resume that overtakes a stop leaves the connector without tasks.
             eventually(lambda: ask("GET", f"{name}/status")["connector"]["state"] != "RUNNING")
             ask("PUT", f"{name}/resume")
         case "restart":
@@ -186,6 +185,19 @@ def disturbed(run, sinks):
     written = Counter(log.columns()["n"])
     run.seen.result("inserts/disturbed", sorted(written))
     run.seen.count("inserts/repeated rows", written.total() - len(written))
+    resumed_at_once(run, log)
+
+
+def resumed_at_once(run, sink):
+    """The resume may overtake the stop. That is a race, so it gets several tries."""
+    with run.seen.attempt(name := "resumed at once", AssertionError):
+        for _ in range(5):
+            for action in ("stop", "resume"):
+                run.worker.ask("PUT", f"{sink.name}/{action}")
+            sink.send_changes(1, deletes=False)
+            run.producer.flush()
+            eventually(lambda: sink.committed() == sink.sent, "a task", seconds=30, pause=0.1)
+        run.seen.checked(name, len(set(sink.columns()["n"])), right=sink.sent)
 
 
 def _envelope(kind, payload):

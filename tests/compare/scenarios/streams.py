@@ -129,7 +129,9 @@ def joins_and_windows(seen, chance):
     with seen.logged("applications"), ThreadPoolExecutor(5) as pool:
         for number, (name, query) in enumerate(queries.items()):
             rounds = list(rounds_of(Random(chance.random()), query.topics, query.disorder_ms))
-            record(seen, f"{name}/driver", query, driven(query, rounds), noise=0)
+            results = driven(query, rounds)
+            record(seen, f"{name}/driver", query, results, noise=0)
+            seen.result(f"{name}/driver/in order", results)
             runs[name] = pool.submit(live, number, query, rounds, chance.choice(GUARANTEES))
     for name, run in runs.items():
         with seen.attempt(f"{name}/live"):
