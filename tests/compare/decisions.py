@@ -57,6 +57,10 @@ _AS_TEXT = (
     "write `try_cast({} as double)` for numbers, or `{}::text` to keep this order"
 )
 _NO_KEY = "{} no record in or near the range has {} so it is NULL; check for a typo or a new name"
+_NO_SUM = (
+    "SqlError: {} {} is text; write `try_cast({} as double)` Binder Error: No function matches the "
+    "given name and argument types 'sum(VARCHAR)'. You might need to add explicit type casts."
+)
 _ORDERED = ("largest", "sorted", "greater", "ranks", "through a subquery")
 
 
@@ -74,6 +78,7 @@ _SQL = [
         "SQL on a topic whose schema has changed",
         (_each("{}/*", *_KEPT), Right()),
         (_types(_CONFLICTS, "*"), Is(["string"])),
+        (_each("{}/*/sum", *_CONFLICTS), Fails(_NO_SUM)),
         (("avro/long to timestamp/F/*",), Warns(_SAME_NUMBER + _AS_WRITTEN)),
         (
             ("protobuf/retyped under a new number/F/*", "legal/kept, *", "legal/deprecated, *"),
@@ -90,7 +95,7 @@ _SQL = [
     *_row(
         "0.6.0",
         "SQL on a map whose values may have several types",
-        ((*_each("{}/*", *_OPEN), "json schema/text to object/F/newest*"), Right()),
+        ((*_each("{}/*", *_OPEN), "json schema/text to object/F/newest*", "objects/*"), Right()),
         (_types(_OPEN[:3], "F*.n"), Is(["int64"])),
         (_types(_OPEN[3:], "F.n"), Is(["double"])),
         (_ordered(_OPEN), NoLongerWarns(_AS_TEXT)),
@@ -101,6 +106,16 @@ _SQL = [
         "0.6.0",
         "`Avro` with a schema that differs from the writer's",
         (("avro/long to float/consumer *", "avro/text to uuid/consumer *"), Right()),
+        # 0.6.0 could not write these either, but its error named another value.
+        (
+            _each("avro/{}/consumer */written back", "text to decimal", "decimal to text"),
+            Fails("Mismatch: Row.f0 is '12.50', not decimal"),
+        ),
+    ),
+    *_row(
+        "0.6.0",
+        "the `Protobuf` deserializer",
+        (("readers/protobuf/*/requests",), AtMost(1)),
     ),
     *_row("0.6.0", "the console's order, if timestamps are out of order", (("pages/*",), Right())),
     *_row(
@@ -161,7 +176,7 @@ _PROGRAMS = [
     *_row(
         "0.6.0",
         "Streams under `barnabas dev`",
-        (("default_state",), Is([".barnabas/streams-state/new-app"])),
+        (("state",), _replaced(("barnabas-streams/", ".barnabas/streams-state/"))),
     ),
     *_row(
         "0.6.0",
@@ -189,6 +204,7 @@ _STATEMENT_TRIGGER = (
     "it has a trigger or rule that can tell where a statement ends. A BEFORE trigger for each row, "
     "or a staging table, would be faster."
 )
+_SKIPPING_TRIGGER = "a trigger may lock or skip rows, or write a table without transactions."
 _COLLATION = "The key of T has the collation {} so keys that differ in case or accents are one row."
 _EQUAL_MYSQL_KEYS = (
     "different values may be equal in its key column id. Integers, and VARCHAR with the collation "
@@ -203,7 +219,7 @@ _SINKS = [
     *_row(
         "0.6.0",
         "the SQL sink on PostgreSQL, with triggers and without `db.timezone`",
-        (("updated_at trigger*/*ated_at",), Is("all UTC+0")),
+        (("*updated_at trigger*/*ated_at",), Is("all UTC+0")),
         ((*_CLOCKS, "history trigger*"), Warns(_ZONE)),
     ),
     *_row(
@@ -221,6 +237,7 @@ _SINKS = [
         (("*text key",), NoLongerWarns(_COLLATION + " Use {} to keep them apart.")),
         (("*text key",), Warns(_COLLATION)),
         (("audit trigger",), Warns(_ALONE + _STATEMENT_TRIGGER)),
+        (("history trigger that skips duplicates",), Warns(_ALONE + _SKIPPING_TRIGGER)),
         (("silent database/*/the worker answers",), Is(True)),
     ),
     *_row(

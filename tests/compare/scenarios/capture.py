@@ -171,13 +171,14 @@ def altered_tables(seen, chance, url):
         eventually(lambda: have(2 * ROWS), worker.warnings, pause=0.2)
         seen.warnings("worker", worker.warnings())
         for number, label in enumerate(CONVERTERS):
+            probed = chance.some(tables, 5)  # `queries.py` asks about the same changes.
             for table, name in tables.items():
                 topic, place = f"c{number}.{schema}.{table}", f"captured {label}/{name}"
                 changed = changed_columns(
                     asker, topic, paths[label], stored[table], MIGRATIONS[name]
                 )
                 seen.checked(f"{place}/columns unlike the database's", changed, right=[])
-                for column in MIGRATIONS[name].asked.split():
+                for column in MIGRATIONS[name].asked.split() if table in probed else ():
                     rows, field = stored[table], paths[label] + column
                     is_known = not MIGRATIONS[name].added or all(column in row for row in rows)
                     written = [row.get(column) for row in rows] if is_known else None

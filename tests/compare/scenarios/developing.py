@@ -16,23 +16,14 @@ with Admin(bootstrap_servers=sys.argv[1]) as admin:
     print([name for name in admin.list_topics() if name[0] != "_"], os.environ["SHELL_WINS"])
 """,
     "state.py": """
-import os
-from barnabas.streams import KafkaStreams, StreamsBuilder
-builder = StreamsBuilder()
-builder.stream("own").foreach(print)
-servers = os.environ["BARNABAS_BOOTSTRAP"]
-app = KafkaStreams(builder.build(), application_id="a", bootstrap_servers=servers, state_dir="s")
-app.run(until_drained=True)
-print(os.listdir("s"))
-""",
-    "default_state.py": """
 import glob, os
 from barnabas.streams import KafkaStreams, StreamsBuilder
 builder = StreamsBuilder()
 builder.stream("own").foreach(print)
-servers = os.environ["BARNABAS_BOOTSTRAP"]
-KafkaStreams(builder.build(), application_id="new-app", bootstrap_servers=servers).run(until_drained=True)
-print(*glob.glob("**/new-app", recursive=True, include_hidden=True))
+servers = {"bootstrap_servers": os.environ["BARNABAS_BOOTSTRAP"]}
+for name, settings in {"app-a": {"state_dir": "s"}, "app-b": {}}.items():
+    KafkaStreams(builder.build(), application_id=name, **servers, **settings).run(until_drained=True)
+print(*(glob.glob(f"**/app-{each}", recursive=True, include_hidden=True) for each in "ab"))
 """,
     "barnabas.yaml": """
 topics: {own: }
@@ -43,11 +34,10 @@ programs:
   option: barnabas topics list -o json -b $OTHER | grep -o 'own\\|other'
   env: {command: "barnabas topics list -o json | grep -o 'own\\\\|other'", env: {BARNABAS_BOOTSTRAP: {env: OTHER}}}
   state: python state.py
-  default_state: python default_state.py
   from_file: echo "${ONLY_IN_FILE:-unset}"
 """,
 }
-PROGRAMS = "variable", "address", "command", "option", "env", "state", "default_state", "from_file"
+PROGRAMS = "variable", "address", "command", "option", "env", "state", "from_file"
 
 
 def programs(seen, _chance):

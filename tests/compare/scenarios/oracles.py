@@ -60,8 +60,14 @@ def kept(written, found):
     return [f if is_kept(w, f) else w for w, f in zip(written, found, strict=True)]
 
 
+def duckdb_result(text, table):
+    """DuckDB's result for a query in which `{}` stands for this table."""
+    _DUCKDB.register("t", table)
+    return _DUCKDB.sql(text.format("t")).to_arrow_table()
+
+
 def plain_result(text, column, *, needs_number):
-    """DuckDB's result for a query on the table `t`, whose column `x` is given. None if it has none.
+    """DuckDB's result for a query on the table `{}`, whose column `x` is given. None if it has none.
 
     As the manual says, a column of digits is a number in a query that needs one. JSON and times in
     text have too many rules of their own.
@@ -75,9 +81,9 @@ def plain_result(text, column, *, needs_number):
                 return None
             scale = max(0, *(-each.as_tuple().exponent for each in numbers))
             column = column.cast(pa.decimal128(38, scale))
-    _DUCKDB.register("t", pa.table({"x": column, "_offset": range(len(column))}))
+    table = pa.table({"x": column, "_offset": range(len(column))})
     with suppress(duckdb.Error):
-        return _DUCKDB.sql(text).to_arrow_table()
+        return duckdb_result(text, table)
     return None
 
 

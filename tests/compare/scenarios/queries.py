@@ -1,105 +1,26 @@
 """SQL, the console's filter and consumers, on topics whose schemas change.
 
-Every seed has every change of `schema_changes.py`. It decides which fields share a topic, in which
+Every seed has every change of `schema_changes.py` in each format that has schemas. It decides which fields share a topic, in which
 version each changes, and their values.
 """
 
-import io
 import json
-import re
-from base64 import b64encode
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from itertools import count
 from typing import NamedTuple
 from unittest.mock import Mock
 
-import fastavro
-from google.protobuf import json_format, message_factory
-
-from barnabas.serialization import Avro, Context, Protobuf, RegistryClient, Schema, header
+from barnabas.serialization import Avro, Context, Protobuf, RegistryClient
 from barnabas.sync import Producer
-from tests.compare.scenarios import schema_changes
+from tests.compare.scenarios import objects, readers, schema_changes
 from tests.compare.scenarios.querying import asking
+from tests.compare.scenarios.versions import FORMATS, Version, avro, named, protobuf_version
 from tests.console import generated_filters
 from tests.sql import generated_topics
 
 VERSIONS, FIELDS_PER_TOPIC, PAGE = 3, 4, 20
 START_MS = 1_767_225_600_000
-
-
-def named(text, place):
-    """Give the field at `place` in its record its own names."""
-    return re.sub(r"\b([FG])(?=\b|_)", lambda found: f"{found[1].lower()}{place}", text)
-
-
-class Version(NamedTuple):
-    """What each format returns for a registered schema. `kind` is Protobuf's class."""
-
-    names: list[str]
-    encode: Callable
-    kind: type | None = None
-
-
-def avro(registry, topic, fields):
-    listed = [json.loads(named(json.dumps(form), place)) for place, form in fields.items()]
-    schema = {"type": "record", "name": "Row", "fields": listed}
-    head = header(registry.register(f"{topic}-value", Schema(json.dumps(schema), "AVRO")))
-
-    def encode(value):
-        fastavro.schemaless_writer(out := io.BytesIO(), fastavro.parse_schema(schema), value)
-        return head + out.getvalue()
-
-    return Version([each["name"] for each in listed], encode)
-
-
-def protobuf_version(registry, topic, body):
-    """Register a message, and return its class and a function that encodes a record."""
-    text = f'syntax = "proto3"; {generated_topics.IMPORTS} message Row {{ {body} }}'
-    number = registry.register(f"{topic}-value", Schema(text, "PROTOBUF"))
-    row = generated_topics.protobuf_file(registry, number).message_types_by_name["Row"]
-    kind = message_factory.GetMessageClass(row)
-
-    def encode(value):
-        value = {k: b64encode(v).decode() if isinstance(v, bytes) else v for k, v in value.items()}
-        return header(number) + b"\0" + json_format.ParseDict(value, kind()).SerializeToString()
-
-    return kind, encode
-
-
-def protobuf(registry, topic, fields):
-    lines = [
-        named(form, at)
-        .replace("= 2;", f"= {at + 12};")
-        .replace("= 1;", f"= {at + 2};")
-        .replace("= 1 [", f"= {at + 2} [")
-        for at, form in fields.items()
-    ]
-    kind, encode = protobuf_version(registry, topic, " ".join(lines))
-    names = [each.name for each in kind.DESCRIPTOR.fields if not each.GetOptions().deprecated]
-    return Version(names, encode, kind)
-
-
-def plain_json(_registry, _topic, fields):
-    names = [named(name, place) for place, form in fields.items() for name in form]
-    return Version(names, lambda value: json.dumps(value).encode())
-
-
-def json_schema(registry, topic, fields):
-    names, encode, _ = plain_json(registry, topic, fields)
-    forms = (each for form in fields.values() for each in form.values())
-    schema = {"type": "object", "title": "Row", "properties": dict(zip(names, forms, strict=True))}
-    head = header(registry.register(f"{topic}-value", Schema(json.dumps(schema), "JSON")))
-    return Version(names, lambda value: head + encode(value))
-
-
-FORMATS = {
-    "avro": (avro, schema_changes.AVRO),
-    "protobuf": (protobuf, schema_changes.PROTOBUF),
-    "json schema": (json_schema, schema_changes.JSON),
-    "plain json": (plain_json, schema_changes.JSON),
-}
 
 
 def history(chance, change):
@@ -155,7 +76,8 @@ def _is_kept(change, way):
 def consume_avro(asker, name, topic, change):
     """What a consumer with the field's last form gets for its first, and the reverse.
 
-    The first of them runs before its own schema is registered.
+    It then writes what it has read with its own schema, as a step of Streams would. The first
+    consumer runs before that schema is registered.
     """
     first, *_, last = filter(None, schema_changes.AVRO[change].forms * 2)
     ways = {
@@ -166,14 +88,18 @@ def consume_avro(asker, name, topic, change):
     for way, (writer, reader) in ways.items():
         (field,), encode, _ = avro(asker.registry, topic, {0: writer[0]})
         text = named(json.dumps({"type": "record", "name": "Row", "fields": [reader[0]]}), 0)
-        read, context = Avro(asker.registry, text).deserialize, Context(topic, "value")
+        serde, context, found = Avro(asker.registry, text), Context(topic, "value"), []
         values = [{field: each} for each in writer[1]]
         with asker.seen.attempt(place := f"{name}/consumer of {way}"):
-            found = [read(encode(each), context) for each in values]
+            found = [serde.deserialize(encode(each), context) for each in values]
             if change in schema_changes.KEPT_BY_CONSUMERS and _is_kept(change, way):
                 asker.seen.checked(place, found, right=values)
             else:
                 asker.seen.result(place, found)
+        if found and way != "old records, unregistered":
+            with asker.seen.attempt(place := f"{place}/written back"):
+                copies = (serde.serialize(each, Context("copies", "value")) for each in found)
+                asker.seen.result(place, [each[5:] for each in copies])
 
 
 def consume_protobuf(asker, name, topic, kind, records):
@@ -188,12 +114,15 @@ def consume_protobuf(asker, name, topic, kind, records):
 
 
 def ask_about(asker, label, change, topic, place, written):
-    name, probes = f"{label}/{change}", FORMATS[label][1][change].probes
+    name, probes = f"{label}/{change}", FORMATS[label].changes[change].probes
     for field, text in probes.items():
         own, literal = named(field, place), named(text, place)
         values = None if change == "bytes to text" else values_of(written, own)
         is_kept = change not in schema_changes.CONVERTED
         asker.probe(f"{name}/{field}", topic, own, literal, values, is_kept=is_kept)
+    if change in schema_changes.NUMBER_TO_TIME:
+        since = f"select count(*) from {topic} where f{place} >= '2026-01-01'"
+        asker.sql(f"{name}/F/all are of 2026", since, written=[len(written)])
     if any("." in field for field in probes):
         missing = f"select _offset from {topic} where f{place}['coupon'] is null order by 1"
         asker.sql(f"missing key/{name}", missing, written=list(range(len(written))))
@@ -204,6 +133,8 @@ def changed_fields(asker, producer, formats):
     for label in formats:
         form, table = FORMATS[label]
         order = asker.chance.sample(sorted(table), len(table))
+        if label == "plain json":  # Without their schemas, many changes give the same records.
+            order = asker.chance.some(order, 2 * FIELDS_PER_TOPIC)
         for first in range(0, len(order), FIELDS_PER_TOPIC):
             topic, chosen = f"t{next(numbers)}", order[first : first + FIELDS_PER_TOPIC]
             asker.node.create(topic)
@@ -327,10 +258,12 @@ def binary(seen, chance):
         generated_types(asker)
         legal_changes(asker, producer)
         without_a_registry(asker)
+        readers.costs(asker)
 
 
 def text(seen, chance):
     with asking(seen, chance) as asker, Producer(**asker.node.client) as producer:
         changed_fields(asker, producer, ["json schema", "plain json"])
+        objects.free_objects(asker, producer)
         conditions(asker, producer)
         pages(asker, producer)

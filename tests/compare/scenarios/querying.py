@@ -110,7 +110,7 @@ class Asker:
                 part, options = PARTS[kind]
                 known = options | {"written": kept and kept[part]}
             else:
-                text = QUERIES[kind].format(field="x", topic="t", literal=literal)
+                text = QUERIES[kind].format(field="x", topic="{}", literal=literal)
                 is_numeric = kind == "sum" or ("{literal}" in QUERIES[kind] and literal[0] != "'")
                 plain = values and oracles.plain_result(text, values[0], needs_number=is_numeric)
                 known = {"plain": plain}

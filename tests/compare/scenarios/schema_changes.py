@@ -51,6 +51,16 @@ def _part(*fields):
 _LONG, _TEXT = _avro("long", NUMBERS), _avro("string", WORDS)
 _INSTANT = _avro(_logical("long", "timestamp-millis"), MOMENTS)
 _DECIMAL, _DIGITS = _avro(_money(), AMOUNTS), _avro("string", DIGITS)
+_DAYS = [each.date() for each in MOMENTS]
+
+
+def _of_connect(name, base, logical, values):
+    """Connect's converter writes the name of its own type next to Avro's."""
+    own = {"connect.name": f"org.apache.kafka.connect.data.{name}", "connect.version": 1}
+    return _avro(_logical(base, logical, **own), values)
+
+
+_CONNECT_INSTANT = _of_connect("Timestamp", "long", "timestamp-millis", MOMENTS)
 _SCORES = [{"a": 9}, {"a": 10, "b": 1}, {}]
 _BAGS, _IN_BAG = [{"n": 9, "s": "tea"}, {"n": 10}, {"n": 250}], {"F.n": "10", "F.s": "'tea'"}
 AVRO = {
@@ -73,6 +83,11 @@ AVRO = {
     "large long to double": Change([_avro("long", [9, 2**53 + 1]), _avro("double", FRACTIONS)], NUMBER),
     "long to text": Change([_LONG, _DIGITS], NUMBER),
     "long to timestamp": Change([_avro("long", MILLIS), _INSTANT], TIME),
+    "long to Connect's timestamp": Change([_avro("long", MILLIS), _CONNECT_INSTANT], TIME),
+    "int to Connect's date": Change(
+        [_avro("int", [each // 86_400_000 for each in MILLIS]), _of_connect("Date", "int", "date", _DAYS)], TIME
+    ),
+    "timestamp to Connect's": Change([_INSTANT, _CONNECT_INSTANT], TIME),
     "millis to micros": Change([_INSTANT, _avro(_logical("long", "timestamp-micros"), MOMENTS)], TIME),
     "date to timestamp": Change([_avro(_logical("int", "date"), [date(2026, 1, 2)]), _INSTANT], TIME),
     "text to timestamp": Change([_avro("string", ISO_TIMES), _INSTANT], TIME),
@@ -104,7 +119,8 @@ KEPT_BY_CONSUMERS = {
     *("text to decimal", "decimal to text", "symbol dropped, with a default"),
 }
 """After these changes, a consumer with the later version gets the written value."""
-CONVERTED = {"long to timestamp", "made repeated", "retyped under a new number"}
+NUMBER_TO_TIME = {"long to timestamp", "long to Connect's timestamp", "int to Connect's date"}
+CONVERTED = {*NUMBER_TO_TIME, "made repeated", "retyped under a new number"}
 """After these changes, SQL is meant to give an old record another value than the written one."""
 
 _KINDS = "enum F_kind {{ F_NONE = 0; {} }} F_kind F = 1;"
@@ -171,6 +187,10 @@ LEGAL_PROTOBUF = {
     "kept as the only field, and back as the same type": [
         ("int64 F = 1;", {"F": 5}),
         ("int64 old = 1; int64 F = 2;", {"old": 6, "F": 600}),
+    ],
+    "renamed, and its successor takes the name": [
+        ("string F = 1; string next = 2;", {"F": "tea", "next": "jam"}),
+        ("string first = 1; string F = 2;", {"first": "rye", "F": "oat"}),
     ],
     "kept, and back as a wider type": [
         ("int32 F = 1;", {"F": 5}),

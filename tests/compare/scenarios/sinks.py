@@ -148,7 +148,11 @@ def application_tables(seen, chance, url=""):
         kinds = {run.db.kind}
         if run.db.kind == "mysql" and "MariaDB" in run.db.run("SELECT version()")[0][0]:
             kinds.add("mariadb")
-        sinks = {k: run.sink(k, table) for k, table in TABLES.items() if kinds & {*table.kinds}}
+        labels = [label for label, table in TABLES.items() if kinds & {*table.kinds}]
+        # Each of these repeats another table with a text key.
+        repeats = [each for each in labels if re.search("(and|with a) text key", each)]
+        left_out = {*repeats} - {*chance.some(repeats, 1)}
+        sinks = {each: run.sink(each, TABLES[each]) for each in labels if each not in left_out}
         kept = {"audit trigger", *chance.sample(sorted(sinks), 3)}
         for label, sink in sinks.items():
             sink.send_changes(BACKLOG)
