@@ -17,7 +17,7 @@ pytestmark = pytest.mark.simulated
 @in_shop
 async def test_a_missing_input_is_created_and_given_a_reset_policy(shop):
     made = topology(count, "other")
-    advice = "`admin.create_topic('other')` or `barnabas topics create other`"
+    advice = "`admin.create_topics([NewTopic('other')])` or `barnabas topics create other`"
     assert advice in await shop.refusal(made)
     await shop.sim.create("other", 1)
     await shop.sell("other")

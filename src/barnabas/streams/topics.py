@@ -143,7 +143,7 @@ async def check_sinks(access: MetadataAccess, plan: TopologyPlan) -> None:
             if error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 raise TopologyError(
                     f"Output topic {topic!r} does not exist, and the cluster does not create it. "
-                    f"Create it first, with `admin.create_topic({topic!r})` or "
+                    f"Create it first, with `admin.create_topics([NewTopic({topic!r})])` or "
                     f"`barnabas topics create {topic}`."
                 ) from None
             if not error.code.retriable:

@@ -181,6 +181,7 @@ class TopologyPlan:
         if missing:
             raise TopologyError(
                 f"Source topics do not exist: {', '.join(missing)}. Create them first, "
-                f"with `admin.create_topic({missing[0]!r})` or `barnabas topics create {missing[0]}`."
+                f"with `admin.create_topics([NewTopic({missing[0]!r})])` or "
+                f"`barnabas topics create {missing[0]}`."
             )
         return by_node
