@@ -143,7 +143,7 @@ def test_csv_with_a_title_or_without_a_header():
         (b"id,b\n1,\xe9\n", "line 2: .* not UTF-8"),
         (b"1,ann\n2,bob\n", "--columns"),
         (b"a,b\n1,2\n", "no column 'id'; the columns are a, b"),
-        (b"PK\x03\x04\x14\0", "line 1: a NUL byte"),
+        (b"PK\x03\x04\x14\0\xf7!", "line 1: a NUL byte"),
         ("id,b\n1,2\n".encode("utf-16-le"), "without a byte order mark"),
     ],
 )

@@ -297,4 +297,6 @@ _OPERATIONS = [
     ),
 ]
 
-DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS]
+_FILES = _row("0.7.0", "UTF-16 without a byte order mark", (("unstated utf-16-le",), Is([2, []])))
+
+DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS, *_FILES]

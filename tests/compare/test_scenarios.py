@@ -20,6 +20,7 @@ SCENARIOS = [
     Scenario("queries.text"),
     Scenario("browsing.records"),
     Scenario("posting.records"),
+    Scenario("saved_files.produced"),
     Scenario("reusing.after_a_refusal"),
     Scenario("sinks.application_tables", "postgres"),
     Scenario("sinks.application_tables", "mariadb"),

@@ -1,5 +1,6 @@
 """Bytes become text by a mark or a stated encoding, or else as UTF-8, and never by a guess."""
 
+import gzip
 import io
 import sys
 
@@ -22,7 +23,7 @@ def test_a_mark_wins_over_the_stated_encoding(encoding):
 
 
 @pytest.mark.parametrize("encoding", UNMARKED)
-@pytest.mark.parametrize("text", ["a=b\n", "\na=b", "中\n"])
+@pytest.mark.parametrize("text", ["a=b\n", "\na=b", "Zoë\n"])
 def test_wide_text_without_a_mark_needs_its_encoding_stated(encoding, text):
     data = text.encode(encoding)
     assert decode_text(data, encoding=encoding) == text
@@ -33,9 +34,19 @@ def test_wide_text_without_a_mark_needs_its_encoding_stated(encoding, text):
         [feed(bytes([byte])) for byte in data]
 
 
-def test_a_nul_is_kept_after_a_line_of_text_or_in_stated_utf_8():
-    assert decode_text(b"a\nb\0c") == "a\nb\0c"
+def test_a_nul_is_kept_within_text():
+    for text in ("a\nb\0c", "one\0two", "started\n\0\0\0more", "ab\0" + "é" * 5000):
+        assert decode_text(text.encode()) == text
     assert decode_text(b"a\0b", encoding="utf-8") == "a\0b"
+
+
+@pytest.mark.parametrize("encoding", [None, "utf-8", "latin-1"])
+@pytest.mark.parametrize(
+    "data", [gzip.compress(b"a\n"), b"\x89PNG\r\n\x1a\n\0\0\0\r", b"%PDF-1.7\n%\xe2\xe3\nx\0"]
+)
+def test_a_binary_file_is_refused_whatever_encoding_is_stated(data, encoding):
+    with pytest.raises(TextError, match="an archive"):
+        Transcoder(encoding).feed(data, final=True)
 
 
 @pytest.mark.parametrize(

@@ -32,16 +32,21 @@ def marked_encoding(head: bytes) -> tuple[str | None, int]:
     return next(((name, len(mark)) for mark, name in _MARKS if head.startswith(mark)), (None, 0))
 
 
-def refuse_binary(head: bytes, encoding: str = "utf-8") -> None:
-    """Raise `WrongEncoding` if a file has a NUL byte before it has a whole line of valid text.
+def refuse_binary(head: bytes, *, is_stated: bool = False) -> None:
+    """Raise `WrongEncoding` if a file's first 8 KiB have both a NUL and bytes that are not UTF-8.
 
-    Decoding alone would accept UTF-16 without a mark, as UTF-8 that is full of NULs. Its first line
-    may also end in `\\n\\0`. Later NULs are accepted, because logs and database exports have them.
+    Logs have either, and archives and images both. A NUL in the first two bytes is refused too,
+    unless the encoding `is_stated`, because UTF-16 without a mark would pass as UTF-8.
     """
-    before, nul, _ = head.partition(b"\0")
-    if nul and (b"\n" not in before[:-1] or "\ufffd" in before.decode(encoding, "replace")):
-        problem = "a NUL byte is not text (a binary file, or UTF-16 without a byte order mark?)"
-        raise WrongEncoding(1 + before.count(b"\n"), problem)
+    if (nul := head.find(0, 0, _CHECKED_BYTES)) < 0:
+        return
+    text, _ = codecs.utf_8_decode(head[:_CHECKED_BYTES], "replace")
+    if "\ufffd" in text or (nul < 2 and not is_stated):
+        raise WrongEncoding(
+            1 + head.count(b"\n", 0, nul),
+            "a NUL byte is not text (an archive or workbook to unpack or export, or UTF-16 without "
+            "a byte order mark?)",
+        )
 
 
 def decode_text(data: bytes, *, encoding: str | None = None, fallback: str | None = None) -> str:
@@ -73,7 +78,7 @@ class Transcoder:
     """Converts a stream to UTF-8 without a byte order mark.
 
     UTF-8 passes through, and the caller decides what an invalid byte means. `refuse_binary` checks
-    the stream's first 8 KiB, unless the stated encoding is UTF-8.
+    the stream, unless it is in UTF-16 or UTF-32.
     """
 
     def __init__(self, encoding: str | None = None) -> None:
@@ -82,7 +87,8 @@ class Transcoder:
         "".encode(self._encoding)
         self._head: bytes | None = b""
         """The first bytes, held back for as long as they may be the start of a mark."""
-        self._checked: bytes | None = None if encoding and self._is_utf8() else b""
+        self._is_stated = encoding is not None
+        self._checked = b""
         self._decoder: codecs.IncrementalDecoder | None = None
         self._line = 1
 
@@ -94,17 +100,12 @@ class Transcoder:
                 return b""
             marked, size = marked_encoding(self._head)
             data, self._head, self._encoding = self._head[size:], None, marked or self._encoding
-            if not self._is_utf8():
+            if codecs.lookup(self._encoding).name != "utf-8":
                 self._decoder = codecs.getincrementaldecoder(self._encoding)()
-        if self._decoder is not None:
-            data = self._convert(self._decoder, data, final)
-        if self._checked is not None and (left := _CHECKED_BYTES - len(self._checked)):
+        if (left := _CHECKED_BYTES - len(self._checked)) and 0 not in "a".encode(self._encoding):
             self._checked += data[:left]
-            refuse_binary(self._checked)
-        return data
-
-    def _is_utf8(self) -> bool:
-        return codecs.lookup(self._encoding).name == "utf-8"
+            refuse_binary(self._checked, is_stated=self._is_stated)
+        return data if self._decoder is None else self._convert(self._decoder, data, final)
 
     def _convert(self, decoder: codecs.IncrementalDecoder, data: bytes, final: bool) -> bytes:
         try:

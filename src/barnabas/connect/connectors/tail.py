@@ -38,13 +38,7 @@ from barnabas.connect.access import AccessDenied
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Polled, Source
 from barnabas.connect.connectors.file_writers import WRITER_WAIT_MS
-from barnabas.connect.connectors.tail_cursor import (
-    SAMPLE_BYTES,
-    Cursor,
-    Moved,
-    StoredCursor,
-    Unreadable,
-)
+from barnabas.connect.connectors.tail_cursor import Cursor, Moved, StoredCursor, Unreadable
 from barnabas.connect.connectors.tail_files import Finder, path_text
 from barnabas.connect.connectors.tail_rotation import Start, TailedPath, Tracker
 from barnabas.connect.errors import ConfigError, ConnectError, DataError
@@ -398,7 +392,7 @@ class LogTailSource(Source):
             if (marked := marked_encoding(head)[0]) and marked != "utf-8":
                 raise TextError(f"it is {marked.upper()}; have it written as UTF-8")
             # NULs at the start are left by a truncation.
-            refuse_binary(head[:SAMPLE_BYTES].lstrip(b"\0"), self.config["encoding"])
+            refuse_binary(head.lstrip(b"\0"), is_stated="encoding" in self.config.raw)
         except TextError as error:
             problem = DataError(f"{name} can't be followed: {error}, or use files.exclude")
             self.context.report(Record(self.config["topic"], None, name), problem)
