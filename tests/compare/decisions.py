@@ -61,6 +61,15 @@ _NO_SUM = (
     "SqlError: {} {} is text; write `try_cast({} as double)` Binder Error: No function matches the "
     "given name and argument types 'sum(VARCHAR)'. You might need to add explicit type casts."
 )
+_NO_NUMBER = (
+    "SqlError: Conversion Error: Could not convert string {} to DECIMAL(38,18) when casting from "
+    "source column {} LINE 1: SELECT _offset FROM {} WHERE (CAST({} AS DECIMAL(38, 18)) = 12.5) "
+    "ORDER BY 1 ^{}"
+)
+_NO_ORDER = (
+    "SqlError: {} {} is text; write `try_cast({} as double)` Binder Error: Cannot compare values of "
+    "type VARCHAR and type DECIMAL(3,1) - an explicit cast is required"
+)
 _ORDERED = ("largest", "sorted", "greater", "ranks", "through a subquery")
 
 
@@ -78,7 +87,15 @@ _SQL = [
         "SQL on a topic whose schema has changed",
         (_each("{}/*", *_KEPT), Right()),
         (_types(_CONFLICTS, "*"), Is(["string"])),
+        # The oldest records have no conflict among themselves.
+        (
+            _each("{}/F/oldest/types", "avro/large long to double", "protobuf/int32 to bool"),
+            Is(["int64"]),
+        ),
+        (("*avro/decimal to text/*/oldest/types",), Is(["decimal128(38, 2)"])),
         (_each("{}/*/sum", *_CONFLICTS), Fails(_NO_SUM)),
+        (("avro/bytes to decimal/F/equal",), Fails(_NO_NUMBER)),
+        (("avro/bytes to decimal/F/greater",), Fails(_NO_ORDER)),
         (("avro/long to timestamp/F/*",), Warns(_SAME_NUMBER + _AS_WRITTEN)),
         (
             ("protobuf/retyped under a new number/F/*", "legal/kept, *", "legal/deprecated, *"),
@@ -98,10 +115,16 @@ _SQL = [
         ((*_each("{}/*", *_OPEN), "json schema/text to object/F/newest*", "objects/*"), Right()),
         (_types(_OPEN[:3], "F*.n"), Is(["int64"])),
         (_types(_OPEN[3:], "F.n"), Is(["double"])),
+        (_types(_OPEN, "F.s"), Is(["string"])),
+        (_each("{}/F.s/sum", *_OPEN), Fails(_NO_SUM)),
         (_ordered(_OPEN), NoLongerWarns(_AS_TEXT)),
         (_each("missing key/{}", *_OPEN), Warns(_NO_KEY)),
     ),
-    *_row("0.6.0", "a query that orders numbers in text", (_ordered(_CONFLICTS), Warns(_AS_TEXT))),
+    *_row(
+        "0.6.0",
+        "a query that orders numbers in text",
+        (_ordered((*_CONFLICTS, "*avro/decimal to text")), Warns(_AS_TEXT)),
+    ),
     *_row(
         "0.6.0",
         "`Avro` with a schema that differs from the writer's",
@@ -128,6 +151,7 @@ _SQL = [
         "`_key` or `_headers` in the console's filter and columns",
         (("own fields/*",), Right()),
     ),
+    *_row("0.6.0", "the console's search for a decimal or a time", (("search/12.5",), Right())),
 ]
 
 _ROLLED_BACK = (
@@ -297,6 +321,17 @@ _OPERATIONS = [
     ),
 ]
 
-_FILES = _row("0.7.0", "UTF-16 without a byte order mark", (("unstated utf-16-le",), Is([2, []])))
+_NOT_UTF_8 = (
+    '400 {"error_code":400,"message":"The body can\'t be read: line 1: byte 0xe9 is not UTF-8; save '
+    'the file as UTF-8. Content-Type may name its charset, and Content-Encoding its compression."}'
+)
+_FILES = [
+    *_row("0.7.0", "UTF-16 without a byte order mark", (("unstated utf-16-le",), Is([2, []]))),
+    *_row(
+        "0.7.0",
+        "a script that matches an error about an encoding",
+        (("plain/JSON Lines in Latin-1",), Fails(_NOT_UTF_8)),
+    ),
+]
 
 DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS, *_FILES]

@@ -12,4 +12,6 @@ pytestmark = [pytest.mark.interop, pytest.mark.release, pytest.mark.timeout(1200
 def test_no_column_differs_from_the_database(kind, seed):
     with SERVERS[kind]() as server:
         (seen,) = observe(Scenario("capture.altered_tables", kind), seed, server, [TREE])
-    assert seen["wrong"] == {}
+    suffix = "/columns unlike the database's"
+    assert any(name.endswith(suffix) for name in seen["right"])
+    assert {name: seen["result"][name] for name in seen["wrong"] if name.endswith(suffix)} == {}

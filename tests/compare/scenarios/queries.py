@@ -1,7 +1,7 @@
 """SQL, the console's filter and consumers, on topics whose schemas change.
 
-Every seed has every change of `schema_changes.py` in each format that has schemas. It decides which fields share a topic, in which
-version each changes, and their values.
+Every seed has every change of `schema_changes.py` in each format that has schemas. It decides which
+fields share a topic, in which version each changes, and their values.
 """
 
 import json
