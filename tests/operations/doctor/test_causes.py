@@ -83,8 +83,8 @@ def test_without_zookeeper_no_quorum_is_blamed():
     ("hours", "text"),
     [
         ((0, 720, 0), "broker 2 is 30 days ahead of"),
-        ((5, 5, 0), "broker 3 is 5 h behind"),
-        ((-3, 0), "broker 1 is 3 h behind"),
+        ((5, 5, 0), "broker 3 is 5 hours behind"),
+        ((-3, 0), "broker 1 is 3 hours behind"),
     ],
 )
 def test_the_clock_that_is_wrong_is_named(hours, text):

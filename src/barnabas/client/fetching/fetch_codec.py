@@ -21,14 +21,7 @@ from barnabas.client.fetching.session import (
     OrdinaryFetch,
     SessionRequest,
 )
-from barnabas.wire.fields import (
-    Declined,
-    Reader,
-    unless,
-    write_byte,
-    write_length,
-    write_text,
-)
+from barnabas.wire.fields import Declined, Reader, unless, write_byte, write_length, write_text
 
 
 def read_fetched(data: bytes, pos: int, version: int) -> OrdinaryFetch | None:

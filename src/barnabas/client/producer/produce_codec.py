@@ -14,13 +14,7 @@ from librt.strings import (
 
 from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.produced import Acknowledged, TopicBatches, write_records
-from barnabas.wire.fields import (
-    Declined,
-    Reader,
-    unless,
-    write_length,
-    write_text,
-)
+from barnabas.wire.fields import Declined, Reader, unless, write_length, write_text
 from barnabas.wire.primitives import Buffer
 
 

@@ -23,12 +23,7 @@ from barnabas.server.datapath.handlers.produce_request import (
     ordinary,
 )
 from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
-from barnabas.wire.fields import (
-    Declined,
-    Reader,
-    write_length,
-    write_text,
-)
+from barnabas.wire.fields import Declined, Reader, write_length, write_text
 
 
 def read_produce(data: bytes, pos: int, version: int) -> Produced | None:

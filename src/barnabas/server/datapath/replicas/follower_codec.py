@@ -15,14 +15,7 @@ from librt.strings import (
 )
 
 from barnabas.server.datapath.replicas.followed import Fetched, FetchLimits, Followed
-from barnabas.wire.fields import (
-    Declined,
-    Reader,
-    begin_tag,
-    end_tag,
-    write_byte,
-    write_length,
-)
+from barnabas.wire.fields import Declined, Reader, begin_tag, end_tag, write_byte, write_length
 
 
 def read_fetched(data: bytes, pos: int, version: int) -> tuple[int, int, list[Fetched]] | None:
