@@ -49,6 +49,7 @@ def version(registry, fields, package=""):
 TAKEN_FOR_A_MOVE = (
     "kept, and back as the same type, without a gap in the numbers",
     "kept as the only field, and back as the same type",
+    "renamed, and its successor takes the name",
 )
 KNOWN_FAULT = pytest.mark.xfail(reason="a field that takes a renamed field's name gets its values")
 
