@@ -33,10 +33,8 @@ def record(name, *fields):
     }
 
 
-def is_fastavros_fault(plain, planned):
-    """fastavro fails on some defaults of logical types, and accepts some damage or finds it later."""
-    if " resolved " in plain and "-> TypeError" in plain:
-        return True
+def is_fastavros_fault(planned):
+    """fastavro accepts some damage, or finds it later."""
     return " damaged " in planned and bool(re.search(r"-> \w+Error", planned))
 
 
@@ -47,7 +45,7 @@ def test_generated_schemas_give_the_same_with_plans_as_with_fastavro(count, monk
     monkeypatch.setattr(kernels, "COMPILED", False)
     plain = [line for seed in range(count) for line in avro_cases.outcomes(seed)]
     pairs = [(old, new) for old, new in zip(plain, lines, strict=True) if old != new]
-    assert [pair for pair in pairs if not is_fastavros_fault(*pair)] == []
+    assert [pair for pair in pairs if not is_fastavros_fault(pair[1])] == []
     assert len(pairs) < len(lines) / 100
     kinds = Counter(
         (line.split()[1], bool(re.search(r"-> (\w+Error|Mis)", line))) for line in lines
