@@ -69,7 +69,8 @@ def _entries(text: str) -> Iterator[tuple[int, str, str, str]]:
     """Yield each property's first line number, its source text, its key and its value."""
     import javaproperties
 
-    number = 1
+    # Java skips a line with only a backslash. The library would take a comment after it for a key.
+    text, number = re.sub(r"(?m)^[ \t\f]*\\\n", "", re.sub(r"\r\n?", "\n", text)), 1
     try:
         for each in javaproperties.parse(text):
             if isinstance(each, javaproperties.KeyValue):
