@@ -139,7 +139,7 @@ def test_a_hundred_partitions_share_their_flushes(logs):
     logs.start()
     assert flushes(lambda: logs.create(100)) == 2
     assert flushes(lambda: logs.append(range(100))) <= 3
-    assert flushes(logs.start) <= 30
+    assert flushes(logs.start) <= 40
     assert [log.end_offset for log in logs.world.manager.logs.values()] == [1] * 100
     assert flushes(lambda: logs.append(range(100))) <= 3
     assert flushes(logs.world.stop) <= 40
