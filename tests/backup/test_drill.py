@@ -257,6 +257,7 @@ def come_back(url, options, ids):
         assert shop.numbers("clicks") == [*range(100), *range(150, 250)]
 
 
+@pytest.mark.release
 def test_a_secured_shop_is_restored_from_each_store(tmp_path, monkeypatch):
     for name in ("s3", "shop"):
         (tmp_path / name).mkdir()

@@ -226,6 +226,7 @@ def check_all_whole(store):
         assert problems(store, number) == [], "a backup is damaged"
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("deep")
 @pytest.mark.parametrize("event", ["failure", "rival"])
 @pytest.mark.slow

@@ -243,6 +243,7 @@ def test_every_codec(sh: Shell, topic: str, codec: str) -> None:
     assert sh("consume", topic) == lines
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("acks", ["0", "1", "all"])
 @pytest.mark.slow
 def test_every_kind_of_acknowledgement(sh: Shell, topic: str, acks: str) -> None:
@@ -339,6 +340,7 @@ def test_consume_starts_at_the_from_position(sh: Shell, topic: str) -> None:
     assert read("--from", "99", "-p", "0") == []
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_follow_waits_for_more_and_ctrl_c_ends_it(sh: Shell, topic: str) -> None:
     sh("produce", topic, "-p", "0", stdin=b"before\n")
@@ -395,6 +397,7 @@ def test_the_startup_banner_shows_the_directory_cluster_id_and_next_commands(
         assert any(step in line and line.endswith(f"-b {address}") for line in lines)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_acknowledged_records_survive_a_stop_and_a_kill(tmp_path: Path) -> None:
     data = tmp_path / "data"

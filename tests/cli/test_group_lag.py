@@ -119,6 +119,7 @@ def check_what_any_broker_shows(api):
     assert max(found[name]["lag_seconds"] for name in ("old", "replayed", "slow")) < 900
 
 
+@pytest.mark.release
 def test_each_reason_is_found_and_healthy_groups_have_none():
     with Broker({**FAST, "offsets.topic.num.partitions": 1}) as node, busy(node) as (sh, api):
         with ThreadPoolExecutor() as pool:

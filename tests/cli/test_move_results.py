@@ -52,6 +52,7 @@ def unthrottle(cluster):
         barnabas("configs", "alter", "broker", broker, *rates, "-b", cluster.bootstrap_servers)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("words", "cancel"),
     [

@@ -201,6 +201,7 @@ def streams():
 """
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "client",
     [
@@ -217,6 +218,7 @@ def test_flush_and_close_in_a_finalizer_let_the_program_exit(run, client):
     assert found == ("ended", int("producer" in client))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("call", ["made.send(T, b'2')", "made.partitions_for(T)", "Admin(**S)"])
 def test_other_calls_in_a_finalizer_fail_at_exit_and_do_not_hang(run, call):
     late = f"Service.__del__ = lambda self: (lambda made: {call})(self.client)"

@@ -82,6 +82,7 @@ def values(consumer, count):
     return found
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("codec", "strategy"), [("none", "range"), ("zstd", "cooperative-sticky")])
 def test_a_group_reads_and_resumes_from_its_committed_offsets(old, codec, strategy):
     group = {
@@ -97,6 +98,7 @@ def test_a_group_reads_and_resumes_from_its_committed_offsets(old, codec, strate
                 assert consumer.offsets_for_times({(codec, 0): 0})[codec, 0].offset == 0
 
 
+@pytest.mark.release
 def test_transactions(old):
     reading = {"group_id": "t", "isolation_level": "read_committed", "enable_auto_commit": False}
     with Producer(transactional_id="t", **old) as producer:
@@ -116,6 +118,7 @@ def test_transactions(old):
             assert consumer.committed(("txn", 0)) == {("txn", 0): position}
 
 
+@pytest.mark.release
 def test_administration(old):
     place, resource = ("a", 0), ConfigResource(ResourceType.TOPIC, "a")
     with Admin(**old) as admin, Producer(**old) as producer:
@@ -150,6 +153,7 @@ def test_administration(old):
         admin.delete_topics(["a"])
 
 
+@pytest.mark.release
 def test_features_that_the_broker_lacks_raise_unsupported_version(old):
     with (
         Admin(**old) as admin,

@@ -185,6 +185,7 @@ def test_nothing_is_lost_or_doubled_when_the_node_is_killed(broker: Node) -> Non
         assert values == list(range(partition, total, 2))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("settings", SETTINGS)
 def test_batches_are_split_when_the_size_limit_is_lowered(broker: Node, settings: str) -> None:
     topic = new_topic(broker, 1)

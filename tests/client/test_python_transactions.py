@@ -111,6 +111,7 @@ def test_committed_records_are_visible_and_aborted_ones_are_not(broker: Node) ->
     assert committed(broker, topic, len(expected)) == sorted(expected)
 
 
+@pytest.mark.release
 def test_offsets_are_committed_with_the_transaction(broker: Node) -> None:
     topic, source, group = new_topic(broker, 2), new_topic(broker, 2), f"group-{next(_numbers)}"
     settings = {"bootstrap.servers": broker.address, "transactional.id": group}

@@ -23,7 +23,6 @@ SCENARIOS = [
     Scenario("saved_files.produced"),
     Scenario("reusing.after_a_refusal"),
     Scenario("sinks.application_tables", "postgres"),
-    Scenario("sinks.application_tables", "mariadb"),
     Scenario("sinks.records_as_they_come", "postgres"),
     Scenario("incidents.around_sinks", "postgres"),
     Scenario("incidents.missing_topic", "postgres"),
@@ -47,6 +46,7 @@ SCENARIOS = [
     Scenario("deploying.files_and_overrides"),
     *in_release(
         Scenario("capture.altered_tables", "mariadb"),
+        Scenario("sinks.application_tables", "mariadb"),
         Scenario("sinks.application_tables", "mysql"),
         Scenario("sinks.application_tables"),
         Scenario("sinks.records_as_they_come", "mariadb"),

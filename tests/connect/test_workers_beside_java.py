@@ -218,6 +218,7 @@ class Script:
             self.ask("GET", path)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("java")
 def test_one_script_gets_the_same_responses_and_ours_takes_over_from_java(node, tmp_path):
     source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
@@ -275,6 +276,7 @@ def test_java_takes_over_from_ours(node, tmp_path):
     assert values == [b"ours", b"java"]
 
 
+@pytest.mark.release
 def test_the_tasks_of_a_killed_worker_move_and_repeat_nothing(node, tmp_path):
     quick = {"session_timeout_ms": "4000", **ONCE}
     files = [tmp_path / f"{number}.txt" for number in range(2)]

@@ -198,9 +198,9 @@ def test_dead_letters_are_sent_back_once(api, broker):
     assert [r["value"]["text"] for r in api("records", topic="jobs")["records"]] == ["a", "b"]
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @also_on_kafka("broker")
-@pytest.mark.depends_on_broker
 def test_sql_is_confined(api, tmp_path):
     found = api("sql", sql="select sum(n), 9007199254740993, 'nan'::double from numbers")
     assert found["rows"] == [[44850, "9007199254740993", "nan"]]
@@ -226,6 +226,7 @@ def test_requests_from_other_web_pages_are_refused(api, headers):
     assert api.request("topics", headers=headers)[0] == 403
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_login_read_only_time_limit_and_a_lost_cluster():
     login = {"Authorization": f"Basic {base64.b64encode(b'ada:secret').decode()}"}
@@ -303,6 +304,7 @@ def test_a_non_loopback_address_needs_a_login(broker):
     assert "needs a login" in done.stderr
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("command", ["start --secure", "cluster up --nodes 1"])
 def test_nodes_start_and_stop_a_console(command, tmp_path):
@@ -366,9 +368,9 @@ def test_offsets_of_a_deleted_topic_do_not_apply_to_its_successor(api, broker):
     assert [each["value"]["text"] for each in page["records"]] == ["new"]
 
 
+@pytest.mark.release
 @pytest.mark.interop
 @pytest.mark.parametrize("broker", ["kafka"], indirect=True)
-@pytest.mark.depends_on_broker
 def test_the_cluster_page_has_the_broker_the_quorum_and_sizes(api):
     cluster = eventually(lambda: (now := api("cluster"))["quorum"] and now["size"] and now)
     assert [(each["id"], each["up"]) for each in cluster["brokers"]] == [(1, True)]

@@ -150,6 +150,7 @@ def test_tables_sort_and_stay_sorted(page):
     assert page.column(1) == sorted(page.column(1), reverse=True)
 
 
+@pytest.mark.release
 def test_a_config_change_that_deletes_records_needs_confirmation(page, served, cluster):
     served("create_topic", name="ledger", partitions=1, configs={"retention.ms": "-1"})
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
@@ -185,6 +186,7 @@ def test_a_brokers_config_is_changed_and_reset(page):
     eventually(lambda: "536870912" not in page.text("tbody"))
 
 
+@pytest.mark.release
 def test_a_record_is_decoded_copied_and_downloaded(page, cluster, tmp_path):
     value = struct.pack(">q", 2**53 + 129)
     cluster.create_topic("counts", 1, configs={"retention.ms": "-1"})
@@ -218,6 +220,7 @@ def test_a_record_is_decoded_copied_and_downloaded(page, cluster, tmp_path):
     eventually(lambda: csv.exists() and "9007199254741121," in csv.read_text())
 
 
+@pytest.mark.release
 def test_a_shown_time_can_be_typed_back(page, cluster):
     cluster.create_topic("times", 1, configs={"retention.ms": "-1"})
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
@@ -275,6 +278,7 @@ def test_acls_and_users_on_another_cluster(page, guarded):
     page.shows("Read-only", "footer")
 
 
+@pytest.mark.release
 def test_search_and_live_tail(page):
     page.open("topics/orders?search=%22BR%22")
     page.shows('"BR"', "tbody")
@@ -316,6 +320,7 @@ def test_a_reset_has_a_preview(page, served):
     eventually(lambda: "billing" not in [group["name"] for group in served("groups")])
 
 
+@pytest.mark.release
 def test_dead_letters_are_sent_back_to_their_topic(page, cluster):
     cluster.create_topic("rejects", 1)
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
@@ -482,6 +487,7 @@ def test_connectors_are_created_paused_and_restarted(page, cluster, ports, tmp_p
             worker.terminate()
 
 
+@pytest.mark.release
 def test_a_topology_has_rates(page, cluster, ports, tmp_path):
     builder = StreamsBuilder()
     orders = builder.stream("payments", key=String(), value=Json())
@@ -535,6 +541,7 @@ def test_a_failover_is_shown(page, cluster, served):
     page.shows("3 of 3")
 
 
+@pytest.mark.release
 def test_an_unreachable_cluster_is_reported(driver):
     with Cluster(1) as gone, console(gone.bootstrap_servers, "--read-only") as served:
         page = Page(driver, served.url)

@@ -63,6 +63,7 @@ def page(driver, api):
     assert [each for each in driver.get_log("browser") if each["source"] != "network"] == []
 
 
+@pytest.mark.release
 def test_payloads_are_listed_filtered_and_downloaded(page, api, tmp_path):
     page.open("topics/orders")
     page.shows("Zürich", "tbody")
@@ -91,6 +92,7 @@ def test_payloads_are_listed_filtered_and_downloaded(page, api, tmp_path):
     assert [json.loads(line)["value"] for line in lines] == ORDERS[:900:2]
 
 
+@pytest.mark.release
 def test_a_record_shows_values_and_folds_and_is_copied_as_stored(page, api):
     amount = {"field": "amount", "type": "bytes", "name": "org.apache.kafka.connect.data.Decimal"}
     day = {"field": "day", "type": "int32", "name": "io.debezium.time.Date"}
@@ -200,6 +202,7 @@ def test_a_live_tail_pauses_while_a_record_is_open(page, api):
     eventually(lambda: page.column(5) == ["later", "earlier"])
 
 
+@pytest.mark.release
 def test_the_sql_page_reads_the_columns_of_a_topic_when_it_is_opened(page):
     queries = (
         "return performance.getEntriesByType('resource').filter(e => /sql$/.test(e.name)).length"

@@ -200,6 +200,7 @@ def url(site):
         yield own.url
 
 
+@pytest.mark.release
 def test_a_page_hides_exactly_what_the_brokers_refuse(site, url):
     for right in ("DESCRIBE", "READ", "WRITE", "ALTER", "ALTER_CONFIGS", "DELETE", "ALL"):
         check_what_is_hidden(site, url, right)
@@ -227,6 +228,7 @@ def check_what_is_hidden(site, url, right):
             assert person.is_refused(each, body) == (each in hidden), (right, each)
 
 
+@pytest.mark.release
 def test_creating_topics_is_offered_to_those_who_may_create_some(site, url):
     site.admin.alter_user_scram_credentials(dict.fromkeys(("any", "old", "new"), "secret"))
     allow(site.admin, "any", "CLUSTER", "kafka-cluster", "CREATE")
@@ -242,6 +244,7 @@ def test_creating_topics_is_offered_to_those_who_may_create_some(site, url):
     assert hidden == users[4:]
 
 
+@pytest.mark.release
 def test_a_console_with_its_own_credentials_keeps_the_statuses_of_0_3(site):
     login = "-Xsasl.mechanism=SCRAM-SHA-512", "-Xsasl.username=nobody", "-Xsasl.password=secret"
     with console(site.sasl, SASL, *login, *site.options) as api:
@@ -250,6 +253,7 @@ def test_a_console_with_its_own_credentials_keeps_the_statuses_of_0_3(site):
         assert api("topic_summary", name="absent") == {}
 
 
+@pytest.mark.release
 def test_records_need_read_even_if_a_query_has_cached_them(site):
     allow(site.admin, "analyst", "TOPIC", "orders", "READ", "DESCRIBE")
     analyst, query = Person(site.url, "analyst"), {"sql": "select n from orders"}
@@ -261,6 +265,7 @@ def test_records_need_read_even_if_a_query_has_cached_them(site):
     assert analyst.is_refused("dead_letters", {"name": "orders"})
 
 
+@pytest.mark.release
 def test_cached_records_go_with_the_last_acl(site):
     site.admin.alter_user_scram_credentials({"guest": "secret"})
     site.admin.create_topics([NewTopic("large", 1, 1)])

@@ -72,6 +72,7 @@ def test_topics_wait_for_enough_brokers_and_internal_ones_use_those_available(st
     assert sorted(partitions_of(first, "__consumer_offsets")[0][1]) == [1, 2]
 
 
+@pytest.mark.release
 @pytest.mark.interop
 def test_brokers_without_ids_get_them_from_zookeeper_and_keep_them(start, zookeeper_connect):
     def broker(folder):
@@ -130,7 +131,7 @@ def status_of(port, path, **headers):
         return connection.getresponse().status
 
 
-@pytest.mark.in_ci("True")
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("has_login", [False, True])
 def test_a_registry_and_a_worker_log_in_and_serve_neighbours(
@@ -171,6 +172,7 @@ def test_a_registry_and_a_worker_log_in_and_serve_neighbours(
         assert ("hunter2" in said, "without a login" in said) == (False, not has_login)
 
 
+@pytest.mark.release
 @pytest.mark.interop
 def test_a_registry_finds_its_brokers_in_zookeeper(start, zookeeper_connect, tmp_path):
     start("a", ZOOKEEPER_CONNECT=zookeeper_connect, HOST_NAME="127.0.0.1", PORT=free_port())

@@ -30,6 +30,7 @@ def test_its_own_tests_pass():
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the test finds processes in /proc")
 @pytest.mark.parametrize("options", [[], ["--secure"]], ids=["plain", "secure"])
+@pytest.mark.in_ci("plain")
 def test_one_command_runs_it(tmp_path, options):
     shutil.copytree(SHOP, tmp_path / "shop", ignore=shutil.ignore_patterns(".barnabas", "*.db*"))
     [port] = free_ports(1)

@@ -22,7 +22,7 @@ def demo(name, *arguments):
     return subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.in_ci("event_sourcing-*")
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("name", "says"),
     [

@@ -147,12 +147,6 @@ JAVA_LOAD = _compiled("replication", "replication/Load.java")
 KAFKA_2_8 = _jars("old_broker", "old_broker")
 KAFKA_4_3 = _jars("kafka-4.3.1", "mixed")
 ZOOKEEPER = _jars("zookeeper", "zookeeper")
-LOCAL_TIERS = _artifacts(
-    "tiers",
-    "copy",
-    "org.apache.kafka:kafka-storage:4.4.0:jar:test-fixtures",
-    "org.apache.kafka:kafka-clients:4.4.0:jar:test-fixtures",
-)
 APICURIO = _artifacts(
     "apicurio-registry", "unpack", "io.apicurio:apicurio-registry-app:2.3.1.Final:zip:all"
 )
@@ -180,7 +174,6 @@ GSSAPI = Cached(
     "gssapi", f"CFLAGS='-O0 -g0' {_PIP_INTO} gssapi==1.12.0", uses=[KERBEROS], tools=[CC]
 )
 FRAMEWORKS = _pinned_wheels("frameworks", "requirements/frameworks.txt")
-MKDOCS = _pinned_wheels("mkdocs", "requirements/docs.txt")
 WEBHOOK_SENDERS = _wheels(
     "webhook-senders", "stripe==16.1.0 slack-sdk==3.47.0 standardwebhooks==1.1.0 shopifyapp==1.0.2"
 )
@@ -190,8 +183,6 @@ HEAVY_EXTRAS = _wheels(
 SINGER_TAP = _wheels("singer-tap", "tap-jsonl==0.3.1")
 SINGER_TARGET = _wheels("singer-target", "meltanolabs-target-csv==0.3.0")
 
-AIRBYTE = _on_older_python("airbyte", "airbyte-source-faker==7.2.1")
-AZURITE = _npm("azurite", "azurite@3.35.0")
 BRIDGE_CLIENT = _wheels("kafka-bridge-client", "kafka-bridge-client==0.7.1")
 HELM = conda("helm", "kubernetes-helm=4.2.0")
 KUBERNETES_VALIDATE = _wheels("kubernetes-validate", "kubernetes-validate==1.37.0")
@@ -223,6 +214,15 @@ if platform.machine() == "x86_64":
     AHEAD.append(WINDOWS)
 
 # Only release tests use the rest, or questions whose answers are not recorded.
+AIRBYTE = _on_older_python("airbyte", "airbyte-source-faker==7.2.1")
+AZURITE = _npm("azurite", "azurite@3.35.0")
+LOCAL_TIERS = _artifacts(
+    "tiers",
+    "copy",
+    "org.apache.kafka:kafka-storage:4.4.0:jar:test-fixtures",
+    "org.apache.kafka:kafka-clients:4.4.0:jar:test-fixtures",
+)
+MKDOCS = _pinned_wheels("mkdocs", "requirements/docs.txt")
 CNI = System(
     *("/usr/lib/cni/loopback", "/usr/lib/cni/dnsname", "iptables", "dnsmasq"),
     debian="containernetworking-plugins golang-github-containernetworking-plugin-dnsname "

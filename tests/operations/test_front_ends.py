@@ -181,6 +181,7 @@ def test_a_change_that_deletes_records(site, capsys, monkeypatch, name, value, l
         assert all(each in said for each in warnings)
 
 
+@pytest.mark.release
 def test_a_move_adds_no_replica_and_an_offline_partition_has_an_unknown_lag(command):
     with Cluster(3, {"offsets.topic.num.partitions": 1}) as cluster:
         address = cluster.node(1).bootstrap_servers

@@ -168,12 +168,14 @@ for name, step in {
 """
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("project")
 def test_djangos_orm_in_a_plain_step_of_streams(address):
     python("manage.py", "migrate", "--run-syncdb")
     assert python("-c", STEP, address).split() == ["0", "0"]
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("project")
 def test_jupyter_with_pandas(address):
     write, since, group = (

@@ -107,6 +107,7 @@ def test_the_chart_lints_and_each_node_accepts_its_settings(name: str) -> None:
         assert selector.items() <= template["metadata"]["labels"].items()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("version", ["1.27", "1.37"])
 def test_the_manifests_fit_the_schemas_of_kubernetes(version: str, tmp_path: Path) -> None:
     manifests = [

@@ -8,6 +8,7 @@ from tests.interop.containers.engine import built_image
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(1800)]
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("kcat")
 def test_the_image_is_built_and_runs(tmp_path):
     """`test_image_services.py` has the other scenarios, on Debian's base."""

@@ -16,7 +16,7 @@ from tests.interop import outside
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.release]
 
 LAST = "how-do-i.html#read-the-last"
 NOTHING = "how-do-i.html#find-out-why-my", "how-do-i.html#read-from-the-beginning"

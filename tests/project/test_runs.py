@@ -40,6 +40,7 @@ def test_leaks(tmp_path):
 """
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.parametrize(("end", "code"), [("assert False", 1), ("os.kill(os.getpid(), 9)", -9)])

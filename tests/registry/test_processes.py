@@ -46,6 +46,7 @@ def test_a_secured_node_needs_logins_and_a_permission_for_changes(tmp_path: Path
         assert bob.code("DELETE /subjects/a") == 40301
 
 
+@pytest.mark.release
 def test_the_manuals_program_runs_on_a_cluster(tmp_path: Path) -> None:
     up = ("cluster", "up", "--port=0", f"--data={tmp_path / 'data'}", "--registry-port=0")
     with running(tmp_path / "log", *up) as (_, url):
@@ -63,8 +64,7 @@ def bootstrap(request: pytest.FixtureRequest) -> Iterator[str]:
         yield broker.bootstrap_servers
 
 
-@pytest.mark.in_ci("barnabas")
-@pytest.mark.depends_on_broker
+@pytest.mark.release
 def test_three_instances_under_writes_kills_and_freezes(bootstrap: str, tmp_path: Path) -> None:
     numbers, stop = count(), threading.Event()
     answered: list[tuple[int, int]] = []

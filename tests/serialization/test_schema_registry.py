@@ -94,6 +94,7 @@ def test_our_serializers_and_confluents_read_each_other(
     assert mine.deserialize(data, here) == value
 
 
+@pytest.mark.release
 def test_confluents_deserializer_reads_our_avro_with_references(
     ours: RegistryClient, theirs: SchemaRegistryClient
 ) -> None:

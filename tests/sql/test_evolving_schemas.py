@@ -149,6 +149,7 @@ class History:
         return self.write({n: v for n, (_, v, _) in self.now.items() if self.draw.random() < 0.4})
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("kinds", [AVRO, PROTOBUF], ids=["avro", "protobuf"])
 @pytest.mark.parametrize("turn", [0, *in_release(*range(1, 12))])

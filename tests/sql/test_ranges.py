@@ -143,6 +143,7 @@ def answer(session, sql, options):
         return type(error)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("turn", [0, *in_release(*range(1, 12))])
 def test_a_session_answers_as_a_new_one(broker, turn, seed, monkeypatch):
@@ -191,6 +192,7 @@ def test_panels_with_different_bounds_fetch_only_new_records(broker, session):
     assert max(fetched[1:]) <= 20
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("lean", [False, True])
 @pytest.mark.parametrize("later", [b'{"n": 2}', None], ids=["replaced", "deleted"])

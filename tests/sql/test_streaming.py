@@ -174,6 +174,7 @@ def test_a_peek_shows_each_value_as_its_record_has_it(broker, session, kinds):
         assert all(same(row.get(name), value.get(name)) for name in "ab")
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("unread", ["007", 0.5, *in_release(True, 2**70)])
 def test_a_peek_returns_only_rows_that_the_full_query_has(broker, session, unread):
@@ -193,6 +194,7 @@ def test_a_peek_returns_only_rows_that_the_full_query_has(broker, session, unrea
         assert some == every[:1], condition
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("condition", "is_early"),

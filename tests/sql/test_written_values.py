@@ -102,6 +102,7 @@ def altered(draw, columns, names):
     return dict(columns)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Avro", "Protobuf", "JsonSchema"])
 @pytest.mark.parametrize("turn", [0, *in_release(*range(1, 10))])
@@ -145,6 +146,7 @@ def avro_record(registry, topic, fields, value, **more):
     return json.dumps(schema), header(number) + out.getvalue()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_no_change_of_an_avro_type_changes_a_value(broker, url, session):
     registry, read = RegistryClient(url), 0

@@ -68,8 +68,8 @@ def app(node, request, tmp_path):
     return make
 
 
+@pytest.mark.release
 @pytest.mark.slow
-@pytest.mark.depends_on_broker
 def test_the_manuals_program_runs_stops_is_queried_and_starts_over(node, tmp_path, monkeypatch):
     source = PROGRAM.replace("localhost:9092", node.bootstrap_servers)
     for name in ("orders", "paid", "orders-per-minute"):
@@ -236,6 +236,7 @@ def failure_of(directory, *arguments):
     return done.stderr.decode().splitlines()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("how", [("run", 1), ("run", 2), ("start", 1), ("async", 1)], ids=str)
 @pytest.mark.slow
 def test_a_program_without_a_broker_ends_with_one_line(how, tmp_path, free_port):

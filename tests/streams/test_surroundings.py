@@ -441,6 +441,7 @@ def test_the_driver_warns_of_an_aggregate_that_outgrows_its_changelog():
     run({"max.request.size": 2_000_000})
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.processes
 @pytest.mark.parametrize(

@@ -38,6 +38,7 @@ def counts(*members: Consumer) -> list[int]:
     return [len(each.assignment()) for each in members]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 @pytest.mark.slow
 def test_live_members_stay_and_a_dead_one_is_evicted(protocol: str) -> None:
@@ -128,6 +129,7 @@ def test_invalid_uses_of_the_clock_raise() -> None:
         broker.advance(-1)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("clean", [True, False])
 @pytest.mark.slow
 def test_virtual_time_and_data_survive_a_restart(clean: bool) -> None:

@@ -115,6 +115,7 @@ def told(story: str, tool, directory: Path, closed_port: int) -> list[Result]:
     return results
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", STORIES)
 def test_command_sequences_give_javas_output_and_exit_codes(
     name: str, tmp_path: Path, free_port: int

@@ -52,9 +52,9 @@ def read_by_librdkafka(addresses, topic, partitions):
     return found
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.processes
-@pytest.mark.in_ci("1-kill")
 @pytest.mark.parametrize(
     ("partitions", "faults"),
     [(1, "kill"), (1, "freeze kill kill_all freeze kill"), (3, "kill freeze kill_all kill freeze")],

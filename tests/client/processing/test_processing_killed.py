@@ -10,6 +10,7 @@ from tests.client.processing.processing_killed import check_kills
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("processes", [0, 2])
 def test_a_kill_repeats_no_more_than_was_in_flight(
     tmp_path: Path, seed: int, processes: int

@@ -47,6 +47,7 @@ def logs(job):
         )
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.processes
 @pytest.mark.parametrize("is_queue", [True, False])

@@ -34,6 +34,7 @@ def given_up(caplog):
     return [(each.offset, each.exc_info[0]) for each in errors]
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.processes
 @pytest.mark.parametrize(
@@ -141,6 +142,7 @@ def fail_at_the_second_start(path):
         raise ConnectionError("no database")
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.processes
 def test_a_process_that_cannot_start_makes_no_dead_letter(broker, caplog, tmp_path):

@@ -72,6 +72,7 @@ def test_a_rolling_deployment_under_load_repeats_no_job(broker, workers):
     assert Counter(workers.notes("began")) == Counter(workers.notes("done")) == once
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("style", "number", "status"),
     [
@@ -145,6 +146,7 @@ def test_a_killed_worker_leaves_no_process_behind(broker, workers):
     worker.communicate(timeout=PATIENCE_S)  # the pipe ends when all its descendants have
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_a_job_that_kills_its_workers_does_not_fail_other_jobs(served, workers):
     queue = Queue(served, configs={"share.delivery.count.limit": 3})

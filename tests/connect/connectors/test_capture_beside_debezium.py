@@ -151,6 +151,7 @@ def test_the_records_are_debeziums(postgres, address, debezium, standalone, name
             assert got == expected, topic
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "name", ["Postgres", "MirrorSource", "MirrorCheckpoint", "MirrorHeartbeat"]
 )

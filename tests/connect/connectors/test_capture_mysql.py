@@ -93,6 +93,7 @@ def assert_log_and_snapshot_agree(db, offsets):
         assert got == expected
 
 
+@pytest.mark.release
 def test_generated_rows_of_every_type_are_the_same_from_the_log_and_from_a_snapshot(db, seed):
     more = MARIADB if db.is_mariadb else MYSQL if db.server.has_vectors else ()
     offsets = started(db)
@@ -190,6 +191,7 @@ def test_a_backslash_hides_no_rename_where_it_is_no_escape(db):
     assert f"sent as {db.name}.t.n;" in refusal(db, db.capture(offsets, **config))
 
 
+@pytest.mark.release
 def test_a_table_that_becomes_system_versioned_stops_a_running_task(db):
     if not db.is_mariadb:
         pytest.skip("only MariaDB has such tables")
@@ -230,7 +232,7 @@ def test_changes_keep_the_columns_that_they_had_although_later_ddl_has_run(db):
     ]
 
 
-@pytest.mark.in_ci("mariadb")
+@pytest.mark.release
 def test_the_records_are_the_same_with_a_restart_after_every_poll(db):
     def shown(records):
         names = ("status", "event_count", "transaction", "after", "ddl")
@@ -285,7 +287,7 @@ def test_rows_that_were_rolled_back_are_not_sent(db):
     assert ids(since(db, offsets, **config)) == [("c", n) for n in (3, 1, 4, 5, 7)]
 
 
-@pytest.mark.in_ci("mariadb")
+@pytest.mark.release
 def test_compressed_large_and_tagged_transactions_are_decoded(db):
     offsets = started(db, "CREATE TABLE t (id int PRIMARY KEY, note longtext)")
     switch = "GLOBAL log_bin_compress" if db.is_mariadb else "binlog_transaction_compression"
@@ -311,6 +313,7 @@ def test_compressed_large_and_tagged_transactions_are_decoded(db):
         assert ids(db.read(source)) == [("d", 1)]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("setting", "words"),
     [
@@ -356,6 +359,7 @@ def test_enum_labels_that_the_catalog_may_have_lost_log_a_warning(db, caplog):
     assert "emoji" in caplog.text
 
 
+@pytest.mark.release
 def test_a_purged_or_reset_log_stops_the_task_or_starts_a_snapshot(db):
     offsets = started(db, TABLE)
     db.run("INSERT INTO t VALUES (1, '')", "FLUSH LOGS")
@@ -396,6 +400,7 @@ def test_a_signal_reads_a_table_in_the_servers_order_across_restarts_and_writes(
     )
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("kind", "text", "setting", "sent"),
     [
@@ -414,6 +419,7 @@ def test_a_refused_value_names_the_setting_that_sends_it(db, kind, text, setting
         assert [each.value["after"]["v"] for each in source.read()] == [sent]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("ddl", "names"),
     [

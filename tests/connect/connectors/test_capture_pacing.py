@@ -39,6 +39,7 @@ def test_a_longer_pause_than_a_second_is_refused():
         setting.parse("1001")
 
 
+@pytest.mark.release
 @pytest.mark.interop
 @pytest.mark.parametrize("server", [Postgres, servers.MariaDb])
 @pytest.mark.parametrize(

@@ -89,6 +89,7 @@ def test_an_offset_of_the_first_release_resumes_inside_its_transaction(db):
         assert source.commit()[0][1]["slot"] == db.name
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("promoted", [False, True])
 def test_a_restored_server_is_detected_although_its_log_has_grown(promoted):
     def stop():

@@ -189,6 +189,7 @@ def operate(site, applications, action):
     raise AssertionError("the advice does not help")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("run", [0, *in_release(*range(1, 3))])
 def test_a_generated_history_ends_with_an_equal_copy_and_no_hidden_value(site, seed, run):
     chance = random.Random(seed + run)
@@ -508,6 +509,7 @@ def test_hidden_data_is_followed_through_mysqls_own_syntax(users, clause):
     users.restart()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("advice", [EXCLUDE, "column.clear.list"])
 def test_a_column_that_is_generated_from_a_hidden_one_stops_the_task(users, advice):
     add = "ALTER TABLE users ADD {} text GENERATED ALWAYS AS (lower({})) STORED"
@@ -526,6 +528,7 @@ def test_a_column_that_is_generated_from_a_hidden_one_stops_the_task(users, advi
     assert users.copy("users", "fax") == [("h",)]
 
 
+@pytest.mark.release
 def test_rows_are_sent_again_exactly_if_ddl_has_changed_them(site):
     site.run("CREATE TABLE t (id int PRIMARY KEY, n int, s varchar(9), p numeric(9, 2))")
     site.run("INSERT INTO t VALUES (1, 1, 's', 1.26)")

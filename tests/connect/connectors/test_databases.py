@@ -68,6 +68,7 @@ def mariadb():
         yield server
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("check", CHECKS)
 @pytest.mark.parametrize("kind", ["postgres", "mariadb"])
 def test_the_sql_connector_checks_pass_on_each_database(request, kind, check):

@@ -63,6 +63,7 @@ def test_a_replaced_row_still_decides_types_and_keys(tmp_path):
     assert refused == [6, 7]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("cuts", [(0, 7), (0, 1, 2, 7)], ids=["together", "restarted"])
 def test_a_column_belongs_to_the_first_field_that_reaches_it(tmp_path, cuts):
     values = [

@@ -230,6 +230,7 @@ SINKS = ["postgres", "mariadb", "sqlite", "duckdb", "iceberg", "dlt"]
 ROUNDS = [0, *in_release(1)]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("turn", ROUNDS)
 @pytest.mark.parametrize("kind", SINKS)
 def test_a_captured_table_arrives_equal_or_is_refused(postgres, target_of, seed, kind, turn):
@@ -296,6 +297,7 @@ def test_polled_microseconds_reach_each_sink_by_default(postgres, target_of, kin
         assert shop.differences(target.rows("t")) == {}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", ["postgres", "mariadb", "iceberg"])
 def test_batch_boundaries_do_not_change_the_target_table(target_of, seed, kind):
     batch_cuts_change_nothing(target_of(kind), random.Random(seed), 8 if kind == "iceberg" else 40)

@@ -105,6 +105,7 @@ def outcome(address, copy, checkpoints):
         }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("more", "copy", "checkpoints"),
     [

@@ -26,6 +26,7 @@ def s3(tmp_path, libraries):  # noqa: ARG001
         yield served
 
 
+@pytest.mark.release
 def test_each_record_is_stored_once_though_the_group_loses_its_offsets(s3, tmp_path):
     endpoint, files = s3
     config = {

@@ -50,6 +50,7 @@ def test_from_tap_jsonl_to_target_csv(tmp_path):
         assert [row["code"] for row in csv.DictReader(file)] == ["007", "Köln, DE"]
 
 
+@pytest.mark.release
 def test_source_faker_resumes_from_its_state():
     own = {"count": 20, "seed": 1, "parallelism": 1, "always_updated": False}
     config = {"command": "faker", "command.config": json.dumps(own), "streams": "users"}

@@ -52,6 +52,7 @@ def pool_url(port):
     return f"jdbc:postgresql://{HOST}:{port}/pool?user=postgres"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("check", CHECKS)
 def test_connectors_work_behind_a_pooler_that_keeps_no_session_settings(postgres, check):
     name = postgres.database()
@@ -177,6 +178,7 @@ def test_passwords_with_any_character_log_in(postgres):
         pass  # As in pgjdbc, the URL's parameter wins.
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("libraries")
 @pytest.mark.filterwarnings("ignore")
 def test_icebergs_catalog_reads_its_url_in_the_same_way(postgres, tmp_path):
@@ -218,6 +220,7 @@ def test_a_view_is_read_as_the_refusal_advises(server):
         assert [record.value for record in source.poll()] == [{"n": 1}]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("upgraded", [pytest.param(False, marks=pytest.mark.release), True])
 def test_polling_resumes_after_pg_upgrade_but_not_in_a_lookalike_cluster(upgraded):
     fill = "CREATE TABLE t (id serial PRIMARY KEY)", "INSERT INTO t DEFAULT VALUES"

@@ -115,6 +115,7 @@ def has_ended(pid):
         return True
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_each_reason_for_the_plain_form_is_named_and_its_advice_mends_it(plain):
     said = plain.run("barnabas --version", CC="absent")
@@ -140,6 +141,7 @@ def test_each_reason_for_the_plain_form_is_named_and_its_advice_mends_it(plain):
         assert "is compiled" in plain.run(command)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_a_node_serves_while_it_compiles_and_nobody_compiles_again(plain):
     node, compiler = plain.start_held("barnabas start --compile --port 0")
@@ -161,6 +163,7 @@ def test_a_node_serves_while_it_compiles_and_nobody_compiles_again(plain):
     assert plain.calls() == len(native.UNITS)
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "how"),

@@ -69,6 +69,7 @@ def members(address, group):
     return {each.member_id for described in found.values() for each in described.members}
 
 
+@pytest.mark.release
 @real
 @pytest.mark.parametrize(
     "kinds",

@@ -33,6 +33,7 @@ programs:
 """
 
 
+@pytest.mark.release
 @real
 def test_a_program_runs_once_each_refusals_line_is_added(dev):
     dev.write("copy_it.py", COPY)
@@ -88,6 +89,7 @@ with Producer(%svalue_serializer=Avro(RegistryClient(), '"int"')) as producer:
 """
 
 
+@pytest.mark.release
 @real
 def test_the_advice_on_an_address_and_on_the_registry_works_at_once(dev):
     dev.write("sell.py", REGISTER % 'bootstrap_servers=os.environ["BARNABAS_BOOTSTRAP"], ')

@@ -55,6 +55,7 @@ def send(address, value):
         producer.send("in", value).result()
 
 
+@pytest.mark.release
 def test_programs_restart_alone_and_data_survives(dev):
     dev.write("reader.py", READER)
     dev.write("words.py", "PREFIX = 'one'")
@@ -98,8 +99,8 @@ programs:
     assert not dev.count(r"\+ topic")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGHUP, signal.SIGKILL])
-@pytest.mark.in_ci("*2*", "*9*")
 def test_no_process_is_left(dev, number, request):
     # Under `nohup`, as in a long run, `dev` would inherit that a hang-up is ignored.
     previous = signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -146,6 +147,7 @@ def test_a_save_lets_a_long_job_finish(dev):
     assert dev.count(r"\| attempt") == 1
 
 
+@pytest.mark.release
 def test_a_save_of_the_file_starts_again_what_has_failed(dev):
     text = "programs: {needy: cat library, once: echo ran}"
     dev.write("barnabas.yaml", text)
@@ -159,6 +161,7 @@ def test_a_save_of_the_file_starts_again_what_has_failed(dev):
     assert dev.count(r"\| ran$") == 1
 
 
+@pytest.mark.release
 def test_a_save_also_counts_for_a_program_that_has_yet_to_fail(dev):
     text = "programs: {slow: 'echo attempt; until test -e end; do sleep 0.1; done; exit 1'}\n"
     dev.write("barnabas.yaml", text)
@@ -173,6 +176,7 @@ def test_a_save_also_counts_for_a_program_that_has_yet_to_fail(dev):
     assert dev.count(r"\| attempt") == 2
 
 
+@pytest.mark.release
 def test_a_saved_file_is_applied_unless_it_has_a_mistake(dev):
     programs = "programs:\n  idle: sleep 999\n"
     dev.write("barnabas.yaml", f"topics:\n  in: {{}}\n{programs}")
@@ -316,6 +320,7 @@ def test_the_tutorials_application_runs(dev):
     assert "has failed" not in dev.output
 
 
+@pytest.mark.release
 def test_the_gateway_receives_the_files_webhooks_and_follows_its_changes(dev):
     login = "user: hooks, password: {env: ONLY_IN_PRODUCTION}"
     entry = "webhooks:\n  github: {{topic: {}, secret: {{env: HOOK_SECRET}}, {}}}\n"
@@ -376,6 +381,7 @@ with Admin() as admin:
     assert dev.count("Restarting") == 1
 
 
+@pytest.mark.release
 def test_a_connectors_mistake_stops_only_that_one_until_a_save(dev):
     dev.write("plugins.py", PLUGIN + "(")
     dev.write("quits.py", "raise SystemExit('set TOKEN')")
@@ -426,6 +432,7 @@ topology = builder.build()
 """
 
 
+@pytest.mark.release
 def test_a_window_changes_in_one_terminal_and_fresh_deletes_only_what_dev_made(dev):
     dev.write("count.py", WINDOWS % 1)
     command = "barnabas streams run count.py --application-id count"

@@ -21,6 +21,7 @@ VALUES = {
 }
 
 
+@pytest.mark.release
 def test_generated_changes_are_judged_as_the_broker_resolves_them(apply, seed):
     """The oracle makes each change, and asks the broker what is then in force."""
     chance, verdicts = random.Random(seed), set()

@@ -39,6 +39,7 @@ def test_the_example_and_the_rules_load(promtool):
     assert "1 rule files found" in promtool("check", "config", PROMETHEUS / "prometheus.yml")
 
 
+@pytest.mark.release
 def test_each_alert_fires_and_is_quiet_when_it_should(promtool):
     assert "SUCCESS" in promtool("test", "rules", PROMETHEUS / "rules.test.yml")
 

@@ -135,6 +135,7 @@ def test_elections(node: Node, make_topic: MakeTopic) -> None:
     assert "UnknownTopicOrPartitionException" in refused.stdout + refused.stderr
 
 
+@pytest.mark.release
 def test_the_cluster(node: Node) -> None:
     def cluster(*arguments: str, check: bool = True) -> str:
         words = (*arguments, "--bootstrap-server", node.address)

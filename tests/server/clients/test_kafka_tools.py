@@ -223,6 +223,7 @@ def test_verifiable_producer(node: Node, make_topic: MakeTopic) -> None:
     assert sum(int(line.rsplit(":", 1)[1]) for line in offsets) == 200
 
 
+@pytest.mark.release
 def test_end_to_end_latency(node: Node, make_topic: MakeTopic) -> None:
     printed = tool(
         "EndToEndLatency", node, "--topic", make_topic(), "--num-records", "300",

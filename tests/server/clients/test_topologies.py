@@ -166,6 +166,7 @@ def test_behind_a_router(net: Topology, start: Start, kcat: str) -> None:
     client.round_trip("10.1.0.1:9092", "routed")
 
 
+@pytest.mark.release
 def test_a_mapped_port(net: Topology, start: Start, kcat: str) -> None:
     """The client is told an address of the inside: the doctor says from there how to start the
     node, and started so it is reached."""

@@ -410,6 +410,7 @@ def test_loggers_have_the_same_form(both: Both) -> None:
     assert forms[0] == forms[1]
 
 
+@pytest.mark.release
 def test_the_docs_list_every_config_that_kafka_describes(both: Both) -> None:
     both.kafkas.create("page", {})
     sections = (REPOSITORY / "docs/configuration.md").read_text().split("\n## ")

@@ -75,6 +75,7 @@ def test_internal_topics_wait_for_enough_brokers(caplog: pytest.LogCaptureFixtur
         assert sorted(cluster.replicas("__consumer_offsets")) == [1, 2]
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_rebalance_fills_a_new_broker_and_drains_an_old_one(cluster: Cluster) -> None:
     cluster.create_topic("t", 4)

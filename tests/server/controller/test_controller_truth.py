@@ -149,6 +149,7 @@ def compare_listings(sides: Sides, listener: str) -> None:
     assert finalized[0] == finalized[1]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("listener", LISTENERS)
 @pytest.mark.parametrize("version", [0, 1, 2])
 def test_describe_quorum(sides: Sides, version: int, listener: str) -> None:
@@ -263,6 +264,7 @@ UPDATES: tuple[list[tuple[str, int, int]], ...] = (
 )
 
 
+@pytest.mark.release
 def test_update_features_and_a_broker_unregistering_itself(tmp_path: Path) -> None:
     with prepared(tmp_path) as sides:
         try:

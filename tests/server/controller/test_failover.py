@@ -44,6 +44,7 @@ def test_leaders_move_without_a_session_timeout_when_a_process_dies(new_cluster)
         load.check()
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_a_rolling_restart_moves_leadership_before_each_stop(new_cluster) -> None:
     with new_cluster(3, NEVER) as cluster:

@@ -20,6 +20,7 @@ def sentence(node: Target) -> str:
     return "\n".join(line for line in node.log_path.read_text().splitlines() if "stops:" in line)
 
 
+@pytest.mark.release
 @pytest.mark.interop  # needs strace
 @pytest.mark.parametrize(
     ("kind", "error", "call"), [("sync", "EIO", 20), ("sync", "EIO", 33), ("write", "EIO", 25)]

@@ -89,6 +89,7 @@ def check_afterwards(node: Target, written: dict[str, int]) -> None:
     assert "Traceback" not in node.log_path.read_text()
 
 
+@pytest.mark.release
 @pytest.mark.interop  # needs strace
 @pytest.mark.parametrize(("kind", "error"), [("sync", "EIO"), ("write", "EIO")])
 def test_a_directory_whose_disk_fails(tmp_path: Path, kind: str, error: str) -> None:

@@ -134,6 +134,7 @@ def described(sides: Sides, version: int) -> None:
             )
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("listener", [BROKER, CONTROLLER])
 @pytest.mark.parametrize("version", [0, 1])
 def test_quotas_are_altered_and_described_alike(sides: Sides, version: int, listener: str) -> None:

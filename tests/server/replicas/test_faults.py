@@ -41,6 +41,7 @@ def survive(directory, nodes, faults, seed):
     assert "nothing lost, doubled or reordered" in said
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(900)
 def test_nothing_is_lost_doubled_or_reordered(tmp_path, seed):

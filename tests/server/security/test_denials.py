@@ -152,6 +152,7 @@ def test_streams_runs_with_the_documented_rights(site, tmp_path):
         eventually(lambda: counts == {"word": 1})
 
 
+@pytest.mark.release
 @pytest.mark.processes
 def test_a_sink_fails_with_the_right_that_it_lacks(site, tmp_path):
     topic = site.topic(b"not json")

@@ -59,6 +59,7 @@ def denied_in_full(kafka: Side) -> list[str]:
     return wrong
 
 
+@pytest.mark.release
 def test_kafkas_denials_match_our_tables(tmp_path: Path) -> None:
     """Kafka is asked again when the tables or the APIs that we serve have changed."""
 

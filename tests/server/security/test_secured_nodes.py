@@ -83,7 +83,7 @@ def write_properties(path, settings):
     return str(path)
 
 
-@pytest.mark.in_ci("SCRAM-SHA-512")
+@pytest.mark.release
 @pytest.mark.parametrize("mechanism", MECHANISMS)
 def test_java_logs_in_and_logs_in_again(ours, folder, tmp_path, mechanism):
     """Its second record comes after its session has ended."""
@@ -300,6 +300,7 @@ def test_kafkas_tool_manages_our_acls(ours, folder, tmp_path):
         assert admin.describe_acls() == []
 
 
+@pytest.mark.release
 def test_a_mixed_cluster_replicates_over_tls_and_sasl(folder, tmp_path):
     """SASL_SSL between brokers and mutual TLS between controllers; each kind leads a partition."""
     settings = store_settings(folder) | {

@@ -219,6 +219,7 @@ def topics(address: str) -> set[str]:
     return set(admin.list_topics(timeout=PATIENCE_S).topics)
 
 
+@pytest.mark.release
 def test_kafka_starts_on_what_we_formatted_and_ours_after_it(tmp_path: Path) -> None:
     kafka = OursFormatted(tmp_path)
     with kafka:

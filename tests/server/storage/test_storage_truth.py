@@ -149,6 +149,7 @@ def starts(sides: Sides, *names: str) -> list[int]:
     return found
 
 
+@pytest.mark.release
 def test_delete_records_matches_kafka(sides: Sides) -> None:
     def delete(version: int, **offsets: list[tuple[int, int]]) -> None:
         topics = [

@@ -235,6 +235,7 @@ def abort_open_transaction(node: Node) -> None:
     assert ends["uncommitted"] == ends["committed"]
 
 
+@pytest.mark.release
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("clean", [True, *in_release(False)], ids=["stopped", "killed"])
 def test_a_barnabas_directory_moves_to_kafka_and_back(tmp_path: Path, clean: bool) -> None:

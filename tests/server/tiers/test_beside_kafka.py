@@ -169,6 +169,7 @@ def answers_of(node, now_ms: int) -> dict[str, object]:
         return found | asyncio.run(story(node.port, now_ms, isinstance(node, TieringKafka)))
 
 
+@pytest.mark.release
 def test_offsets_and_errors_are_kafkas(tmp_path):
     outside.LOCAL_TIERS.need()
     plugin = {

@@ -114,6 +114,7 @@ def results(live, tmp_path_factory):  # noqa: ARG001
     return list(zip(SEEDS, batch, javas, strict=True))
 
 
+@pytest.mark.release
 def test_every_topic_and_the_description_equal_javas(results):
     found = [
         f"seed {seed}: {json.dumps(script['root'])}: {difference}"

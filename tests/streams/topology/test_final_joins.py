@@ -113,6 +113,7 @@ def name_of(window):
     return f"{window[0]}@{window[1]}-{window[2]}"
 
 
+@pytest.mark.release
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 350, 50))
 def test_each_window_ends_right_and_comes_once(first):
@@ -125,6 +126,7 @@ def test_each_window_ends_right_and_comes_once(first):
         assert results == {name_of(window): [value] for window, value in wanted.items()}, seed
 
 
+@pytest.mark.release
 @pytest.mark.slow
 def test_a_regrouping_counts_each_window_once():
     for seed in range(150):

@@ -132,6 +132,7 @@ def config_of(mode, kind):
 MODES = ["keys", "upsert", "offsets", "stream"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("round_", [0, *in_release(1, 2)])
 def test_refusals_lost_responses_and_restarts_change_nothing(server, topic, seed, mode, round_):
@@ -204,6 +205,7 @@ def test_topics_that_a_router_merges_keep_all_their_records(server, topic):
     assert server.documents(topic) == {"api+0+0": {"from": "api"}, "web+0+0": {"from": "web"}}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("method", ["insert", "upsert"])
 def test_one_bad_record_does_not_fail_the_others(server, topic, method):
     values = {

@@ -15,7 +15,7 @@ from tests.connect.connectors.opensearch.sinks import (
     write,
 )
 
-pytestmark = pytest.mark.interop
+pytestmark = [pytest.mark.interop, pytest.mark.release]
 
 
 def source(server, index, key):

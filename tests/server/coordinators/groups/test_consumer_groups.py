@@ -78,6 +78,7 @@ def test_members_join_and_leave(grouping: Node, case: Case) -> None:
         group.check()
 
 
+@pytest.mark.release
 def test_both_clients_in_one_group(grouping: Node) -> None:
     with Group(grouping, "both-new") as group:
         members = [

@@ -96,7 +96,7 @@ def grouping(
     assert "a bug of ours" not in node.log_text(), node.log_tail()
 
 
-@pytest.mark.in_ci("*confluent-*", "*franz-go-coop*", "*sarama-*", "*barnabas-sticky-*")
+@pytest.mark.release
 @pytest.mark.parametrize("case", CASES, ids=str)
 def test_members_join_and_leave(grouping: Node, case: Case) -> None:
     program = NAMED[case.program]
@@ -119,7 +119,7 @@ def test_members_join_and_leave(grouping: Node, case: Case) -> None:
         group.check()
 
 
-@pytest.mark.in_ci("*barnabas-uniform-*", "*confluent-*")
+@pytest.mark.release
 @pytest.mark.parametrize("case", HALTED, ids=str)
 def test_paused_members_are_evicted_stop_committing_and_rejoin(
     grouping: Node, case: Case, seed: int
@@ -186,6 +186,7 @@ def test_static_members_crash_and_rejoin_without_a_rebalance(grouping: Node, cas
         group.check()
 
 
+@pytest.mark.release
 def test_clients_of_many_languages_in_one_group(grouping: Node) -> None:
     with Group(grouping, "mixed") as group:
         members = [

@@ -191,6 +191,7 @@ def test_a_kafka_cluster_is_imported_to_zookeeper_and_then_to_raft(
         check(cluster, before, RECORDS + 1)
 
 
+@pytest.mark.release
 @pytest.mark.timeout(900)
 def test_a_kafka_cluster_is_imported_directly_to_raft(old, tmp_path):
     kafka_connect, before = old

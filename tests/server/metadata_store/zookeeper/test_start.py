@@ -108,6 +108,7 @@ def guarded(tmp_path_factory):
         yield running.address, tls
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("login", ["digest", "sasl", "tls"])
 def test_with_a_login_only_the_brokers_read_the_metadata(guarded, login):
     address, tls = guarded
@@ -141,6 +142,7 @@ def test_with_a_login_only_the_brokers_read_the_metadata(guarded, login):
         Broker({**config, **changed, "zookeeper.connection.timeout.ms": 3_000}).start()
 
 
+@pytest.mark.release
 def test_cluster_up_with_logins_and_acls(connect, tmp_path, monkeypatch):
     command = [BARNABAS, "cluster", "up", "--data", tmp_path, "--port", "0", "--zookeeper", connect]
     with subprocess.Popen([*command, "--secure"], stdout=subprocess.PIPE, text=True) as up:

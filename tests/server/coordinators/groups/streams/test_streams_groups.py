@@ -15,7 +15,7 @@ PATIENT = {"streams.session.timeout.ms": 600_000}
 LIMIT = {"group.streams.max.session.timeout.ms": 600_000}
 
 
-@pytest.mark.depends_on_broker
+@pytest.mark.release
 def test_the_admin_describes_topology_and_tasks(served):
     name = Queue(served).name
     join_word_count(served.bootstrap_servers, name, name)
