@@ -45,7 +45,7 @@ def test_common_csv_variants_give_the_same_rows(tmp_path, data):
         ("a.csv", 'a,b\n1,"open\n', "quote is not closed"),
         ("a.csv", "a,a\n1,2\n", "twice"),
         ("a.csv", "Who,,What\nid,city,price\n007,Oslo,1.5\n", "csv.skip.rows=1, else 0"),
-        ("a.csv", b"PK\x03\x04\x14\0", "a binary file"),
+        ("a.csv", b"PK\x03\x04\x14\0\xf7!", "an archive"),
         ("a.csv", TABLE.encode("utf-16-le"), "or set encoding"),
         ("a.csv.gz", gzip.compress(TABLE.encode(), mtime=0)[:-12], "incomplete"),
         ("a.json", '[{"a": 1}]', "one object per line"),
