@@ -93,12 +93,12 @@ BUGS = (
         "the join has stopped",
     ),
     Bug(
-        "a regrouped table commits without transactions",
+        "a topology with state commits without transactions",
         "After a crash a row is subtracted twice, and its old group's count is too low.",
-        "streams/topology/dsl/grouped.py",
-        "sink.subtracts = True",
-        "sink.subtracts = False",
-        (TABLES + "test_a_crash_does_not_subtract_a_row_twice_under_at_least_once",),
+        "streams/config.py",
+        "processing_guarantee is None and has_state",
+        "processing_guarantee is None and not has_state",
+        (TABLES + "test_a_crash_subtracts_a_row_twice_only_if_at_least_once_is_chosen",),
         "subtracted twice",
     ),
     Bug(

@@ -92,7 +92,7 @@ TIMERS = (
 
 
 def _summaries(stream):
-    windows = TimeWindows(timedelta(minutes=2))
+    windows = TimeWindows(timedelta(minutes=2), grace=timedelta(0))
     table = stream.group_by_key().windowed_by(windows, emit="on_window_close").summarize(MEASURES)
     return table.to_stream().select_key(lambda window, _: window.key)
 

@@ -126,20 +126,27 @@ class ResultsSeed:
                 .map_values(lambda line: line["id"])
                 for rest in (1, 0)
             )
-            pairs = odd.outer_join(even, lambda a, b: f"{a}+{b}", JoinWindows(minutes(2)))
+            pairs = odd.outer_join(
+                even, lambda a, b: f"{a}+{b}", JoinWindows(minutes(2), grace=timedelta(0))
+            )
             results = pairs.map(lambda _, pair: (pair, {}))
         else:
             if self.shape == "two stages":
-                first = by_shop.windowed_by(TimeWindows(minutes(2)), emit="on_window_close")
+                first = by_shop.windowed_by(
+                    TimeWindows(minutes(2), grace=timedelta(0)), emit="on_window_close"
+                )
                 carts = first.aggregate(dict, add).to_stream().group_by(lambda *_: "all")
                 table = self._windowed(
-                    carts, TimeWindows(minutes(10)), dict, lambda k, v, a: merge(k, a, v)
+                    carts,
+                    TimeWindows(minutes(10), grace=timedelta(0)),
+                    dict,
+                    lambda k, v, a: merge(k, a, v),
                 )
             else:
                 windows = {
-                    "tumbling": TimeWindows(minutes(3)),
-                    "hopping": TimeWindows(minutes(3), advance=minutes(1)),
-                    "session": SessionWindows(minutes(1)),
+                    "tumbling": TimeWindows(minutes(3), grace=timedelta(0)),
+                    "hopping": TimeWindows(minutes(3), advance=minutes(1), grace=timedelta(0)),
+                    "session": SessionWindows(minutes(1), grace=timedelta(0)),
                 }[self.shape]
                 table = self._windowed(by_shop, windows, dict, add, merge)
             results = (

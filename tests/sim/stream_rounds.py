@@ -12,7 +12,7 @@ from tests.sim.stream_run import START_MS
 from tests.sim.stream_world import StreamWorld
 
 JSON = {"key": String(), "value": Json()}
-MINUTES = TimeWindows(timedelta(minutes=1))
+MINUTES = TimeWindows(timedelta(minutes=1), grace=timedelta(0))
 BEGIN = (START_MS // 60_000 - 60) * 60_000
 BEFORE = {
     "nothing": lambda stream: stream,

@@ -40,7 +40,9 @@ def application(client, state, on_batch=len, least=1, **options):
     payments = builder.stream("payments", **serdes).filter(lambda _user, amount: amount >= least)
     payments.foreach_batch(on_batch)
     by_user = payments.group_by_key()
-    days = by_user.windowed_by(LocalDayWindows("Europe/Oslo"), emit="on_window_close")
+    days = by_user.windowed_by(
+        LocalDayWindows("Europe/Oslo", grace=timedelta(0)), emit="on_window_close"
+    )
     # The stores have generated names, which must stay the same too.
     outputs = {
         "new-users": payments.drop_duplicates(within=two_days),

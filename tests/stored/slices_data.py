@@ -54,7 +54,11 @@ def application(client, state, pause_s=0, **options):
     """Each result takes `pause_s`."""
     builder, serdes = StreamsBuilder(), {"key": String(), "value": Json()}
     windows, suppressed, timers = (builder.stream(kind, **serdes) for kind in KINDS)
-    closed = windows.group_by_key().windowed_by(TimeWindows(MINUTE), emit="on_window_close").sum()
+    closed = (
+        windows.group_by_key()
+        .windowed_by(TimeWindows(MINUTE, grace=timedelta(0)), emit="on_window_close")
+        .sum()
+    )
     results = (
         closed.to_stream().map(lambda window, total: (window.key, total)),
         suppressed.group_by_key().sum().suppress(Suppressed.until_time_limit(MINUTE)).to_stream(),

@@ -39,7 +39,9 @@ def application(client, state, seconds=10, **options):
     (
         builder.stream("clicks", key=String(), value=String())
         .group_by(lambda _user, page: page, key=String())
-        .windowed_by(TimeWindows(timedelta(seconds=seconds)), emit="on_window_close")
+        .windowed_by(
+            TimeWindows(timedelta(seconds=seconds), grace=timedelta(0)), emit="on_window_close"
+        )
         .count(store="per-page")
         .to_stream()
         .map(lambda window, count: (window.key, f"{second_of(window)}:{count}"))

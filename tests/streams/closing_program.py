@@ -26,7 +26,9 @@ def main(bootstrap, state_dir, kill_at, step_s):
 
     builder = StreamsBuilder()
     sales = builder.stream("sales", key=String(), value=Json()).group_by_key()
-    hours = sales.windowed_by(TimeWindows(timedelta(hours=1)), emit="on_window_close")
+    hours = sales.windowed_by(
+        TimeWindows(timedelta(hours=1), grace=timedelta(0)), emit="on_window_close"
+    )
     hours.sum().to_stream().map(report).to("totals", key=String(), value=Json())
     KafkaStreams(
         builder.build(),

@@ -44,7 +44,7 @@ def application(node, directory):
     orders.to("copies")
     by_shop = orders.group_by(lambda _, order: order.shop, key=Json(Shop), name="by-shop")
     by_shop.count(store="totals").to_stream().to("totals")
-    by_shop.windowed_by(TimeWindows(timedelta(hours=1))).count(store="hours")
+    by_shop.windowed_by(TimeWindows(timedelta(hours=1), grace=timedelta(0))).count(store="hours")
     return KafkaStreams(
         builder.build(),
         application_id="shop",

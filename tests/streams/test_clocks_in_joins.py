@@ -53,7 +53,7 @@ def test_one_record_far_ahead_keeps_its_order_and_makes_no_other_late(steps, min
     for step in steps.split():
         stream = STEPS[step](stream, table)
     stream.to("seen", **SERDES)
-    seconds = TimeWindows(timedelta(seconds=1))
+    seconds = TimeWindows(timedelta(seconds=1), grace=timedelta(0))
     counts = stream.group_by_key().windowed_by(seconds, emit="on_window_close").count()
     counts.to_stream().select_key(lambda window, _: window.key).to("out", **SERDES)
 

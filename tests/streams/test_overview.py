@@ -33,7 +33,7 @@ def test_a_node_has_the_call_and_the_functions_that_made_it():
     orders = builder.stream("orders", key=String(), value=Json())
     is_big = lambda _, order: order["amount"] > 9  # noqa: E731
     grouped = orders.filter(is_big).drop_tombstones().group_by(partial(country))
-    grouped.windowed_by(TimeWindows(timedelta(seconds=5))).reduce(add)
+    grouped.windowed_by(TimeWindows(timedelta(seconds=5), grace=timedelta(0))).reduce(add)
     orders.join(builder.table("people"), pair).process(Enrich).foreach_batch(print)
     assert steps(builder.build()) == [
         ("drop_tombstones",),

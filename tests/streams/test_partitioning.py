@@ -1,6 +1,7 @@
 """Each key reaches one task, or the application stops with advice that gives the right totals."""
 
 import asyncio
+from datetime import timedelta
 from zlib import crc32
 
 import pytest
@@ -38,7 +39,7 @@ async def test_closed_windows_stay_closed_when_their_store_moves_to_another_task
     def final(stream):
         return (
             stream.group_by_key()
-            .windowed_by(TimeWindows(HOUR), emit="on_window_close")
+            .windowed_by(TimeWindows(HOUR, grace=timedelta(0)), emit="on_window_close")
             .count(retention=9 * HOUR)
         )
 

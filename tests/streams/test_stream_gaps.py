@@ -42,7 +42,7 @@ async def test_a_busy_table_does_not_keep_a_silent_stream_from_being_idle(sim):
     builder = StreamsBuilder()
     prices = builder.table("prices", key=String())
     joined = builder.stream("in", key=String()).left_join(prices, lambda order, _: order)
-    windows = TimeWindows(timedelta(minutes=1))
+    windows = TimeWindows(timedelta(minutes=1), grace=timedelta(0))
     counts = joined.group_by(lambda *_: "all").windowed_by(windows, emit="on_window_close").count()
     counts.to_stream().select_key(lambda window, _: str(window.start_ms)).to("out")
     await sim.create("in", 2)
@@ -62,7 +62,9 @@ async def test_windows_wait_for_a_new_partition(sim):
     builder = StreamsBuilder()
     stream = builder.stream("in", key=String()).select_key(lambda *_: "all")
     grouped = stream.repartition(partitions=1).group_by_key()
-    counts = grouped.windowed_by(TimeWindows(timedelta(minutes=1)), emit="on_window_close").count()
+    counts = grouped.windowed_by(
+        TimeWindows(timedelta(minutes=1), grace=timedelta(0)), emit="on_window_close"
+    ).count()
     counts.to_stream().select_key(lambda window, _: str(window.start_ms)).to("out")
     await sim.create("in", 2)
     app = sim.instance(builder.build(), {"metadata.max.age.ms": 8_000}).start()

@@ -48,7 +48,9 @@ def per_minute(*, rekeyed=True, step=None, size=timedelta(minutes=1)):
     stream = builder.stream("in", key=String())
     stream = stream if step is None else stream.map_values(step)
     grouped = stream.group_by(lambda *_: "all") if rekeyed else stream.group_by_key()
-    counts = grouped.windowed_by(TimeWindows(size), emit="on_window_close").count(store="counts")
+    counts = grouped.windowed_by(
+        TimeWindows(size, grace=timedelta(0)), emit="on_window_close"
+    ).count(store="counts")
     counts.to_stream().select_key(lambda window, _: str(window.start_ms)).to("out")
     return builder.build()
 
@@ -79,7 +81,9 @@ async def test_a_window_waits_for_a_paused_instance_but_not_for_an_empty_partiti
 async def test_a_busy_task_whose_filter_lets_nothing_through_does_not_hold_windows(sim):
     builder = StreamsBuilder()
     grouped = builder.stream("in", key=String()).filter(lambda _, v: v).group_by(lambda *_: "all")
-    counts = grouped.windowed_by(TimeWindows(timedelta(minutes=1)), emit="on_window_close").count()
+    counts = grouped.windowed_by(
+        TimeWindows(timedelta(minutes=1), grace=timedelta(0)), emit="on_window_close"
+    ).count()
     counts.to_stream().select_key(lambda window, _: str(window.start_ms)).to("out")
     await sim.create("in", 2)
     await send_at(sim, 0, 0, 70)

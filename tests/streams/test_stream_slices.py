@@ -15,7 +15,7 @@ from tests.streams.simulated import EOS
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
 JSON = {"key": String(), "value": Json()}
-MINUTES = TimeWindows(timedelta(minutes=1))
+MINUTES = TimeWindows(timedelta(minutes=1), grace=timedelta(0))
 BEGIN = (START_MS // 60_000 - 60) * 60_000
 ROWS = [(b"k%d" % n, b"1") for n in range(150)]
 SETTINGS = EOS | {"transaction.timeout.ms": 10_000, "stop.when.drained": True}

@@ -17,14 +17,15 @@ TEXT = {"key": String(), "value": String()}
 
 
 @pytest.mark.parametrize("repeats", [False, True])
-def test_a_crash_does_not_subtract_a_row_twice_under_at_least_once(repeats):
+def test_a_crash_subtracts_a_row_twice_only_if_at_least_once_is_chosen(repeats):
     builder = StreamsBuilder()
     cities = builder.table("in", **TEXT).group_by(lambda _, city: (city, city))
     cities.count().to_stream().to("out")
 
     async def scenario(sim):
         await sim.create("in", 1)
-        app = sim.instance(builder.build(), {"allow.repeated.subtraction": repeats}).start()
+        settings = {"processing.guarantee": "at_least_once"} if repeats else {}
+        app = sim.instance(builder.build(), settings).start()
         await sim.send("in", [(name, b"Oslo") for name in (b"ann", b"bob", b"cy")])
         await sim.settle()
         collector = app.worker.collector
@@ -55,7 +56,9 @@ def joined_per_minute(shape):
         orders = orders.left_join(others, lambda shop, _: shop, on=lambda _, shop: shop)
     updates = orders.to_stream()
     grouped = updates.group_by_key() if shape == "same task" else updates.group_by(lambda *_: "all")
-    counts = grouped.windowed_by(TimeWindows(timedelta(minutes=1)), emit="on_window_close").count()
+    counts = grouped.windowed_by(
+        TimeWindows(timedelta(minutes=1), grace=timedelta(0)), emit="on_window_close"
+    ).count()
     counts.to_stream().select_key(lambda window, _: str(window.start_ms)).to("out")
     return builder.build()
 

@@ -266,7 +266,7 @@ def test_a_program_whose_step_fails_ends_with_its_own_traceback(node, app, tmp_p
 def test_a_key_without_windows_is_not_found(node, app, tmp_path, windows):
     builder = StreamsBuilder()
     grouped = builder.stream(app.topic, key=String()).group_by_key()
-    grouped.windowed_by(windows(timedelta(minutes=1))).count(store="counts")
+    grouped.windowed_by(windows(timedelta(minutes=1), grace=timedelta(0))).count(store="counts")
     send(node, app.topic, [("a", 1)])
     settings = {"application.id": app.topic, "bootstrap.servers": node.bootstrap_servers}
     with KafkaStreams(builder.build(), settings, state_dir=tmp_path, http_listener=0) as streams:

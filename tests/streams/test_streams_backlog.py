@@ -21,7 +21,7 @@ from barnabas.streams import KafkaStreams, StreamsBuilder, TimeWindows
 servers, name, guarantee, state = sys.argv[1:]
 builder = StreamsBuilder()
 grouped = builder.stream(name, key=String(), value=String()).group_by(lambda _, country: country)
-hours = grouped.windowed_by(TimeWindows(timedelta(hours=1)), emit="on_window_close").count()
+hours = grouped.windowed_by(TimeWindows(timedelta(hours=1), grace=timedelta(0)), emit="on_window_close").count()
 hours.to_stream().select_key(lambda window, _: str(window.start_ms)).to(f"{name}-hours")
 KafkaStreams(
     builder.build(),

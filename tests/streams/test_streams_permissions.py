@@ -1,4 +1,4 @@
-"""A regrouped table needs transactions, or a setting that accepts the risk."""
+"""A topology with state needs transactions, or a setting that accepts the risk."""
 
 import pytest
 
@@ -51,18 +51,20 @@ def run(broker, tmp_path, name, **settings):
     [
         ("allowed", {}, None),
         ("refused", {}, "Allow Write on the transactional ids with prefix refused-"),
-        ("allowed-acks", {"acks": 1}, "set acks=all"),
+        ("allowed-acks", {"acks": 1}, "needs acks=all"),
+        ("allowed-dirty", {"isolation_level": "read_uncommitted"}, "read_committed"),
+        ("allowed-short", {"transaction_timeout_ms": 50}, "must be above"),
         ("allowed-slow", {"session_timeout_ms": 90_000}, "transaction.max.timeout.ms to 90050"),
     ],
 )
 @pytest.mark.slow
-def test_a_regrouped_table_runs_with_transactions_or_allow_repeated_subtraction(
+def test_state_runs_with_transactions_or_the_start_names_both_remedies(
     broker, tmp_path, name, settings, remedy
 ):
     if remedy is not None:
-        with pytest.raises(StreamsError, match=f"{remedy}.*allow.repeated.subtraction=true"):
+        with pytest.raises(StreamsError, match=f"{remedy}.*processing.guarantee=at_least_once"):
             run(broker, tmp_path, name, **settings)
-        settings = settings | {"allow_repeated_subtraction": True}
+        settings = settings | {"processing_guarantee": "at_least_once"}
     assert run(broker, tmp_path, name, **settings) == {"Oslo": 1, "Rome": 1}
     with Admin(client(broker)) as admin:
         used = f"{name}-" in str(admin.list_transactions())

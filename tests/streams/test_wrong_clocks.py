@@ -32,7 +32,9 @@ def final_counts(way):
     else:
         stream = builder.stream("in", **SERDES, timestamp_extractor=lambda _, time, __: time)
     grouped = stream.group_by_key() if way == "direct" else stream.group_by(lambda key, _: key)
-    windows = grouped.windowed_by(TimeWindows(timedelta(seconds=1)), emit="on_window_close")
+    windows = grouped.windowed_by(
+        TimeWindows(timedelta(seconds=1), grace=timedelta(0)), emit="on_window_close"
+    )
     windows.count().to_stream().select_key(lambda window, _: window.key).to("out", **SERDES)
     return builder.build()
 
@@ -88,7 +90,7 @@ def test_an_idle_partition_whose_last_record_was_far_ahead_delays_no_result():
         builder = StreamsBuilder()
         stream = builder.stream("in", **SERDES)
         for _ in range(2):
-            windows = TimeWindows(timedelta(seconds=1))
+            windows = TimeWindows(timedelta(seconds=1), grace=timedelta(0))
             counts = stream.group_by_key().windowed_by(windows, emit="on_window_close").count()
             stream = counts.to_stream().select_key(lambda window, _: window.key)
         stream.to("out", **SERDES)

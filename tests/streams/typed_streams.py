@@ -54,7 +54,9 @@ def typed(builder: StreamsBuilder) -> None:
     by_customer = orders.select_key(lambda _, order: order.customer)
     named = by_customer.left_join(names, lambda order, name: (order.cents, name))
     assert_type(named, KStream[str, tuple[int, str | None]])
-    pairs = orders.join(orders, lambda a, b: a.cents + b.cents, JoinWindows(timedelta(1)))
+    pairs = orders.join(
+        orders, lambda a, b: a.cents + b.cents, JoinWindows(timedelta(1), grace=timedelta(0))
+    )
     assert_type(pairs, KStream[int, int])
     owners = orders.to_table().join(names, lambda _, name: name, on=lambda _, order: order.customer)
     assert_type(owners, KTable[int, str])
@@ -62,7 +64,7 @@ def typed(builder: StreamsBuilder) -> None:
     grouped = orders.group_by(lambda _, order: order.customer, key=String())
     totals = grouped.aggregate(lambda: 0.0, lambda _, order, total: total + order.cents)
     assert_type(totals, KTable[str, float])
-    counts = grouped.windowed_by(TimeWindows(timedelta(1))).count()
+    counts = grouped.windowed_by(TimeWindows(timedelta(1), grace=timedelta(0))).count()
     assert_type(counts.to_stream(), KStream[Windowed[str], int | None])
     assert_type(counts.to_stream().drop_tombstones(), KStream[Windowed[str], int])
     totals.to_stream().to("totals", value=Double())
@@ -90,7 +92,7 @@ def stores(driver: TopologyTestDriver, context: ProcessorContext[str, int]) -> N
 
 def aggregates(orders: KStream[str, Order], app: KafkaStreams, driver: TopologyTestDriver) -> None:
     grouped = orders.group_by_key()
-    daily = grouped.windowed_by(TimeWindows(timedelta(1)))
+    daily = grouped.windowed_by(TimeWindows(timedelta(1), grace=timedelta(0)))
     sums = grouped.sum(lambda order: order.cents)
     assert_type(sums, KTable[str, int])
     assert_type(grouped.mean(cents), KTable[str, float])

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final, NamedTuple, TypeAlias
 
 from barnabas import Admin, AdminError, GroupMetadata, OffsetAndMetadata
@@ -17,8 +18,8 @@ from barnabas.records.kernels.arguments import as_headers
 from barnabas.records.kernels.hashing import murmur2
 from barnabas.records.kernels.sending import CALLER_TIMESTAMP_BYTES, record_size
 from barnabas.records.record import Headers
-from barnabas.streams.config import Settings
-from barnabas.streams.errors import RollbackNeeded, is_recoverable, root_cause
+from barnabas.streams.config import TRANSACTIONS_ADVICE, Settings
+from barnabas.streams.errors import RollbackNeeded, cannot_start, is_recoverable, root_cause
 from barnabas.streams.future_times import FutureTimes
 from barnabas.streams.topology.batches import OutputBatch
 from barnabas.streams.topology.errors import StreamsError, shorter_dead_letters
@@ -29,6 +30,8 @@ from barnabas.wire.partitions import TopicPartition
 
 CLOSE_MS: Final = 5_000
 PARTITIONS_MAX_AGE_MS: Final = 30_000
+MAX_TIMEOUT_MS: Final = 900_000
+"""The brokers' default `transaction.max.timeout.ms`."""
 _RECORD_ERRORS: Final = frozenset(
     {
         ErrorCode.MESSAGE_TOO_LARGE,
@@ -61,6 +64,10 @@ class RecordCollector:
     was at fault. So records are checked before they are sent. Checks that are cheap and exact
     always run. Once the broker has refused a batch, the tasks roll back, and that topic gets the
     remaining checks too (`_strict`).
+
+    A step that outlasts the transaction timeout would be rolled back and repeated for ever. But a
+    long timeout keeps readers waiting after a crash. So under `Settings.extends_timeout`, the
+    timeout grows only once a step has needed more.
     """
 
     def __init__(
@@ -78,23 +85,62 @@ class RecordCollector:
         self._partitions: dict[str, tuple[int, int]] = {}
         self._failure: Exception | None = None
         self._in_transaction = False
+        self._began_ms = self._worked_ms = 0
+        """When the latest transaction began, and for how long the tasks have worked in it."""
         self.acknowledged: dict[TopicPartition, int] = {}
         """The offset after the last record that was written to each partition."""
         self.records_sent = 0
         self.times = FutureTimes(admin, ports.clock, settings.task.timestamp_skew_max_ms)
 
+    async def start(self) -> None:
+        """Like `open`, but raise a `StreamsError` with the remedy if transactions are refused."""
+        try:
+            await self.open()
+        except (ClientError, KafkaError) as error:
+            code, remedy = error.code if isinstance(error, KafkaError) else None, ""
+            if code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+                remedy = (
+                    "Allow Write on the transactional ids with prefix "
+                    f"{self._settings.streams.application_id}-, as `barnabas apply` does. "
+                )
+            elif code == ErrorCode.INVALID_TRANSACTION_TIMEOUT:
+                remedy = (
+                    "Lower transaction.timeout.ms, or raise the broker's "
+                    f"transaction.max.timeout.ms to {self._config.transaction_timeout_ms}. "
+                )
+            elif code is not None and code.retriable:
+                remedy = (
+                    "Transactions need as many brokers as their transaction.state.log."
+                    "replication.factor and transaction.state.log.min.isr say. On a smaller "
+                    "cluster, lower both. "
+                )
+            raise StreamsError(f"{cannot_start(error)} {remedy}{TRANSACTIONS_ADVICE}") from error
+
     async def open(self) -> None:
         """Start a producer. Under exactly-once, this ends the previous one's transaction."""
+        config, worked_ms, self._worked_ms = self._config, self._worked_ms, 0
+        if self._settings.extends_timeout and worked_ms > config.transaction_timeout_ms:
+            timeout = max(config.transaction_timeout_ms, min(2 * worked_ms, MAX_TIMEOUT_MS))
+            config = replace(config, transaction_timeout_ms=timeout)
         self._cluster = Cluster(
             self._ports, self._settings.addresses, self._settings.producer_client
         )
-        self._sender = Sender(self._cluster, self._config)
+        self._sender = Sender(self._cluster, config)
         self._sender.on_batch = self._settled
         self._failure, self._in_transaction = None, False
         self.acknowledged.clear()
         self._partitions.clear()
         if self._sender.transactions is not None:
-            await self._sender.transactions.initialize()
+            try:
+                await self._sender.transactions.initialize()
+            except KafkaError as error:
+                if config is self._config or error.code != ErrorCode.INVALID_TRANSACTION_TIMEOUT:
+                    raise
+                raise RollbackNeeded(
+                    f"a step took {worked_ms} ms. Raise the broker's transaction.max.timeout.ms to "
+                    f"{config.transaction_timeout_ms}. {TRANSACTIONS_ADVICE}"
+                ) from error
+        self._config = config
 
     @property
     def transactional(self) -> bool:
@@ -157,13 +203,17 @@ class RecordCollector:
         if self._failure is not None:
             raise self._failure
 
+    def _note_work(self) -> None:
+        if self._in_transaction:
+            self._worked_ms = self._ports.clock.monotonic_ms() - self._began_ms
+
     async def _begin(self) -> Sender:
         sender = self._sender
         assert sender is not None
         self.check()
         if sender.transactions is not None and not self._in_transaction:
             await sender.transactions.begin()
-            self._in_transaction = True
+            self._in_transaction, self._began_ms = True, self._ports.clock.monotonic_ms()
         return sender
 
     async def send(self, output: OutputBatch, refused: Refused) -> None:
@@ -173,6 +223,7 @@ class RecordCollector:
         """
         if not len(output):
             return
+        self._note_work()
         sender = await self._begin()
         topic = output.topic
         try:
@@ -243,6 +294,7 @@ class RecordCollector:
     async def flush(self) -> None:
         """Wait until every record sent so far is written, then raise any write error."""
         assert self._sender is not None
+        self._note_work()
         await self._sender.flush()
         self.check()
 
@@ -260,7 +312,7 @@ class RecordCollector:
         assert transactions is not None
         await transactions.send_offsets(offsets, group)
         await transactions.commit()
-        self._in_transaction = False
+        self._in_transaction, self._worked_ms = False, 0
 
 
 async def _send_many(sender: Sender, output: OutputBatch) -> None:

@@ -17,14 +17,20 @@ from barnabas.client.producer.settings import CLIENT, PRODUCER, producer_setting
 from barnabas.security.layers import merged
 from barnabas.serialization.default_cluster import names_an_address
 from barnabas.streams.topology.config import TaskConfig
-from barnabas.streams.topology.errors import ErrorHandler, log_and_continue, log_and_fail
+from barnabas.streams.topology.errors import (
+    ErrorHandler,
+    StreamsError,
+    log_and_continue,
+    log_and_fail,
+)
+from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.wire.addresses import DEFAULT, host_port
 
 MAX_COMMIT_INTERVAL_MS: Final = 1_000
 EXACTLY_ONCE_COMMIT_INTERVAL_MS: Final = 100
-SUBTRACTION_ADVICE: Final = (
-    "The topology regroups a table, so it commits in transactions. To run without them, and accept "
-    "that a crash can make its counts too low, set allow.repeated.subtraction=true."
+TRANSACTIONS_ADVICE: Final = (
+    "To run without transactions, and accept that a crash can count records twice, set "
+    "processing.guarantee=at_least_once."
 )
 _HANDLERS: Final = {"log_and_fail": log_and_fail, "log_and_continue": log_and_continue}
 _PREFIXES: Final = ("consumer.", "main.consumer.", "restore.consumer.", "producer.", "admin.")
@@ -34,6 +40,7 @@ _MANAGED: Final = {
     "enable.auto.commit": "Streams commits by commit.interval.ms",
     "partition.assignment.strategy": "Streams assigns tasks itself",
     "num.stream.threads": "Python threads share one core; use processes=N",
+    "allow.repeated.subtraction": "processing.guarantee=at_least_once has replaced it",
     **dict.fromkeys(
         ("key.serializer", "value.serializer", "key.deserializer", "value.deserializer"),
         "use default.key.serde and default.value.serde",
@@ -53,9 +60,7 @@ class StreamsConfig:
     """
 
     application_id: str = ""
-    processing_guarantee: str = _setting(
-        "at_least_once", choices=("at_least_once", "exactly_once_v2")
-    )
+    processing_guarantee: str | None = _setting(None, choices=("at_least_once", "exactly_once_v2"))
     processes: int = _setting(1, low=1)
     state_dir: str = "barnabas-streams"
     default_dsl_store: str | None = _setting(None, choices=("rocksdb", "in_memory"))
@@ -79,7 +84,6 @@ class StreamsConfig:
     allow_orphaned_state: bool = False
     allow_changed_stores: str = ""
     allow_split_keys: bool = False
-    allow_repeated_subtraction: bool = False
     application_server: str | None = None
     http_listener: str | None = None
     http_auth_file: str | None = None
@@ -129,6 +133,10 @@ class Settings:
     producer: ProducerConfig
     implies_time_limit: bool = False
     """Whether `task.timestamp_after_max_ms` comes from a handler (see `_task_config`)."""
+    of_producer: frozenset[str] = frozenset()
+    """The names of the producer's settings that the user has given."""
+    extends_timeout: bool = False
+    """Whether the transaction timeout is raised after a step has outlasted it."""
 
     def flush_times(self) -> tuple[int, int]:
         """Return how long a commit may block while it flushes all caches, and how long it may wait.
@@ -145,26 +153,34 @@ class Settings:
             blocking_ms, waiting_ms = min(blocking_ms, most), min(waiting_ms, most)
         return max(blocking_ms, 1), max(blocking_ms, waiting_ms, 1)
 
-    def for_subtraction(self) -> Settings:
-        """Return the settings for a topology that regroups a table. They turn transactions on.
+    def for_plan(self, plan: TopologyPlan) -> Settings:
+        """Return the settings with which a topology runs. Raises `StreamsError` for a conflict.
 
-        Regrouping subtracts a row's old value from an aggregate. If a crash repeated that
-        subtraction, a count would be too low, and at-least-once promises that counts are never too
-        low.
-
-        The transaction timeout is raised to cover the session timeout, so that a slow processing
-        step gets as much time as it would without transactions.
+        Unless the user has chosen a guarantee, a topology with state uses transactions, because a
+        record that is repeated after a crash would stay in that state for good. Their timeout then
+        covers the session timeout, so that a step gets as much time as it would without them.
         """
-        interval = self.streams.commit_interval(behind=True)
-        needed = interval + self.main.consumer.session_timeout_ms
-        timeout = max(self.producer.transaction_timeout_ms, needed)
-        consumer = replace(self.main.consumer, isolation_level="read_committed")
-        return replace(
-            self,
-            streams=replace(self.streams, processing_guarantee="exactly_once_v2"),
-            main=self.main._replace(consumer=consumer),
-            producer=replace(self.producer, transaction_timeout_ms=timeout),
-        )
+        streams, producer, consumer = self.streams, self.producer, self.main.consumer
+        has_state = any(sub.stores for sub in plan.subtopologies.values())
+        extends = False
+        if streams.processing_guarantee is None and has_state:
+            streams = replace(streams, processing_guarantee="exactly_once_v2")
+            if extends := "transaction.timeout.ms" not in self.of_producer:
+                needed = streams.commit_interval(behind=True) + consumer.session_timeout_ms
+                timeout = max(producer.transaction_timeout_ms, needed)
+                producer = replace(producer, transaction_timeout_ms=timeout)
+            # What a crash has aborted in a repartition topic must not be counted.
+            hides_aborted = consumer.read_committed or not plan.repartition_topics
+            if conflict := _conflict(streams, producer, hides_aborted=hides_aborted):
+                raise StreamsError(
+                    f"Cannot start: a topology with state uses transactions, and {conflict}. "
+                    f"{TRANSACTIONS_ADVICE}"
+                )
+        if streams.exactly_once and "linger.ms" not in self.of_producer:
+            # Results become visible with the commit, which sends them all. Earlier requests would
+            # only cost processor time.
+            producer = replace(producer, linger_ms=2 * EXACTLY_ONCE_COMMIT_INTERVAL_MS)
+        return replace(self, streams=streams, producer=producer, extends_timeout=extends)
 
     def transactional(self, transactional_id: str) -> ProducerConfig:
         """Return the producer's settings. Under exactly-once they include `transactional_id`."""
@@ -331,11 +347,11 @@ def _with_clients(
     reading = {n: v for n, v in plain.items() if n in _OF_CONSUMER or n not in _OF_PRODUCER}
     writing = {n: v for n, v in plain.items() if n in _OF_PRODUCER or n not in _OF_CONSUMER}
     consumer = {"auto.offset.reset": "earliest", "fetch.max.wait.ms": 100}
-    consumer = merged(consumer, reading, scoped["consumer."])
-    if streams.exactly_once:
-        consumer["isolation.level"] = "read_committed"
-    main = consumer_settings(merged(consumer, scoped["main.consumer."]), {})
     committed = {"isolation.level": "read_committed"}
+    consumer = merged(consumer, committed, reading, scoped["consumer."])
+    if streams.exactly_once:
+        consumer |= committed
+    main = consumer_settings(merged(consumer, scoped["main.consumer."]), {})
     restore = consumer_settings(merged(consumer, scoped["restore.consumer."], committed), {})
     defaults = {"linger.ms": 10, "batch.size": 256 << 10, "transaction.timeout.ms": 10_000}
     producer = producer_settings(merged(defaults, writing, scoped["producer."]), {})
@@ -350,6 +366,7 @@ def _with_clients(
         ConsumerSettings(restore.client, restore.config),
         producer.client,
         producer.producer,
+        of_producer=frozenset([*writing, *scoped["producer."]]),
     )
 
 
@@ -358,15 +375,19 @@ def _check(streams: StreamsConfig, consumer: ConsumerConfig, producer: ProducerC
         raise ValueError("group.protocol: Streams uses the classic protocol; leave it out")
     if producer.partitioner != "default":
         raise ValueError("partitioner: Streams places keys as Java does; use to(partitioner=...)")
-    if not streams.exactly_once:
-        return
-    if not (producer.enable_idempotence and consumer.read_committed):
-        raise ValueError(
-            "exactly_once_v2 needs acks=all, enable.idempotence=true and read_committed"
-        )
+    conflict = _conflict(streams, producer, hides_aborted=consumer.read_committed)
+    if streams.exactly_once and conflict:
+        raise ValueError(conflict)
+
+
+def _conflict(streams: StreamsConfig, producer: ProducerConfig, *, hides_aborted: bool) -> str:
+    """Say which setting rules transactions out, or return ""."""
+    if not (producer.enable_idempotence and hides_aborted):
+        return "exactly_once_v2 needs acks=all, enable.idempotence=true and read_committed"
     interval = streams.commit_interval(behind=True)
     if producer.transaction_timeout_ms <= interval:
-        raise ValueError(
+        return (
             f"transaction.timeout.ms ({producer.transaction_timeout_ms}) must be above "
             f"commit.interval.ms ({interval}), or every transaction times out"
         )
+    return ""

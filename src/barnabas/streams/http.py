@@ -209,7 +209,9 @@ class _Handler(Handler):
         logins, given = self.server.logins, self.headers.get("Authorization", "")
         if logins is not None and self.path != "/health" and basic_user(given, logins) is None:
             return Reply(401, {"error": "A user name and password are required."})
-        name = self.server.host_name
+        name, path = self.server.host_name, self.path.partition("?")[0]
+        if logins is None and name is None and path not in ("/health", "/metrics"):
+            return Reply(403, {"error": "Beyond loopback, this needs a login. Set http.auth.file."})
         if name is None or is_own_host(self.headers.get("Host", "localhost"), name):
             return None
         return Reply(403, {"error": "Use localhost, or name this host in application.server."})
@@ -262,13 +264,6 @@ class HttpEndpoint:
                 f"Cannot listen on {host}:{port}: {error}. Choose another http.listener."
             ) from None
         port = self._server.server_address[1]
-        if self._server.logins is None and not is_loopback(host):
-            _log.warning(
-                "http.listener has no login: everybody who reaches %s:%d can read all state stores. "
-                "Set http.auth.file.",
-                host,
-                port,
-            )
         if config.application_server is not None:
             host, port = split_address("application.server", config.application_server)
             port += index

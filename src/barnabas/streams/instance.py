@@ -127,7 +127,7 @@ async def check(application: Application) -> Verdict:
 
     Raises `StreamsError` if the cluster cannot be reached.
     """
-    settings = application.settings
+    settings = application.settings.for_plan(application.plan)
     async with AsyncExitStack() as stack:
         ports = open_ports(asyncio.get_running_loop(), threads=2)
         stack.callback(ports.close)

@@ -37,7 +37,7 @@ class StreamsOptions(TaskOptions, ProducerOptions, ConsumerOptions, total=False)
     """The fields of `StreamsConfig`, and the settings of tasks and clients."""
 
     application_id: str
-    processing_guarantee: Literal["at_least_once", "exactly_once_v2"]
+    processing_guarantee: Literal["at_least_once", "exactly_once_v2"] | None
     processes: int
     state_dir: str | PathLike[str]
     default_dsl_store: Literal["rocksdb", "in_memory"] | None
@@ -60,7 +60,6 @@ class StreamsOptions(TaskOptions, ProducerOptions, ConsumerOptions, total=False)
     allow_orphaned_state: bool
     allow_changed_stores: str
     allow_split_keys: bool
-    allow_repeated_subtraction: bool
     application_server: str | int | None
     http_listener: str | int | None
     http_auth_file: str | PathLike[str] | None

@@ -59,7 +59,7 @@ from barnabas.client.timeout import within
 from barnabas.ports import Ports
 from barnabas.streams.assignor import MemberState, TaskId
 from barnabas.streams.collector import RecordCollector
-from barnabas.streams.config import MAX_COMMIT_INTERVAL_MS, SUBTRACTION_ADVICE, Settings
+from barnabas.streams.config import MAX_COMMIT_INTERVAL_MS, Settings
 from barnabas.streams.deployment.decision import Decision
 from barnabas.streams.deployment.deployer import Deployer
 from barnabas.streams.errors import (
@@ -83,7 +83,6 @@ from barnabas.streams.task_manager import TaskManager
 from barnabas.streams.topics import MetadataAccess, current_topics, topology_hash
 from barnabas.streams.topology.engine.surroundings import Surroundings
 from barnabas.streams.topology.errors import RecordError, StreamsError
-from barnabas.streams.topology.graph import SinkNode
 from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.topology.timing import Timing
 from barnabas.streams.turns import Turns
@@ -130,11 +129,7 @@ class Worker:
         directory: StateDirectory,
         options: WorkerOptions,
     ) -> None:
-        self._wants_transactions = _subtracts(plan) and not (
-            settings.streams.exactly_once or settings.streams.allow_repeated_subtraction
-        )
-        if self._wants_transactions and settings.producer.enable_idempotence:
-            settings = settings.for_subtraction()
+        settings = settings.for_plan(plan)
         self.settings, self.plan, self.options = settings, plan, options
         self.process_id = directory.process_id
         self._config = settings.streams
@@ -208,7 +203,7 @@ class Worker:
         try:
             await self._cluster.any_connection()
             # Open the producer first, to end any transaction that a crash left open.
-            await self._open_collector()
+            await self.collector.start()
             topics = await self._deploy()
             await self.global_state.start(topics)
         except (ClientError, KafkaError, AdminError) as error:
@@ -262,27 +257,6 @@ class Worker:
         self._directory.check_shapes(
             {n: s for n, s in shapes.items() if decision.first or not s[1]}
         )
-
-    async def _open_collector(self) -> None:
-        if not self._wants_transactions:
-            await self.collector.open()
-            return
-        if not self.collector.transactional:
-            raise StreamsError(
-                f"Cannot start: set acks=all and enable.idempotence=true. {SUBTRACTION_ADVICE}"
-            )
-        try:
-            await self.collector.open()
-        except (ClientError, KafkaError) as error:
-            cause, remedy = root_cause(error), ""
-            code = cause.code if isinstance(cause, KafkaError) else None
-            if code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
-                remedy = f"Allow Write on the transactional ids with prefix {self.plan.application_id}-. "
-            elif code == ErrorCode.INVALID_TRANSACTION_TIMEOUT:
-                needed = self.settings.producer.transaction_timeout_ms
-                remedy = f"Raise the broker's transaction.max.timeout.ms to {needed}. "
-            raise StreamsError(f"{cannot_start(error)} {remedy}{SUBTRACTION_ADVICE}") from error
-        _log.info(SUBTRACTION_ADVICE)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a background coroutine. If it raises, the application stops with that error."""
@@ -715,12 +689,6 @@ def _store_shapes(plan: TopologyPlan, topic_ids: Mapping[str, str]) -> dict[str,
 
 def _refuse_position(_batch: object, _index: int, error: Exception) -> None:
     raise StreamsError(f"Cannot write to the manifest: {error}") from error
-
-
-def _subtracts(plan: TopologyPlan) -> bool:
-    """Whether the topology regroups a table, and so subtracts old rows from aggregates."""
-    nodes = (node for sub in plan.subtopologies.values() for node in sub.nodes)
-    return any(isinstance(node, SinkNode) and node.subtracts for node in nodes)
 
 
 def _fatal(error: Exception) -> StreamsError:

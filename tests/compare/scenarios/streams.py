@@ -28,7 +28,9 @@ def joined_windows(join, final, rekeyed):
         stream = builder.stream(topic, **SERDES).filter(lambda _, value: value >= 0)
         grouped = stream.group_by(lambda key, _: key) if is_rekeyed else stream.group_by_key()
         emit = "on_window_close" if final == "on close" else "on_window_update"
-        sums = grouped.windowed_by(TimeWindows(timedelta(minutes=2)), emit=emit).sum()
+        sums = grouped.windowed_by(
+            TimeWindows(timedelta(minutes=2), grace=timedelta(0)), emit=emit
+        ).sum()
         sides.append(
             sums if final == "on close" else sums.suppress(Suppressed.until_window_closes())
         )

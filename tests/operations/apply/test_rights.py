@@ -34,12 +34,11 @@ programs:
   api: {writes: [orders, jobs]}
   bill: {reads: orders, writes: totals, group: bill, transactional_id: "bill-*"}
   worker: {queue: jobs}
-  watch: {reads: orders, writes: watch-out, streams: watch, transactional_id: "watch-*"}
+  watch: {reads: orders, writes: watch-out, streams: watch}
   second: {reads: orders, writes: totals, streams: watch-2}
   logger: {writes: "logs.*"}
 """
 NUMBERS = count()
-EXACTLY_ONCE = {"processing.guarantee": "exactly_once_v2"}
 
 
 def api(settings):
@@ -80,7 +79,7 @@ def streams(settings, name, output):
 
 
 def watch(settings):
-    streams(settings | EXACTLY_ONCE, "watch", "watch-out").run(until_drained=True)
+    streams(settings, "watch", "watch-out").run(until_drained=True)
 
 
 def second(settings):
@@ -194,7 +193,7 @@ def test_without_any_one_acl_the_node_refuses_the_program(app, admin, name, capl
 def until_refused(settings, caplog):
     """Run Streams with a config that its topics lack, and let it purge them often."""
     own = {"topic.segment.ms": 10**8 + next(NUMBERS), "repartition.purge.interval.ms": 1}
-    with streams(settings | own | EXACTLY_ONCE, "watch", "watch-out"):
+    with streams(settings | own, "watch", "watch-out"):
         eventually(lambda: denials(caplog))
 
 

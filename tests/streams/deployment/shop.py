@@ -25,8 +25,12 @@ def count(stream, store="n", **options):
     return stream.group_by_key().count(store=store, **options)
 
 
-def hourly(stream, store="n", size=HOUR, **windows):
-    return stream.group_by_key().windowed_by(TimeWindows(size, **windows)).count(store=store)
+def hourly(stream, store="n", size=HOUR, grace=timedelta(0), **windows):
+    return (
+        stream.group_by_key()
+        .windowed_by(TimeWindows(size, grace=grace, **windows))
+        .count(store=store)
+    )
 
 
 def topology(steps, topic="in"):

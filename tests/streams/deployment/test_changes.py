@@ -2,6 +2,7 @@
 
 import re
 from collections import UserList
+from datetime import timedelta
 
 import pytest
 
@@ -191,7 +192,9 @@ async def test_records_that_wait_for_the_watermark_are_drained_by_the_advice(sho
     def version(name):
         builder = StreamsBuilder()
         sales = builder.stream("in", **JSON)
-        unpaid = sales.left_join(builder.stream("paid", **JSON), lambda *_: 0, JoinWindows(HOUR))
+        unpaid = sales.left_join(
+            builder.stream("paid", **JSON), lambda *_: 0, JoinWindows(HOUR, grace=timedelta(0))
+        )
         both = sales.merge(unpaid).repartition(name=name).group_by_key()
         both.collect(store="n").map_values(len).to_stream().to("out", **JSON)
         return builder.build()

@@ -21,7 +21,7 @@ PROGRAM = """
 from datetime import timedelta
 from barnabas.streams import KafkaStreams, StreamsBuilder, TimeWindows
 builder = StreamsBuilder()
-hours = builder.stream("till.in"){step}.group_by_key().windowed_by(TimeWindows(timedelta(hours={size})))
+hours = builder.stream("till.in"){step}.group_by_key().windowed_by(TimeWindows(timedelta(hours={size}), grace=timedelta(0)))
 hours.count().to_stream().select_key(lambda window, _: window.key).to("till.out")
 KafkaStreams(
     builder.build(), application_id="till", bootstrap_servers={servers!r}, state_dir={state!r},

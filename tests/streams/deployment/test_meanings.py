@@ -3,6 +3,7 @@
 import operator
 import re
 from dataclasses import dataclass, replace
+from datetime import timedelta
 
 import pytest
 
@@ -15,7 +16,6 @@ from tests.streams.deployment.shop import (
     HOUR,
     JSON,
     KEYS,
-    STRICT,
     advised,
     count,
     in_shop,
@@ -156,7 +156,7 @@ async def test_a_regrouped_table_does_not_subtract_rows_that_it_never_added(shop
     await shop.sell()
     await shop.run(regrouped(lambda table: table.filter(lambda key, _: key == "k0")))
     await shop.sell(value={"city": "Rome"})
-    refusal = await shop.refusal(unfiltered := regrouped(lambda table: table), STRICT)
+    refusal = await shop.refusal(unfiltered := regrouped(lambda table: table))
     assert "new name" not in refusal, "a new store would lack rows"
     await shop.reset(refusal)
     await shop.run(unfiltered, {"statestore.cache.max.bytes": 0})
@@ -178,7 +178,7 @@ async def test_a_filter_before_a_regrouped_table_keeps_the_state_by_the_advice(s
     await shop.run(version(lambda builder: builder.table("in", **JSON)))
     await shop.sell()
     refusal = await shop.refusal(
-        version(lambda b: b.table("in", **JSON).filter(lambda _, v: keep(v))), STRICT
+        version(lambda b: b.table("in", **JSON).filter(lambda _, v: keep(v)))
     )
     advice = re.search(r"builder\..*to_table\(\)", refusal)[0].replace("...", "'in', **JSON")
     await shop.run(version(eval(f"lambda builder: {advice}", {"keep": keep, "JSON": JSON})))
@@ -249,7 +249,9 @@ async def test_windows_stay_closed_when_two_tasks_become_one(shop):
     def version(merged):
         builder = StreamsBuilder()
         sales, other = builder.stream("in", **JSON), builder.stream("other", **JSON)
-        windows = sales.group_by_key().windowed_by(TimeWindows(HOUR), emit="on_window_close")
+        windows = sales.group_by_key().windowed_by(
+            TimeWindows(HOUR, grace=timedelta(0)), emit="on_window_close"
+        )
         windows.count().to_stream().select_key(lambda window, _: window.key).to("out", **JSON)
         (other.merge(sales) if merged else other).to("side")
         return builder.build()

@@ -52,7 +52,7 @@ def grouped(builder):
 
 
 def hourly(builder):
-    return grouped(builder).windowed_by(TimeWindows(HOUR))
+    return grouped(builder).windowed_by(TimeWindows(HOUR, grace=timedelta(0)))
 
 
 def kept():
@@ -123,7 +123,9 @@ CASES = [
     ),
     (
         "takes windows: JoinWindows",
-        lambda b, f: sales(b).join(sales(b), max, JoinWindows(HOUR) if f else None),
+        lambda b, f: sales(b).join(
+            sales(b), max, JoinWindows(HOUR, grace=timedelta(0)) if f else None
+        ),
         3,
     ),
     (

@@ -33,7 +33,7 @@ def changing_in_place(stream):
         cart.setdefault("first", line)["n"] += 12 // line["n"]
         return cart
 
-    windows = TimeWindows(3 * SECOND, advance=SECOND)
+    windows = TimeWindows(3 * SECOND, advance=SECOND, grace=timedelta(0))
     return stream.group_by_key().windowed_by(windows).aggregate(lambda: {"lines": 0}, add)
 
 
@@ -58,7 +58,7 @@ def changing_a_row_in_a_joiner(stream):
 
 
 def joining_windows(stream):
-    windowed = stream.group_by_key().windowed_by(TimeWindows(SECOND))
+    windowed = stream.group_by_key().windowed_by(TimeWindows(SECOND, grace=timedelta(0)))
     return windowed.count().join(windowed.sum(lambda v: v["n"]), lambda a, b: [a, b], value=Json())
 
 
@@ -189,7 +189,7 @@ def test_final_results_of_many_windows_come_once_across_a_restart():
     grouped = builder.stream("in", **JSON).group_by_key()
     for size in range(1, 61):
         grouped.windowed_by(
-            TimeWindows(size * SECOND), emit="on_window_close"
+            TimeWindows(size * SECOND, grace=timedelta(0)), emit="on_window_close"
         ).count().to_stream().to("out")
     with TopologyTestDriver(builder.build()) as driver:
         for time in (0, 30_000, 60_000):
@@ -203,7 +203,9 @@ def test_final_results_of_many_windows_come_once_across_a_restart():
 def test_stored_keys_without_their_defaults_are_still_found(windowed, caplog):
     builder = StreamsBuilder()
     grouped = builder.stream("in", key=Json(Shop), value=Json()).group_by_key()
-    (grouped.windowed_by(TimeWindows(SECOND)) if windowed else grouped).count(store="counts")
+    (grouped.windowed_by(TimeWindows(SECOND, grace=timedelta(0))) if windowed else grouped).count(
+        store="counts"
+    )
     plan, backend, suffix = builder.build().plan("app"), MemoryBackend(), bytes(12 * windowed)
     short, full = b'{"name":"a"}', b'{"name":"a","country":"DE"}'
     old = RecordColumns("log", 0, [0], [0], [short + suffix], [(5).to_bytes(8)], [()])

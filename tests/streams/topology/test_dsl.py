@@ -150,10 +150,14 @@ def test_idle_time_closes_suppressed_sessions_and_outer_joins_only_if_configured
     def results(**settings):
         builder = StreamsBuilder()
         stream = builder.stream("in", **TEXT)
-        sessions = stream.group_by_key().windowed_by(SessionWindows(100 * MS)).count()
+        sessions = (
+            stream.group_by_key().windowed_by(SessionWindows(100 * MS, grace=timedelta(0))).count()
+        )
         sessions.suppress(Suppressed.until_window_closes()).to_stream().to("sessions")
         other = builder.stream("other", **TEXT)
-        stream.left_join(other, lambda a, b: f"{a}{b}", JoinWindows(100 * MS)).to("joined")
+        stream.left_join(
+            other, lambda a, b: f"{a}{b}", JoinWindows(100 * MS, grace=timedelta(0))
+        ).to("joined")
         with TopologyTestDriver(builder.build(), **settings) as driver:
             driver.input_topic("in").pipe("k", "v", 5)
             for step in (60, 40, 1):
@@ -170,7 +174,7 @@ def test_a_record_goes_to_late_records_only_if_all_its_windows_have_closed():
     windows = (
         builder.stream("in", **TEXT)
         .group_by_key()
-        .windowed_by(TimeWindows(10 * MS, advance=5 * MS))
+        .windowed_by(TimeWindows(10 * MS, advance=5 * MS, grace=timedelta(0)))
     )
     windows.count()
     windows.late_records().to("late")
@@ -196,9 +200,9 @@ def test_either_input_of_a_cogroup_closes_the_others_windows():
     builder = StreamsBuilder()
     a, b = (builder.stream(topic, **TEXT).group_by_key() for topic in "ab")
     both = a.cogroup(lambda _, v, total: total + v).cogroup(b, lambda _, v, total: v + total)
-    both.windowed_by(TimeWindows(10 * MS), emit="on_window_close").aggregate(str).to_stream().to(
-        "out"
-    )
+    both.windowed_by(TimeWindows(10 * MS, grace=timedelta(0)), emit="on_window_close").aggregate(
+        str
+    ).to_stream().to("out")
     with TopologyTestDriver(builder.build()) as driver:
         for topic, time, closed in [
             ("b", 10, []),
@@ -343,9 +347,16 @@ def test_mermaid_keeps_names_as_text_and_print_writes_lines():
         (lambda b, _: b.stream("orders.*"), "re.compile"),
         (lambda _, s: s.group_by_key().count(stor="x"), "Did you mean 'store'"),
         (lambda _, s: s.group_by_key().aggregate(0, max), "lambda: 0"),
-        (lambda _, s: s.group_by_key().windowed_by(TimeWindows(60)), "timedelta"),
         (
-            lambda _, s: s.group_by_key().windowed_by(SessionWindows(MS)).aggregate(int, max),
+            lambda _, s: s.group_by_key().windowed_by(TimeWindows(60, grace=timedelta(0))),
+            "timedelta",
+        ),
+        (
+            lambda _, s: (
+                s.group_by_key()
+                .windowed_by(SessionWindows(MS, grace=timedelta(0)))
+                .aggregate(int, max)
+            ),
             "merger",
         ),
         (

@@ -152,7 +152,9 @@ def test_the_cache_is_bounded_and_loses_nothing():
 def test_expired_windows_leave_the_backend():
     builder = StreamsBuilder()
     grouped = builder.stream("in", **TEXT).group_by_key()
-    grouped.windowed_by(TimeWindows(1_000 * MS), emit="on_window_close").count(store="w")
+    grouped.windowed_by(TimeWindows(1_000 * MS, grace=timedelta(0)), emit="on_window_close").count(
+        store="w"
+    )
     harness = Harness(builder, timestamp_skew_max_ms=1_000_000)
     harness.add("in", *(("k", "v", second * 1_000) for second in range(1_000)))
     assert len(harness.commit()["app-w-changelog"]) == 1_000
@@ -258,7 +260,7 @@ def test_a_partitioner_may_name_several_partitions_but_no_missing_one():
 def test_windows_stay_open_and_can_be_queried_until_the_watermark_passes_them():
     builder, topic = StreamsBuilder(), "app-moved-repartition"
     grouped = builder.stream("in", **TEXT).repartition(name="moved").group_by_key()
-    grouped.windowed_by(TimeWindows(1_000 * MS)).count(store="w")
+    grouped.windowed_by(TimeWindows(1_000 * MS, grace=timedelta(0))).count(store="w")
     harness, year = Harness(builder), 365 * 86_400_000
     harness.task = TaskExecutor(harness.plan, 1, 3, {"w": MemoryBackend()}, TaskConfig(), 0)
     harness.add(topic, ("k", "v", 5_000 * year), ("k", "v", year), ("k", "v", year))

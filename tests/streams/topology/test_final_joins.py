@@ -55,12 +55,16 @@ class Joins:
         emit = {} if is_suppressed else {"emit": "on_window_close"}
         grouped = self.streams[topic].group_by_key()
         if self.is_session:
-            table = grouped.windowed_by(SessionWindows(timedelta(seconds=1)), **emit).count()
+            table = grouped.windowed_by(
+                SessionWindows(timedelta(seconds=1), grace=timedelta(0)), **emit
+            ).count()
             for key in "klm":
                 times = [time for name, _, time in self.rows[topic] if name == key]
                 found |= {(key, times[0], times[-1]): len(times)} if times else {}
         else:
-            windowed = grouped.windowed_by(TimeWindows(timedelta(seconds=1)), **emit)
+            windowed = grouped.windowed_by(
+                TimeWindows(timedelta(seconds=1), grace=timedelta(0)), **emit
+            )
             table = windowed.aggregate(lambda: 0, add, value=Json())
             for key, _, _ in self.rows[topic]:
                 found[key, 0, 1_000] = add(key, 1, found.get((key, 0, 1_000)) or 0)
@@ -140,10 +144,10 @@ def test_a_regrouping_counts_each_window_once():
 
 DAY_MS = 86_400_000
 KINDS = {
-    "tumbling": TimeWindows(timedelta(seconds=1)),
-    "sliding": SlidingWindows(timedelta(seconds=1)),
-    "session": SessionWindows(timedelta(seconds=1)),
-    "days": LocalDayWindows("Europe/Oslo"),
+    "tumbling": TimeWindows(timedelta(seconds=1), grace=timedelta(0)),
+    "sliding": SlidingWindows(timedelta(seconds=1), grace=timedelta(0)),
+    "session": SessionWindows(timedelta(seconds=1), grace=timedelta(0)),
+    "days": LocalDayWindows("Europe/Oslo", grace=timedelta(0)),
 }
 
 

@@ -37,8 +37,12 @@ SHAPES = {
     "repartitioned": lambda s, _: s.group_by(lambda key, _: key).sum(),
     "ttl": lambda s, _: s.group_by_key().sum(ttl=HOUR),
     "versioned sum": lambda s, _: s.group_by_key().sum(history_retention=HOUR),
-    "tumbling": lambda s, _: s.group_by_key().windowed_by(TimeWindows(24 * HOUR)).sum(),
-    "day": lambda s, _: s.group_by_key().windowed_by(LocalDayWindows("UTC")).sum(),
+    "tumbling": lambda s, _: (
+        s.group_by_key().windowed_by(TimeWindows(24 * HOUR, grace=timedelta(0))).sum()
+    ),
+    "day": lambda s, _: (
+        s.group_by_key().windowed_by(LocalDayWindows("UTC", grace=timedelta(0))).sum()
+    ),
     "unlimited": lambda s, _: s.group_by_key().windowed_by(UnlimitedWindows(0)).sum(),
     "regrouped": lambda s, _: regrouped(s.to_table()),
     "regrouped versions": lambda s, _: regrouped(
@@ -91,7 +95,11 @@ def test_a_version_that_is_meant_for_the_future_is_kept_and_old_ones_stay_old():
 
 def test_open_windows_survive_a_restart_after_a_future_record():
     builder = StreamsBuilder()
-    hours = builder.stream("in", **JSON).group_by_key().windowed_by(TimeWindows(HOUR))
+    hours = (
+        builder.stream("in", **JSON)
+        .group_by_key()
+        .windowed_by(TimeWindows(HOUR, grace=timedelta(0)))
+    )
     hours.sum().to_stream().to("out", value=Json())
     with TopologyTestDriver(builder.build(), **CLOCK) as driver:
         for value, time in [(1, BEGIN), (9, FUTURE), (2, BEGIN + 1)]:

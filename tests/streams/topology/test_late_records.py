@@ -36,7 +36,7 @@ def windows_of(kind, **options):
 
 
 def joined_windows(a, b, more):
-    left = collected(a, TimeWindows(TEN), retention=TEN + more)
+    left = collected(a, TimeWindows(TEN, grace=timedelta(0)), retention=TEN + more)
     return left.join(collected(b, TimeWindows(TEN, grace=9 * TEN)), both).to_stream()
 
 
@@ -46,7 +46,9 @@ def final_join(a, b, more):
 
 
 def delayed_lookup(a, b, more):
-    delayed = a.left_join(a.filter(lambda *_: False), lambda v, _: v, JoinWindows(TEN))
+    delayed = a.left_join(
+        a.filter(lambda *_: False), lambda v, _: v, JoinWindows(TEN, grace=timedelta(0))
+    )
     return delayed.join(b.to_table(**({"history_retention": SECOND} if more else {})), both)
 
 
@@ -116,7 +118,7 @@ def test_a_record_is_late_if_its_partner_was_emitted_alone(shape, wrong, right):
 
 def test_a_record_that_is_out_of_order_and_misses_nothing_is_not_late():
     def join(a, b, _):
-        return a.left_join(b, both, JoinWindows(after=TEN))
+        return a.left_join(b, both, JoinWindows(after=TEN, grace=timedelta(0)))
 
     assert run(join, "a50 a53 b52") == ([[50, 52]], [])
     assert run(windows_of(SessionWindows), "a1 a50 a48")[1] == []
@@ -167,6 +169,10 @@ def test_the_watermark_passes_through_a_processor_unless_it_sets_timestamps(
 ):
     def shape(a, *_):
         grouped = (a.process if repartition else a.process_values)(processor).group_by_key()
-        return grouped.windowed_by(TimeWindows(TEN), emit="on_window_close").collect().to_stream()
+        return (
+            grouped.windowed_by(TimeWindows(TEN, grace=timedelta(0)), emit="on_window_close")
+            .collect()
+            .to_stream()
+        )
 
     assert run(shape, records) == ([result], [])

@@ -23,7 +23,7 @@ NOON = datetime(2024, 5, 1, 12, 0, 0, 1, UTC)
 SHAPES = {
     "all": lambda grouped: grouped,
     "rolling": lambda grouped: grouped.rolling(3),
-    "tumbling": lambda grouped: grouped.windowed_by(TimeWindows(9 * SECOND)),
+    "tumbling": lambda grouped: grouped.windowed_by(TimeWindows(9 * SECOND, grace=timedelta(0))),
     "sessions": lambda grouped: grouped.windowed_by(SessionWindows(SECOND, grace=9 * SECOND)),
 }
 COLUMNS = {
@@ -83,14 +83,14 @@ def test_every_operator_takes_a_time_in_the_wrong_unit(factor):
     builder, now = StreamsBuilder(), 1_700_000_000_000
     stream = builder.stream("in", key=String(), value=Json())
     kinds = (
-        TimeWindows(SECOND),
-        SlidingWindows(SECOND),
-        SessionWindows(SECOND),
-        LocalDayWindows("UTC"),
+        TimeWindows(SECOND, grace=timedelta(0)),
+        SlidingWindows(SECOND, grace=timedelta(0)),
+        SessionWindows(SECOND, grace=timedelta(0)),
+        LocalDayWindows("UTC", grace=timedelta(0)),
     )
     for windows in kinds:
         stream.group_by_key().windowed_by(windows, emit="on_window_close").count()
-    stream.outer_join(stream.repartition(), lambda *_: 1, JoinWindows(SECOND))
+    stream.outer_join(stream.repartition(), lambda *_: 1, JoinWindows(SECOND, grace=timedelta(0)))
     stream.left_join(stream.to_table(history_retention=SECOND), lambda *_: 1)
     stream.group_by_key().rolling(SECOND).count()
     stream.drop_duplicates(lambda _, value: value, within=SECOND).to("out")

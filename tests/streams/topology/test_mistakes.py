@@ -165,7 +165,7 @@ def test_a_cancelled_call_is_an_error_of_its_record(step):
 
 
 def windowed(stream):
-    stream.group_by_key().windowed_by(TimeWindows(MINUTE)).count(store="counts")
+    stream.group_by_key().windowed_by(TimeWindows(MINUTE, grace=timedelta(0))).count(store="counts")
 
 
 def test_a_time_far_ahead_closes_no_window_and_is_a_bad_record_only_by_choice():

@@ -86,7 +86,7 @@ def test_local_days_are_those_of_the_zone(sql, seed, zone, day, hours, emit):
 def test_a_day_closes_at_local_midnight_also_in_1970():
     def shape(stream):
         days = stream.group_by_key().windowed_by(
-            LocalDayWindows("Asia/Tokyo"), emit="on_window_close"
+            LocalDayWindows("Asia/Tokyo", grace=timedelta(0)), emit="on_window_close"
         )
         return days.count().to_stream()
 
@@ -160,10 +160,14 @@ def test_a_duplicate_that_comes_too_late_is_reported_and_a_longer_span_drops_it(
 @pytest.mark.parametrize(
     ("make", "error", "words"),
     [
-        (lambda _: LocalDayWindows("Oslo"), ValueError, "no time zone 'Oslo'"),
-        (lambda _: LocalDayWindows("../x"), ValueError, "no time zone"),
-        (lambda _: LocalDayWindows(1), TypeError, "zone must be"),
-        (lambda _: LocalDayWindows("UTC", offset=24 * HOUR * MS), ValueError, "less than 24"),
+        (lambda _: LocalDayWindows("Oslo", grace=timedelta(0)), ValueError, "no time zone 'Oslo'"),
+        (lambda _: LocalDayWindows("../x", grace=timedelta(0)), ValueError, "no time zone"),
+        (lambda _: LocalDayWindows(1, grace=timedelta(0)), TypeError, "zone must be"),
+        (
+            lambda _: LocalDayWindows("UTC", offset=24 * HOUR * MS, grace=timedelta(0)),
+            ValueError,
+            "less than 24",
+        ),
         (lambda s: s.group_by_key().rolling(0), ValueError, "at least 1"),
         (lambda s: s.group_by_key().rolling("5min"), TypeError, "timedelta or a number"),
         (lambda s: s.group_by_key().rolling(5, grace=MS), TopologyError, "by time"),

@@ -73,7 +73,9 @@ async def awaited(value):
 
 def closed(stream, windows=None):
     grouped = stream.group_by_key()
-    return grouped.windowed_by(windows or TimeWindows(SECOND), emit="on_window_close").count()
+    return grouped.windowed_by(
+        windows or TimeWindows(SECOND, grace=timedelta(0)), emit="on_window_close"
+    ).count()
 
 
 def timers(stream, processor=Silence):
@@ -81,7 +83,9 @@ def timers(stream, processor=Silence):
 
 
 def unmatched(stream):
-    return stream.outer_join(stream.filter(lambda _, n: n % 9 == 0), pair, JoinWindows(SECOND))
+    return stream.outer_join(
+        stream.filter(lambda _, n: n % 9 == 0), pair, JoinWindows(SECOND, grace=timedelta(0))
+    )
 
 
 def pair(left, right):
@@ -90,16 +94,16 @@ def pair(left, right):
 
 SHAPES = {
     "tumbling": closed,
-    "hopping": lambda s: closed(s, TimeWindows(SECOND, advance=SECOND / 2)),
-    "sliding": lambda s: closed(s, SlidingWindows(SECOND)),
-    "session": lambda s: closed(s, SessionWindows(SECOND)),
+    "hopping": lambda s: closed(s, TimeWindows(SECOND, advance=SECOND / 2, grace=timedelta(0))),
+    "sliding": lambda s: closed(s, SlidingWindows(SECOND, grace=timedelta(0))),
+    "session": lambda s: closed(s, SessionWindows(SECOND, grace=timedelta(0))),
     "two windows": lambda s: closed(s).to_stream().merge(closed(s).to_stream()),
     "async, windows": lambda s: closed(s.map_values(awaited, concurrency=2)),
     "windows, async": lambda s: closed(s).to_stream().map_values(awaited, concurrency=1),
     "restamped windows": lambda s: closed(s.process_values(Delay)),
     "suppress": lambda s: (
         s.group_by_key()
-        .windowed_by(TimeWindows(SECOND))
+        .windowed_by(TimeWindows(SECOND, grace=timedelta(0)))
         .count()
         .suppress(Suppressed.until_window_closes())
     ),

@@ -42,7 +42,7 @@ def command() -> None:
     epilog=examples(
         "barnabas streams run app.py",
         "barnabas streams run shop.app:topology --application-id shop --processes 4",
-        "barnabas streams run app.py --http 8090 -X processing.guarantee=exactly_once_v2",
+        "barnabas streams run app.py --http 8090 -X num.standby.replicas=1",
     ),
 )
 @click.argument("program", type=non_empty)

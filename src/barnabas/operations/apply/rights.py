@@ -3,8 +3,8 @@
 Each program, connector and webhook has a login of its own, with ACLs only on what the file names for
 it. Names are patterns here: one that ends in `*` is a prefix.
 
-Streams names its own topics, so it needs the prefix `APP-`. That prefix may also cover the file's
-other topics and applications, such as `APP-2`. The login is denied those.
+Streams names its own topics and transactional ids, so it needs the prefix `APP-`. That prefix may
+also cover the file's other topics, ids and applications, such as `APP-2`. The login is denied those.
 """
 
 import re
@@ -65,10 +65,11 @@ def least_rights(spec: Spec, application: Application) -> dict[str, set[AclBindi
     listed.update(t for q in spec.queues for t in (q.topic, q.dead_letters or f"dlq.{q.topic}"))
     named = listed.union(*((*each.reads, *each.writes) for each in parts.values()))
     streams = {name for each in parts.values() for name in each.streams}
+    ids = {name for each in parts.values() for name in _ids(each)}
     rights = {}
     for login, needs in parts.items():
         allowed = list(_allowed(needs, spec, listed))
-        denied = list(_denied(needs, allowed, named, streams))
+        denied = [*_denied(needs, allowed, named, streams), *_denied_ids(needs, ids, streams)]
         allowed += [(_TOPIC, f"{name}-*", each) for name in needs.streams for each in _OF_STREAMS]
         rights[login] = {_acl(login, *each, Permission.ALLOW) for each in _widest(allowed)}
         rights[login] |= {_acl(login, *each, Permission.DENY) for each in denied}
@@ -119,10 +120,14 @@ def _allowed(needs: Needs, spec: Spec, listed: set[str]) -> Iterator[_Right]:
         yield _GROUP, name, Operation.READ
         if needs.connector == "sink":  # A reset of its offsets deletes the group.
             yield _GROUP, name, Operation.DELETE
-    for name in needs.transactional_ids:
+    for name in _ids(needs):
         yield _ID, name, Operation.WRITE
     if needs.registers_schemas:
         yield _TOPIC, _SCHEMAS, Operation.WRITE
+
+
+def _ids(needs: Needs) -> list[str]:
+    return [*needs.transactional_ids, *(f"{name}-*" for name in needs.streams)]
 
 
 def _widest(rights: list[_Right]) -> Iterator[_Right]:
@@ -154,7 +159,19 @@ def _denied(
                         f"ACLs can't express that. Rename one, so that {prefix} doesn't cover it.",
                     )
             yield from ((_TOPIC, name, each) for each in (lacking if held else [Operation.ALL]))
-            if name in others and prefix in needs.transactional_ids:
+
+
+def _denied_ids(needs: Needs, ids: Iterable[str], streams: Iterable[str]) -> Iterator[_Right]:
+    """Yield the other parts' transactional ids that a Streams application's prefix would cover."""
+    of_streams = {f"{name}-*" for name in streams}
+    for prefix in (f"{name}-*" for name in needs.streams):
+        for name in (each for each in ids if covers(prefix, each)):
+            # A denial wins, so it must cover no id that the login needs. Those of Streams end in hex.
+            is_needed = re.fullmatch(r"[0-9a-f]*\*", name.removeprefix(prefix[:-1])) or any(
+                covers(name, each) for each in _ids(needs)
+            )
+            is_given = any(covers(each, name) for each in needs.transactional_ids)
+            if not is_needed and (name in of_streams or not is_given):
                 yield _ID, name, Operation.ALL
 
 
@@ -238,8 +255,8 @@ def line_to_add(
     elif kind is _GROUP and needs and operation in (Operation.READ, Operation.DESCRIBE):
         line = f"`group: {name}`"
     elif kind is _ID and needs:
-        # Streams ends its ids with that of its process.
-        line = f"`transactional_id: {re.sub('-[0-9a-f]{16}$', '-*', name)}`"
+        own = re.fullmatch("(.+)-[0-9a-f]{16}", name)  # Streams adds the id of its process.
+        line = f"`streams: {own[1]}`" if own else f"`transactional_id: {name}`"
     else:
         resource = f"{kind.name.lower()}: {'true' if kind is ResourceType.CLUSTER else name}"
         entry = f"{{user: {login}, operations: {operation.name.lower()}, {resource}}}"

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from barnabas import OffsetAndMetadata
 from barnabas.streams.config import Settings
 from barnabas.streams.deployment.manifest import InputPosition, Manifest, TopicRecord
-from barnabas.streams.deployment.parts import reads, source_name, table_filters
+from barnabas.streams.deployment.parts import reads, row_sources, source_name, table_filters
 from barnabas.streams.deployment.positions import committed_by_task, no_offset, resume_all
 from barnabas.streams.deployment.snapshot import Existing, Offsets, Snapshot, lost_topics, part_name
 from barnabas.streams.deployment.verdict import (
@@ -114,6 +114,7 @@ def _facts(snapshot: Snapshot, offsets: Offsets) -> Facts:
         misplaced=snapshot.misplaced,
         resumed={topic for topic, _ in own},
         consumed=consumed,
+        row_sources=row_sources(change.plan),
     )
 
 

@@ -126,6 +126,23 @@ def by_murmur2(source: SourceNode) -> bool:
     return writer is not None and writer.route is None and writer.tickets == "none"
 
 
+def row_sources(plan: TopologyPlan) -> dict[str, list[str]]:
+    """Map the store of each regrouped aggregate to the stores that hold the rows it subtracts."""
+    filled = {
+        writers(sub, name)[0]: plan.stored_name(name)
+        for sub in plan.subtopologies.values()
+        for name in sub.stores
+    }
+    # A buffer, as of `suppress`, only passes on the old rows that it has got.
+    tables = {n: name for n, name in filled.items() if n.fills_table or is_fold(n.meaning.role)}
+    found = {}
+    for node, name in tables.items():
+        if node.meaning.role.startswith("table "):
+            parents = {p for each in ancestors([node], tables.__contains__) for p in each.parents}
+            found[name] = [store for each, store in tables.items() if each in parents]
+    return found
+
+
 def table_sources(plan: TopologyPlan) -> set[str]:
     """Return the names of the source nodes whose records become table rows, even by `to_table`."""
     nodes = _processors(node for sub in plan.subtopologies.values() for node in sub.nodes)

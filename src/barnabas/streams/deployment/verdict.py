@@ -2,7 +2,8 @@
 
 A change is refused only for a definite conflict: a store, window, serde, input or partition count
 that does not fit the existing state. Only its author can judge what a changed function means for a
-store, so that gives a warning, unless `deployment.check.strict` is set.
+store, so that gives a warning, unless `deployment.check.strict` is set. The exception is a
+function with which a regrouped aggregate subtracts: it would take out other values than were put in.
 
 A *part* is a store or a repartition topic (`manifest.Part`).
 """
@@ -24,7 +25,8 @@ _DRAIN: Final = (
     "for the watermark then, once more with max.task.idle.ms=-1."
 )
 _FILTER_FIRST: Final = (
-    "To keep the state and filter each row from its next update on, filter before the table: "
+    "To keep the state and filter each row from its next update on, leave those steps as they "
+    "were, and filter before the table: "
     "builder.stream(...).map_values(lambda row: row if row and keep(row) else None).to_table()."
 )
 
@@ -61,6 +63,8 @@ class Facts:
     """
     consumed: Mapping[str, int]
     """The sum of the committed offsets of each input from which records have been processed."""
+    row_sources: Mapping[str, Sequence[str]]
+    """For each regrouped aggregate, the stores that hold the rows that it subtracts."""
 
     def position(self, part: Part) -> int:
         """Return the sum of the offsets of the part's inputs.
@@ -121,6 +125,18 @@ def changed_steps(old: Part, new: Part) -> str | None:
     return "; ".join(found).replace("view ", "table ") or "in another order"
 
 
+def _after_stores(part: Part, stores: Sequence[str], parts: Sequence[Part]) -> Part:
+    """Return the part with only those of its functions that come after the named stores."""
+    if part.functions is None:
+        return part
+    functions = list(part.functions)
+    for each in parts:
+        for code in (each.is_store and each.name in stores and each.functions) or ():
+            if code in functions:
+                functions.remove(code)
+    return replace(part, functions=tuple(functions))
+
+
 def changed_fields(old: Part, new: Part) -> str:
     """List the fields of classes that were added, removed or given another default."""
     changed = set() if old.fields is None else {*old.fields} ^ {*(new.fields or ())}
@@ -145,12 +161,15 @@ class Comparison:
         self._refuse, self._warn = verdict.refusals.append, verdict.warnings.append
         self._reset = reset_advice(config.application_id)
         self.retired: list[Part] = []
+        self._deployed: Sequence[Part] = ()
+        self._parts: Sequence[Part] = ()
 
     def compare(self, deployed: Manifest, parts: Sequence[Part]) -> None:
         """Check each of `parts`, and then each deployed part that is no longer used.
 
         `parts` must already have their deployed names.
         """
+        self._deployed, self._parts = deployed.parts, parts
         left = {(part.is_store, part.name): part for part in deployed.parts}
         for part in parts:
             old = left.pop((part.is_store, part.name), None)
@@ -254,11 +273,15 @@ class Comparison:
                 f" These fields differ: {fields}. In a stored value, a new or renamed field starts "
                 "from its default. In a key, it can move the key away from its state."
             )
-        if store.role.startswith("table "):
+        stores = self._facts.row_sources.get(store.name)
+        subtracts = stores is not None and changed_steps(
+            _after_stores(old, stores, self._deployed), _after_stores(store, stores, self._parts)
+        )
+        if subtracts:
             problem += " It would also subtract other rows than it has added."
             if "table filter" in steps:
                 advice = f"{_FILTER_FIRST} {advice}"
-        if self._config.deployment_check_strict:
+        if subtracts or self._config.deployment_check_strict:
             self._unless_allowed(store, problem, advice)
         else:
             self._warn(f"{problem} {advice}")

@@ -1,14 +1,16 @@
 """Window definitions, windowed keys, and the rules of `suppress`."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone
-from typing import Final, Generic, Literal, NamedTuple, TypeAlias, TypeVar
+from functools import wraps
+from typing import Final, Generic, Literal, NamedTuple, ParamSpec, TypeAlias, TypeVar
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from barnabas.streams.topology.errors import TopologyError
 
 K = TypeVar("K")
+P = ParamSpec("P")
 
 FOREVER: Final = 2**63 - 1
 YEAR_9999_MS: Final = 253_370_764_800_000
@@ -56,6 +58,27 @@ def _moment(time_ms: int) -> datetime:
         ) from None
 
 
+def _needs_grace(init: Callable[P, None]) -> Callable[P, None]:
+    """Replace Python's error for a missing `grace=` by one that shows the call to write.
+
+    There is no default, because only the program's author knows how late its records can be.
+    """
+
+    @wraps(init)
+    def checked(*args: P.args, **options: P.kwargs) -> None:
+        if "grace" not in options:
+            given = [*map(repr, args[1:]), *(f"{name}={each!r}" for name, each in options.items())]
+            call = ", ".join([*given, "grace=timedelta(minutes=1)"]).replace("datetime.", "")
+            raise TypeError(
+                "grace= is required. It says how long a window waits for records that are out of "
+                f"order, and later ones are left out. Write {type(args[0]).__name__}({call}). "
+                "For the default of release 0.7 and earlier, write grace=timedelta(0)."
+            )
+        init(*args, **options)
+
+    return checked
+
+
 class Windowed(NamedTuple, Generic[K]):
     """The key of a windowed result."""
 
@@ -88,11 +111,12 @@ class TimeWindows:
         ValueError: A duration is too small, or `advance` exceeds `size`.
 
     Example:
-        TimeWindows(timedelta(minutes=5), advance=timedelta(minutes=1))
+        TimeWindows(timedelta(minutes=5), advance=timedelta(minutes=1), grace=timedelta(minutes=1))
     """
 
+    @_needs_grace
     def __init__(
-        self, size: timedelta, *, advance: timedelta | None = None, grace: timedelta = _ZERO
+        self, size: timedelta, *, advance: timedelta | None = None, grace: timedelta
     ) -> None:
         self.size_ms = millis("size", size, 1)
         self.advance_ms = self.size_ms if advance is None else millis("advance", advance, 1)
@@ -113,18 +137,19 @@ class LocalDayWindows:
         ValueError: The zone is unknown, a duration is negative, or `offset` is a day or more.
 
     Example:
-        LocalDayWindows("America/New_York", offset=timedelta(hours=4))
+        LocalDayWindows("America/New_York", offset=timedelta(hours=4), grace=timedelta(hours=1))
     """
 
     size_ms: Final = 2 * 86_400_000
     """An upper bound for the length of a day, even in a zone that has crossed the date line."""
 
+    @_needs_grace
     def __init__(
         self,
         zone: str | ZoneInfo | timezone,
         *,
         offset: timedelta = _ZERO,
-        grace: timedelta = _ZERO,
+        grace: timedelta,
     ) -> None:
         if not isinstance(zone, str | ZoneInfo | timezone):
             raise TypeError(
@@ -174,10 +199,11 @@ class SlidingWindows:
         ValueError: A duration is negative.
 
     Example:
-        SlidingWindows(timedelta(seconds=10))
+        SlidingWindows(timedelta(seconds=10), grace=timedelta(minutes=1))
     """
 
-    def __init__(self, difference: timedelta, *, grace: timedelta = _ZERO) -> None:
+    @_needs_grace
+    def __init__(self, difference: timedelta, *, grace: timedelta) -> None:
         self.size_ms = millis("difference", difference)
         self.grace_ms = millis("grace", grace)
 
@@ -193,10 +219,11 @@ class SessionWindows:
         ValueError: A duration is negative.
 
     Example:
-        SessionWindows(timedelta(minutes=30))
+        SessionWindows(timedelta(minutes=30), grace=timedelta(minutes=1))
     """
 
-    def __init__(self, gap: timedelta, *, grace: timedelta = _ZERO) -> None:
+    @_needs_grace
+    def __init__(self, gap: timedelta, *, grace: timedelta) -> None:
         self.gap_ms = millis("gap", gap)
         self.grace_ms = millis("grace", grace)
 
@@ -240,16 +267,17 @@ class JoinWindows:
         ValueError: `before + after` is negative.
 
     Example:
-        JoinWindows(after=timedelta(minutes=15))
+        JoinWindows(after=timedelta(minutes=15), grace=timedelta(minutes=1))
     """
 
+    @_needs_grace
     def __init__(
         self,
         difference: timedelta = _ZERO,
         *,
         before: timedelta | None = None,
         after: timedelta | None = None,
-        grace: timedelta = _ZERO,
+        grace: timedelta,
     ) -> None:
         millis("difference", difference)
         self.before_ms = millis("before", difference if before is None else before, -FOREVER)
@@ -289,7 +317,8 @@ class Suppressed:
     """How long `KTable.suppress` holds updates back.
 
     Example:
-        counts = orders.group_by_key().windowed_by(TimeWindows(timedelta(hours=1))).count()
+        hours = TimeWindows(timedelta(hours=1), grace=timedelta(minutes=1))
+        counts = orders.group_by_key().windowed_by(hours).count()
         counts.suppress(Suppressed.until_window_closes(max_records=1_000_000))
     """
 

@@ -321,7 +321,8 @@ class KGroupedStream(Generic[K, V]):
             TopologyError: `emit` is unknown, or waits for an unlimited window to close.
 
         Example:
-            orders.group_by_key().windowed_by(TimeWindows(timedelta(minutes=1))).count()
+            hours = TimeWindows(timedelta(hours=1), grace=timedelta(minutes=1))
+            orders.group_by_key().windowed_by(hours).count()
         """
         return WindowedKStream(self, _Windowing.of(windows, emit))
 
@@ -373,7 +374,8 @@ class WindowedKStream(Generic[K, V]):
     """A stream grouped by key and window. Its aggregations return tables with `Windowed` keys.
 
     Example:
-        hourly = orders.group_by_key().windowed_by(TimeWindows(timedelta(hours=1)))
+        hours = TimeWindows(timedelta(hours=1), grace=timedelta(minutes=1))
+        hourly = orders.group_by_key().windowed_by(hours)
         hourly.sum(lambda order: order["price"]).to_stream().to("hourly-sales")
         hourly.late_records().to("late-orders")
     """
@@ -578,7 +580,8 @@ class WindowedCogroupedKStream(Generic[K, A]):
 
     Example:
         counted = orders.group_by_key().cogroup(lambda _key, _order, n: n + 1)
-        counted.windowed_by(TimeWindows(timedelta(hours=1))).aggregate(int, value=Long())
+        hours = TimeWindows(timedelta(hours=1), grace=timedelta(minutes=1))
+        counted.windowed_by(hours).aggregate(int, value=Long())
     """
 
     def __init__(self, inputs: _Inputs, windowing: _Windowing) -> None:

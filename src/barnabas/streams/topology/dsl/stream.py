@@ -716,7 +716,8 @@ class KStream(Generic[K, V]):
         once its window has closed.
 
         Example:
-            orders.outer_join(payments, lambda *both: both, JoinWindows(timedelta(minutes=5)))
+            soon = JoinWindows(timedelta(minutes=5), grace=timedelta(minutes=1))
+            orders.outer_join(payments, lambda *both: both, soon)
         """
         if not isinstance(other, KStream):
             raise TypeError("A stream's outer_join takes a KStream. For a table use left_join.")
@@ -736,7 +737,7 @@ class KStream(Generic[K, V]):
         on = on and plain("The function of on=", on, "key, value")
         if isinstance(other, KStream) != isinstance(windows, JoinWindows):
             raise TopologyError(
-                "A join of two streams, and no other, takes windows: JoinWindows(timedelta(...))."
+                "A join of two streams, and no other, takes windows: JoinWindows(..., grace=...)."
             )
         if on is not None and not isinstance(other, tables.GlobalKTable):
             raise TopologyError(
