@@ -187,7 +187,7 @@ class PartitionReader:
                         raise ClusterChanged(f"topic {topic} was deleted", [topic]) from None
                 raise
 
-        return await self.cluster.retrying(refreshing)
+        return await self.cluster.repeating(refreshing)
 
 
 async def all_of(calls: Iterable[Awaitable[T]]) -> list[T]:

@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import Final, TypeVar
 
 from barnabas.client.background_tasks import cancel_all
+from barnabas.client.channel import OVERDUE_MS
 from barnabas.client.config import ClientConfig
 from barnabas.client.connection import Connection
 from barnabas.client.dialer import Dialer
@@ -16,6 +17,7 @@ from barnabas.client.errors import (
     CannotConnect,
     ClientError,
     ConnectionLost,
+    RequestTimedOut,
     broker_error,
     error_code,
 )
@@ -25,6 +27,7 @@ from barnabas.client.metadata import MetadataCache, TopicState
 from barnabas.client.reachability import Reachability
 from barnabas.client.retry_log import RetryLog
 from barnabas.client.staggered import first_success, in_background
+from barnabas.client.timeout import within
 from barnabas.client.watchdog import Awaited, Watchdog
 from barnabas.host import HostPorts
 from barnabas.ports import Ports
@@ -49,6 +52,8 @@ _ANY = -1
 """The key in `Cluster._opening` for a connection attempt that may use any node."""
 _LOOKUPS: Final = keys("Metadata", "FindCoordinator", "InitProducerId")
 """The requests for any node that may be sent to several at once."""
+_LEAST_MS: Final = OVERDUE_MS
+"""A shorter time limit ends retries, but no first attempt. So `max.block.ms=0` can still work."""
 _log = get_logger("barnabas.client")
 
 
@@ -69,6 +74,7 @@ class Cluster:
         self._bootstrap = tuple(bootstrap)
         # Simulated clients stand for separate processes, so they share nothing.
         self._shared = known_nodes(bootstrap) if isinstance(ports, HostPorts) else None
+        self._cluster_id: str | None = None
         self._connections: dict[int, Connection] = {}
         self._opening: dict[int, asyncio.Task[Connection]] = {}
         self._seed: Connection | None = None
@@ -216,7 +222,10 @@ class Cluster:
         return min(usable, key=lambda each: each.overdue, default=None)
 
     async def any_connection(self) -> Connection:
-        """Return an open connection to any node, opening one if needed. Raises `CannotConnect`."""
+        """Return an open connection to any node, opening one if needed.
+
+        Raises `CannotConnect`, at the latest after `api_timeout_ms`.
+        """
         self._check_loop()
         if (connection := self._any_open()) is not None:
             return connection
@@ -225,9 +234,19 @@ class Cluster:
         task = self._opening.get(_ANY)
         if task is None or task.done():
             task = self._opening[_ANY] = in_background(self._open_any())
-        return await shield(task)
+        limit_ms = max(self.config.api_timeout_ms, _LEAST_MS)
+        with suppress(TimeoutError):
+            async with within(self.ports.clock, limit_ms):
+                return await shield(task)
+        given = ", ".join(f"{host}:{port}" for host, port in self._bootstrap)
+        raise CannotConnect(f"{given} did not answer within {limit_ms / 1000:g} s")
 
     async def _open_any(self) -> Connection:
+        """Try the client's own addresses, and only when all have failed, those of `KnownNodes`.
+
+        An address that is only slow may lead to another cluster by now, and the former one must get
+        neither the login nor the records.
+        """
         known = [(node.host, node.port) for node in self.metadata.nodes.values()]
         again = self._bootstrap if self.config.rebootstrap or not known else ()
         own = sorted(dict.fromkeys([*known, *again]), key=self._dialer.rests_until)
@@ -247,13 +266,17 @@ class Cluster:
                 refused = refused or isinstance(error, AuthenticationFailed)
                 failures.append(str(error))
                 raise
-            found_id = await self._identify(connection) if is_new else None
+            # Only other clients gain by the last own address's answer, so it must not delay this one.
+            is_last = address in own and not set(addresses).intersection(own)
+            wait_s = _LEAST_MS / 2000 if is_last else None
+            found_id = await self._identify(connection, wait_s) if is_new else None
             if address not in own and found_id != cluster_id:
                 raise CannotConnect("another cluster has taken over the address")
             return connection
 
         def another() -> Awaitable[Connection] | None:
-            may_try = addresses and (addresses[0] in own or not refused)
+            all_failed = len(failures) >= len(own) and not refused
+            may_try = addresses and (addresses[0] in own or all_failed)
             return attempt(addresses.pop(0)) if may_try else None
 
         try:
@@ -269,22 +292,31 @@ class Cluster:
         kind = AuthenticationFailed if refused else CannotConnect
         raise kind("; ".join(failures) or "no bootstrap address")
 
-    async def _identify(self, connection: Connection) -> str | None:
-        """Learn a node's cluster and return its id. The caller's own request will report a failure."""
-        request = MetadataRequest(topics=[])
+    async def _identify(self, connection: Connection, wait_s: float | None) -> str | None:
+        """Learn a node's cluster. Return its id, or None after a failure or after `wait_s`."""
+        found: asyncio.Future[str | None] = asyncio.get_running_loop().create_future()
+
+        def answered(response: MetadataResponse, error: Exception | None) -> None:
+            if error is None:
+                self._share(connection, response)
+            found.set_result(None if error else response.cluster_id)
+
         with suppress(ClientError, KafkaError):
-            response = await connection.request(request, MetadataResponse)
-            self._share(connection, response)
-            return response.cluster_id
-        return None
+            connection.send(MetadataRequest(topics=[]), MetadataResponse, answered)
+            await asyncio.wait([found], timeout=wait_s)
+        return found.result() if found.done() else None
 
     def _share(self, source: Connection, response: MetadataResponse) -> None:
-        """Update `KnownNodes`. Only a bootstrap address can make it stand for another cluster."""
+        """Update `KnownNodes`. Only news from a bootstrap address makes it stand for another cluster.
+
+        An old connection to that address still leads to the former cluster, which is no news.
+        """
         self._watchdog.learn(response)
         if self._shared is None or not response.cluster_id or not response.brokers:
             return
+        is_news, self._cluster_id = response.cluster_id != self._cluster_id, response.cluster_id
         is_same = response.cluster_id == self._shared.cluster[0]
-        if is_same or (source.host, source.port) in self._bootstrap:
+        if is_same or (is_news and source.address in self._bootstrap):
             nodes = tuple((each.host, each.port) for each in response.brokers)
             self._shared.cluster = response.cluster_id, nodes
 
@@ -336,10 +368,37 @@ class Cluster:
     async def retrying(
         self, attempt: Callable[[], Awaitable[Result]], timeout_ms: int | None = None
     ) -> Result:
+        """Like `repeating`, but the time limit also cancels the attempt that is running.
+
+        Raises the last error then, or `RequestTimedOut` if there was none.
+        """
+        limit_ms = self.config.api_timeout_ms if timeout_ms is None else timeout_ms
+        most_ms = max(limit_ms, _LEAST_MS)
+        last: list[Exception] = [RequestTimedOut(f"no answer within {most_ms / 1000:g} s")]
+
+        async def noted() -> Result:
+            try:
+                return await attempt()
+            except (KafkaError, ClientError) as error:
+                last[0] = error
+                raise
+
+        try:
+            async with within(self.ports.clock, most_ms):
+                return await self.repeating(noted, limit_ms)
+        except TimeoutError:
+            raise last[0] from last[0].__cause__
+        finally:
+            last.clear()  # An error's traceback refers to this frame.
+
+    async def repeating(
+        self, attempt: Callable[[], Awaitable[Result]], timeout_ms: int | None = None
+    ) -> Result:
         """Repeat `attempt` after retriable errors and lost connections, with exponential backoff.
 
         Raises the last error after `timeout_ms` (default `api_timeout_ms`). `AuthenticationFailed`
-        and errors that are not retriable are raised immediately.
+        and errors that are not retriable are raised immediately. An attempt may take any time, so
+        this is for jobs of many requests.
         """
         clock = self.ports.clock
         limit = self.config.api_timeout_ms if timeout_ms is None else timeout_ms
@@ -381,7 +440,8 @@ class Cluster:
         self.metadata.update(response, self.ports.clock.monotonic_ms())
         for node, connection in list(self._connections.items()):
             now = self.metadata.nodes.get(node)
-            if now is not None and (now.host, now.port) != (connection.host, connection.port):
+            has_moved = now is not None and (now.host, now.port) != connection.address
+            if has_moved and not self._watchdog.must_keep(connection):
                 # The node's address has changed, and another node may be at the old one.
                 del self._connections[node]
                 connection.close()

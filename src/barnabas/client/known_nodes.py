@@ -1,8 +1,9 @@
 """The nodes behind a set of bootstrap addresses, which the clients of one process share.
 
 A long-running program creates clients at any time, also after its only bootstrap node has died.
-Such a client tries the nodes that the others have learned. The entry is dropped with its last
-holder, so a program that only opens and closes clients always depends on the addresses it gave.
+Once its own addresses have failed, such a client tries the nodes that the others have learned. The
+entry is dropped with its last holder, so a program that only opens and closes clients always depends
+on the addresses it gave.
 """
 
 from collections.abc import Iterable

@@ -9,11 +9,12 @@ A connection is given up if the witness no longer lists its broker, or names ano
 coordinator for what the connection waits for (`Awaited`). Its requests then fail with
 `ConnectionLost`, and their callers retry as after any lost response.
 
-The silent broker may still execute those requests when it wakes up. Where that could do harm, the
-connection is kept until its timeout:
+The silent broker may have executed those requests, or may do so when it wakes up. Where that could do
+harm, the connection is kept until its timeout:
 
-* Records without sequence numbers, and a share session, are given up only if all their partitions
-  have another leader. A former leader can commit nothing.
+* Records without sequence numbers would be stored twice, and those without a retry left would be
+  reported as failed. Even a fenced broker may have stored them, and passed them to its followers.
+* A share session is given up only if all its partitions have another leader.
 * A broker forwards changes of the metadata to the controller, however late it reads them. A late
   DeleteTopics would delete a topic that was created again, and a late CreateTopics the reverse.
 """
@@ -254,14 +255,19 @@ class Watchdog:
     def _awaited(self, connection: Connection) -> Awaited:
         return self._watched.get(connection, Awaited)()
 
+    def must_keep(self, connection: Connection) -> bool:
+        """Whether only this connection's response can say what has become of a request."""
+        keys = connection.outstanding_keys
+        has_records = ProduceRequest.API_KEY in keys and not self._awaited(connection).is_repeatable
+        return has_records or not _CHANGES.isdisjoint(keys)
+
     def _is_useless(
         self, connection: Connection, cluster: MetadataCache, coordinators: dict[Key, Address]
     ) -> bool:
         """Apply the module's rule to what a witness has said."""
         address, awaited = connection.address, self._awaited(connection)
-        has_change = not _CHANGES.isdisjoint(connection.outstanding_keys)
         moved = [self._has_moved(name, address, cluster) for name in awaited.partitions]
-        if has_change or not (awaited.is_repeatable or all(moved)):
+        if self.must_keep(connection) or not (awaited.is_repeatable or all(moved)):
             return False
         if address in self._aliases:
             # The missing broker may be another than the one behind this address. That costs one

@@ -76,4 +76,4 @@ async def _learn_nodes(gateway: Gateway) -> None:
     """Connect before the first request, by which time the bootstrap node may have died."""
     cluster = gateway.own.feeds.cluster
     with suppress(ClientError):
-        await cluster.retrying(cluster.any_connection, sys.maxsize)
+        await cluster.repeating(cluster.any_connection, sys.maxsize)

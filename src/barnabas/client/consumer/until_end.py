@@ -41,7 +41,7 @@ async def find_ends(
     names = list(assigned)
     for topic in sorted(topics):
         look_up = partial(cluster.topic, topic, create=config.allow_auto_create_topics, reads=True)
-        state = await cluster.retrying(look_up, NEW_TOPIC_MS)
+        state = await cluster.repeating(look_up, NEW_TOPIC_MS)
         names += [(topic, index) for index in state.partitions]
     wanted = dict.fromkeys(names, LATEST)
     found = await list_offsets(cluster, wanted, read_committed=config.read_committed)

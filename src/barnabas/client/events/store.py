@@ -68,15 +68,17 @@ class RawStore:
                 raise
             await self._create(layout.partitions or 1, layout.replication_factor or -1)
 
+        def left_ms() -> int:
+            return deadline_ms - self.cluster.ports.clock.monotonic_ms()
+
         async def ask() -> wire.EventsResponse:
             await self.close()
-            self.topic_id = (await self.cluster.topic(self.topic)).id
+            self.topic_id = (await self.cluster.topic(self.topic, timeout_ms=left_ms())).id
             self._channels = [PartitionChannel(self.cluster, self.topic, self.topic_id, 0)]
             response: wire.EventsResponse = await self._channels[0].run(Call(None), deadline_ms)
             return response
 
-        left_ms = deadline_ms - self.cluster.ports.clock.monotonic_ms()
-        self.partitions = count = (await self.cluster.retrying(ask, left_ms)).partitions
+        self.partitions = count = (await self.cluster.repeating(ask, left_ms())).partitions
         if layout.partitions not in (None, count):
             raise ValueError(f"partitions: {self.topic} has {count}, and that cannot change")
         for index in range(1, count):

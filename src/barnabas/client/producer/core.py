@@ -422,10 +422,10 @@ class ProducerCore:
         """The number of Produce requests in flight. Any thread may read it."""
         return sum(self._in_flight.copy().values())
 
-    def in_flight_to(self, node: int) -> set[TopicPartition]:
-        """Return the partitions with a batch that waits for this node's connection or response."""
+    def in_flight_to(self, node: int) -> list[ProducerBatch]:
+        """Return the batches that wait for this node's connection or response."""
         sent = [each for each in self._queued() if each.state is BatchState.IN_FLIGHT]
-        return {(each.topic, each.partition) for each in sent if each.node == node}
+        return [each for each in sent if each.node == node]
 
     def request_done(self, node: int) -> None:
         """Record that a request to `node` has ended. Report the result of its batches next."""

@@ -16,7 +16,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
 from barnabas.client.counters import ProducerCounters
-from barnabas.client.errors import ClientError
+from barnabas.client.errors import CannotConnect, ClientError
 from barnabas.client.metadata import TopicState
 from barnabas.client.producer.awaiting_metadata import AwaitingMetadata, PendingRecord
 from barnabas.client.producer.batches import ProducerBatch
@@ -34,6 +34,7 @@ from barnabas.client.producer.rows import Rows, checked
 from barnabas.client.producer.transaction_core import TransactionCore, TransactionPhase
 from barnabas.client.producer.transactions import Transactions
 from barnabas.client.producer.validation import as_partition, check_topic
+from barnabas.client.timeout import within
 from barnabas.client.watchdog import Awaited
 from barnabas.records.kernels.intake import Inbox, Intake
 from barnabas.records.record import Headers
@@ -100,8 +101,10 @@ class Sender:
 
     def _awaited_from(self, node: int) -> Awaited:
         keys = [] if self.transactions is None else self.transactions.asked_of(node)
-        is_repeatable = self._config.enable_idempotence and self._config.retries > 0
-        return Awaited(self._core.in_flight_to(node), keys, is_repeatable)
+        batches = self._core.in_flight_to(node)
+        has_retry = all(each.attempts <= self._config.retries for each in batches)
+        names = {(each.topic, each.partition) for each in batches}
+        return Awaited(names, keys, self._config.enable_idempotence and has_retry)
 
     async def __aenter__(self) -> Sender:
         return self
@@ -491,8 +494,14 @@ class Sender:
 
     async def _connect(self, node: int) -> None:
         connection: Connection | ClientError
+        # The core lets no batch expire while it waits here, so the first deadline ends the wait.
+        now_ms = self._clock.monotonic_ms()
+        ends_ms = min((each.deadline_ms for each in self._core.in_flight_to(node)), default=now_ms)
         try:
-            connection = await self._cluster.connection(node)
+            async with within(self._clock, max(ends_ms - now_ms, 0)):
+                connection = await self._cluster.connection(node)
+        except TimeoutError:
+            connection = CannotConnect(f"connecting to node {node} takes too long")
         except ClientError as error:
             connection = error
         self._background.over(f"connect {node}")  # later batches need a new connect task

@@ -171,6 +171,8 @@ def producer_settings(
         left = producer["delivery_timeout_ms"] - producer.get("linger_ms", _DEFAULTS.linger_ms)
         most = client.get("request_timeout_ms", _CLIENT_DEFAULTS.request_timeout_ms)
         client["request_timeout_ms"] = max(min(left, most), 1)
+    # A producer's only wait under `api_timeout_ms` is that for its first connection.
+    client.setdefault("api_timeout_ms", producer.get("max_block_ms", _DEFAULTS.max_block_ms))
     _reconcile_times(client, producer)
     encoder = Encoder(**serializers) if any(serializers.values()) else None
     return ProducerSettings(addresses, ClientConfig(**client), ProducerConfig(**producer), encoder)

@@ -82,11 +82,11 @@ class Deployer:
             return decide(snapshot, self.access.settings)
 
         cluster = self.access.cluster
-        decision = await cluster.retrying(attempt)
+        decision = await cluster.repeating(attempt)
         if decision.lacks_topics or (decision.first and decision.verdict.refusals):
             # Another instance may be creating the topics right now, so wait and check again.
             await cluster.ports.clock.sleep(PROPAGATION_MS)
-            decision = await cluster.retrying(attempt)
+            decision = await cluster.repeating(attempt)
         return decision
 
     def _enforce(self, verdict: Verdict) -> None:
@@ -162,7 +162,7 @@ class Deployer:
             await self._record(decision, reconciler, leads=leads)
             return Topics(decision.layout, topics.ids)
 
-        return await self.access.cluster.retrying(attempt)
+        return await self.access.cluster.repeating(attempt)
 
     async def _record(self, decision: Decision, reconciler: Reconciler, *, leads: bool) -> None:
         records = await reconciler.records()
