@@ -4,12 +4,13 @@ It uses the same `Sender` as the asyncio producer. An `Engine` (`blocking_engine
 sender on an event loop in a background thread.
 """
 
+import pickle
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, Unpack, overload
 
 from barnabas.client.counters import ProducerCounters
 from barnabas.client.errors import AuthenticationFailed, ClientError
@@ -54,6 +55,8 @@ Each has a lock, which is held while the engine is flushed at exit or after its 
 garbage-collected. A forked process never removes the entries that it inherited, because even
 freeing an engine would touch resources that the parent uses.
 """
+_OF_PROCESS: Final = {"_counters", "_engine", "_finalizer", "_locks", "send", "send_many"}
+"""A producer's attributes that are not pickled."""
 
 
 @docs_from(api.Producer)
@@ -61,8 +64,8 @@ class Producer(ProducerBase[K, V]):
     """Sends records to a Kafka cluster, without asyncio. Threads may share it.
 
     The constructor connects. Buffered records are delivered on `close`, when nothing refers to the
-    producer any more, or at interpreter exit. In a forked process it reconnects on first use; the
-    parent delivers what it had buffered.
+    producer any more, or at interpreter exit. In a child process, whether forked or given the
+    producer as an argument, it connects on first use; the parent delivers what it had buffered.
 
     Args:
         config: Settings by Kafka's names, as for `barnabas.Producer`.
@@ -78,6 +81,8 @@ class Producer(ProducerBase[K, V]):
         with Producer(bootstrap_servers="localhost:9092") as producer:
             metadata = producer.send("orders", b"value", key=b"k").result()
     """
+
+    _closed = False
 
     if TYPE_CHECKING:  # type checkers ignore the type of `self` in an inherited constructor
 
@@ -105,12 +110,28 @@ class Producer(ProducerBase[K, V]):
 
     def _begin(self) -> None:
         """Start the engine and connect. Raises `CannotConnect`."""
-        self._closed = False
-        self._encoder = self._settings.encoder
+        self.__setstate__({})
+        self._running()
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Return what a child process needs: the settings, with the login, and no records."""
+        try:
+            pickle.dumps(self._settings)
+        except (pickle.PicklingError, TypeError, AttributeError) as error:
+            raise TypeError(
+                f"this producer cannot be sent to another process: {error}. Define its serializers "
+                "and callbacks at the top level of a module, or create the producer in the child"
+            ) from error
+        return {name: value for name, value in vars(self).items() if name not in _OF_PROCESS}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Prepare a producer that connects on first use."""
+        vars(self).update(state)
+        self._counters, self._encoder = ProducerCounters(), self._settings.encoder
         self._headers: Headers = ()
         """The most recently validated headers. Passing the same object again skips the check."""
         self._locks: dict[int, AbstractContextManager[object]] = {}
-        self._engine: Engine | None = self._start()
+        self._engine: Engine | None = None
         vars(self).update(traced(self.send, self.send_many, self._settings.client.client_id))
 
     def __enter__(self) -> Producer[K, V]:
