@@ -4,7 +4,7 @@ import asyncio
 import warnings
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from dataclasses import asdict, dataclass, replace
@@ -36,9 +36,10 @@ from barnabas.streams.topology.serdes import BYTES, Serde, bind
 from barnabas.streams.topology.state.backend import MemoryBackend
 from barnabas.streams.topology.state.spec import StoreOf, StoreSpec
 from barnabas.streams.topology.state.stores import KeyValueStore
-from barnabas.streams.topology.timing import Timing, is_held_back, processors, sources_of
+from barnabas.streams.topology.timing import Timing, is_held_back, sources_of
 from barnabas.streams.topology.topology import Topology
 from barnabas.streams.topology.windows import Windowed, millis
+from barnabas.telemetry import get_logger
 
 __all__ = ["InputTopic", "K", "OutputTopic", "TopologyTestDriver", "V"]
 
@@ -51,6 +52,10 @@ RawRecord = Record[bytes | None, bytes | None]
 _SETTINGS: Final = list(TaskOptions.__annotations__)
 _MAX_ROUNDS: Final = 100_000
 _CENTURY_MS: Final = 100 * 365 * 86_400_000
+_HELD: Final = (
+    "A join of final windows was still waiting for a quiet side when the driver was closed. "
+    "To see its results earlier, call driver.advance_wall_clock(timedelta(seconds={:g}))."
+)
 
 
 def _warn_of_refusal(error: Exception) -> None:
@@ -66,6 +71,9 @@ class TopologyTestDriver:
     are far ahead of the wall clock, give `start_ms` and `timestamp_skew_max_ms`. A result or a
     store's entry that exceeds `max.request.size` gives a `UserWarning`, and so does a setting or a
     join that a start would refuse. Plain steps see an event loop if they would under `run()`.
+
+    Reading changes no result. A join of final windows waits for a quiet side until the wall clock
+    is `source.idle.ms` past the last input record, or the driver is closed.
 
     Args:
         topology: The result of `StreamsBuilder.build`.
@@ -130,7 +138,8 @@ class TopologyTestDriver:
         in_order = frozenset(source for source in timing.sources if not is_held_back(source))
         self._ordering = Ordering(timing, in_order)
         self._passed: dict[SourceNode, UpstreamProgress] = {}
-        self._now_ms = start_ms
+        self._now_ms = self._piped_ms = start_ms
+        self._idle_ms = runtime.source_idle_ms
         self._offsets: dict[str, int] = {}
         self._unread: dict[str, deque[RawRecord]] = {}
         self._changelogs: dict[str, list[OutputBatch]] = {}
@@ -142,16 +151,14 @@ class TopologyTestDriver:
             self._plan, backends, self._config, start_ms, self._surroundings
         )
         self._tasks = {number: self._open(number, "") for number in self._plan.subtopologies}
-        ends = (node for node in processors(topology.nodes.values()) if not node.children)
-        roles = (node.meaning.role for node in processors(ancestors(ends)))
-        self._has_other_effects = any(role.startswith("view join") for role in roles)
-        """Whether a table join's results go anywhere but to topics."""
         self._commit()
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_exception: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if self._release_held() and error is not None:
+            error.add_note(_HELD.format(self._idle_ms / 1000))
         self.close()
 
     @overload
@@ -221,9 +228,7 @@ class TopologyTestDriver:
             known = ", ".join(dict.fromkeys(str(s.topic) for s in sinks if not s.internal))
             raise TopologyError(f"The topology does not write {topic!r}. It writes: {known}.")
         serdes = _Serdes(self._config, topic, key or sink.key, value or sink.value)
-        reader: OutputTopic[Any, Any] = OutputTopic(self._unread.setdefault(topic, deque()), serdes)
-        reader._settle = self._stop_waiting
-        return reader
+        return OutputTopic(self._unread.setdefault(topic, deque()), serdes)
 
     def produced_topic_names(self) -> set[str]:
         """Return the topics that have been written, including changelogs and repartition topics."""
@@ -245,7 +250,6 @@ class TopologyTestDriver:
             TopologyError: No processor uses it.
         """
         name = name_of_store(name)
-        self._stop_waiting()
         if name in self._globals.stores:
             return self._globals.store(name)
         for number, task in self._tasks.items():
@@ -279,6 +283,8 @@ class TopologyTestDriver:
                 with self._running(task):
                     task.idle(self._now_ms, self._now_ms, inputs)
             self._commit()
+        if self._now_ms - self._piped_ms >= self._idle_ms:
+            self._stop_waiting()
 
     def restart(self) -> None:
         """Discard all local state, and resume from the changelogs and the committed offsets."""
@@ -290,7 +296,7 @@ class TopologyTestDriver:
 
     def close(self) -> None:
         """Close the processors."""
-        self._stop_waiting()
+        self._release_held()
         self._closed = True
         self._globals.close()
         for executor in self._tasks.values():
@@ -308,11 +314,9 @@ class TopologyTestDriver:
         """
         if self._closed:
             raise StreamsError("The driver is closed, or has failed on an earlier record.")
-        batch = list(records)
+        batch, self._piped_ms = list(records), self._now_ms
         self._deliver(topic, batch)
         self._commit(batched=len(batch) > 1)
-        if self._has_other_effects:
-            self._stop_waiting(is_looking=False)
 
     @property
     def wall_clock_ms(self) -> int:
@@ -355,21 +359,23 @@ class TopologyTestDriver:
                         task.process(self._now_ms)
                 self._flush(task)
 
-    def _stop_waiting(self, *, is_looking: bool = True) -> None:
-        """Treat the inputs as idle for joins of final windows, since the test looks at results.
+    def _release_held(self) -> bool:
+        """Stop waiting for good. Return whether that has written results, which the test missed."""
+        before = sum(map(len, self._unread.values()))
+        self._stop_waiting()
+        if has_written := sum(map(len, self._unread.values())) > before:
+            get_logger("barnabas.streams").warning(_HELD.format(self._idle_ms / 1000))
+        return has_written
 
-        What `foreach` or a processor does can be seen at any time, so then this follows each input.
-        """
-        if self._closed:
-            return
-        for task in [each for each in self._tasks.values() if each.joins_final_windows]:
-            self._pass_quiet_sides([task])
-            for join in task.stalled_joins(by_any=is_looking):
+    def _stop_waiting(self) -> None:
+        """Treat the inputs of the joins of final windows as idle."""
+        if not self._closed:
+            for join in [join for task in self._tasks.values() for join in task.final_joins()]:
                 self._follow_peers(ancestors([join]))
-                self._pass_quiet_sides(self._tasks.values())
+                self._pass_quiet_sides()
 
-    def _pass_quiet_sides(self, tasks: Iterable[TaskExecutor]) -> None:
-        for task in tasks:
+    def _pass_quiet_sides(self) -> None:
+        for task in self._tasks.values():
             with self._running(task):
                 task.stop_waiting(self._now_ms)
             self._commit()
@@ -538,17 +544,14 @@ class OutputTopic(Generic[K, V]):
     """
 
     def __init__(self, unread: deque[RawRecord], serdes: _Serdes) -> None:
-        self._settle: Callable[[], object] = lambda: None
         self._unread = unread
         self._serdes = serdes
 
     def __len__(self) -> int:
-        self._settle()
         return len(self._unread)
 
     def read_records(self) -> list[Record[K, V]]:
         """Return the unread records, with their timestamps and headers."""
-        self._settle()
         records = [self._serdes.record(record, "deserialize") for record in self._unread]
         self._unread.clear()
         return records

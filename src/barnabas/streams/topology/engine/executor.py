@@ -344,21 +344,16 @@ class TaskExecutor:
                 mark.stamped += max(steps.values(), default=0)
         self._start(self._advance(), now_ms)
 
-    @property
-    def joins_final_windows(self) -> bool:
-        """Whether `stop_waiting` can have an effect."""
-        return any(mark.hold and mark.hold.stores for mark in self._task.watermarks.all)
+    def final_joins(self) -> list[Node]:
+        """Return the joins of final windows."""
+        marks = self._task.watermarks.all
+        return [mark.nodes[0] for mark in marks if mark.hold and mark.hold.stores]
 
     def stop_waiting(self, now_ms: int) -> None:
         """Let the joins of final windows pass the sides that have no open windows."""
         self._task.watermarks.inputs_are_idle = True
         self._start(self._advance(), now_ms)
         self._task.watermarks.inputs_are_idle = False
-
-    def stalled_joins(self, *, by_any: bool) -> list[Node]:
-        """Return the joins of final windows that a quiet side keeps from emitting."""
-        marks = self._task.watermarks.all
-        return [mark.nodes[0] for mark in marks if mark.hold and mark.hold.is_stalled(by_any)]
 
     def source_time(self, node: SourceNode) -> SourceTime:
         """Return a source's watermark. If the caller raises it, `stop_waiting` applies that."""

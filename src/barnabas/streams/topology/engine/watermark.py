@@ -79,8 +79,6 @@ class Hold:
     """
     stores: Collection[str] = ()
     """The stores of other steps in which the rows of the held results must not expire."""
-    is_stalled: Callable[[bool], bool] = lambda _by_any: False
-    """For a join of final windows, see `FinalJoin._is_stalled`."""
 
 
 @dataclass(eq=False, slots=True)

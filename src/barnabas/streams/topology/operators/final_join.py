@@ -91,7 +91,6 @@ class FinalJoin:
             self._earliest,
             self._last_end,
             self._stores,
-            self._is_stalled,
         )
         name = f"{EXACT}{'+'.join(map(task.stored_name, self._stores))}:joined"
         while name in task.counters:
@@ -142,13 +141,6 @@ class FinalJoin:
     def has_passed(self, key: Windowed[Any]) -> bool:
         """Whether the steps downstream have got the window's result, if it has one."""
         return key.end_ms <= self._bound and self._window(key) not in self._held
-
-    def _is_stalled(self, by_any: bool) -> bool:
-        """Whether a side's open windows delay a later one, or with `by_any`, also another key's."""
-        last = max((end for end, _, _ in self._held), default=-1)
-        states = [self._task.shared[state_name(store)] for store in self._stores]
-        rows = {self._window(key) for s in states for key in s.ending(s.closed_end + 1, last)}
-        return bool(rows and (self._held.keys() - rows if by_any else last > max(rows)[0]))
 
     def _earliest(self) -> int:
         _, _, start = self._heap[0] if self._heap else (0, b"", FOREVER)
