@@ -12,7 +12,7 @@ from barnabas.wire.messages.fetch_request import FetchRequest, FetchTopic
 from barnabas.wire.messages.fetch_response import FetchResponse
 from barnabas.wire.messages.produce_request import ProduceRequest
 from barnabas.wire.messages.produce_response import ProduceResponse
-from barnabas.wire.private_tags import SAFE_OFFSET
+from barnabas.wire.private_tags import LATE_RECORDS, SAFE_OFFSET
 
 
 class Read(NamedTuple):
@@ -86,7 +86,10 @@ _WITH_TAGS = (FetchRequest.FLEXIBLE, ALWAYS[1])
 PRIVATE_FIELDS = {
     "FetchPartition": [
         Field("safe_offset", "int64", _WITH_TAGS, default=-1, tag=SAFE_OFFSET, tagged=_WITH_TAGS)
-    ]
+    ],
+    "PartitionData": [
+        Field("late_records", "string", _WITH_TAGS, default="", tag=LATE_RECORDS, tagged=_WITH_TAGS)
+    ],
 }
 """The tagged fields that Barnabas adds, by struct. The general codec has them in `unknown_tags`."""
 
@@ -232,6 +235,7 @@ FETCH = Module(
                     "aborted_transactions": "result.aborted",
                     "preferred_read_replica": "result.preferred_replica",
                     "records": "result",
+                    "late_records": "result.late_records",
                 },
                 reused_if="result.partition.idle is result",
             ),
@@ -283,6 +287,7 @@ FOLLOWER = Module(
                     log_start_offset={log_start_offset},
                     diverging_epoch={diverging_epoch.epoch},
                     diverging_end={diverging_epoch.end_offset},
+                    late_records={late_records},
                     body=data,
                     start={records}_start,
                     stop={records}_start + {records},

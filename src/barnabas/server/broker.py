@@ -6,10 +6,12 @@ other services that it uses.
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from barnabas.server.authorization.authorizer import Authorizer
 from barnabas.server.config.broker import BrokerConfig
+from barnabas.server.config.own import is_queue
 from barnabas.server.context import NodeContext
 from barnabas.server.controller.auto_creation import AutoCreation
 from barnabas.server.controller.channel import ControllerChannel
@@ -26,7 +28,7 @@ from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.internode import Connector
 from barnabas.server.metadata.controller.decision import ControllerSettings
 from barnabas.server.metadata.image import MetadataImage
-from barnabas.server.metadata.image.configs import TOPIC
+from barnabas.server.metadata.image.configs import GROUP, TOPIC
 from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.replicas.replication import Replication
@@ -46,10 +48,12 @@ from barnabas.wire.messages.allocate_producer_ids_request import AllocateProduce
 from barnabas.wire.messages.allocate_producer_ids_response import AllocateProducerIdsResponse
 
 if TYPE_CHECKING:
+    from barnabas.server.datapath.log.log import Log
     from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.datapath.network.request import Request
     from barnabas.server.events.service import EventStores
     from barnabas.server.log.directory import LogDirectory
+    from barnabas.server.log.retention import IsFinished
     from barnabas.server.metadata.delta import MetadataDelta
     from barnabas.server.share.service import ShareService
     from barnabas.server.tiers.service import TieredStorage
@@ -145,6 +149,7 @@ class Broker:
         self.replication.on_lead = self.coordinators.leads
         metadata.subscribe(self.coordinators.publish)
         self.used_shares: ShareService | None = None
+        replica_manager.logs.ask_queues = self._ask_queues
         self.used_events: EventStores | None = None
         metadata.subscribe(self._configured)
 
@@ -185,6 +190,19 @@ class Broker:
                 self.tiers,
             )
         return self.used_shares
+
+    def _ask_queues(self, log: Log, again: Callable[[], None]) -> IsFinished:
+        """Implements `retention.AskQueues`."""
+        log.files.held_by_queue = False
+
+        @cache
+        def queues() -> list[str]:
+            configs = self.image.configs.resources.items()
+            return [name for (kind, name), own in configs if kind == GROUP and is_queue(own)]
+
+        return lambda end: (
+            not queues() or self.shares.retention.is_finished(log, queues(), again, end)
+        )
 
     @property
     def config(self) -> BrokerConfig:

@@ -18,6 +18,9 @@ CLOCK_READING: Final = Struct(">qq")
 #: safe, if that is below the fetch offset (`server/replicas/read_ahead.py`). In ApiVersions it is empty,
 #: and a node that knows it sends it back.
 SAFE_OFFSET: Final = 16_004
+#: On a partition in the response to a follower's Fetch. It holds a string with the log's late
+#: records, if it has any (`server/log/late_records.py`).
+LATE_RECORDS: Final = 16_005
 #: On a partition in a DescribeLogDirs response. It holds the partition's bytes in tiered storage,
 #: as a big-endian integer.
 REMOTE_SIZE: Final = 16_400

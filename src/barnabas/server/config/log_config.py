@@ -29,6 +29,7 @@ class LogConfig:
     segment_index_bytes: int = 10485760
     retention_ms: int = 604800000
     retention_bytes: int = -1
+    strict_retention: bool = False
     cleanup_policy: frozenset[str] = frozenset({"delete"})
     file_delete_delay_ms: int = 60000
     max_message_bytes: int = 1048588
@@ -65,6 +66,11 @@ class LogConfig:
     def __post_init__(self) -> None:
         if self.syncs_each:
             self.ack_mode = "synced"
+
+    @property
+    def expiry_ms(self) -> int:
+        """The age at which records are deleted, or -1 if they never are."""
+        return self.retention_ms if "delete" in self.cleanup_policy else -1
 
     @property
     def syncs_each(self) -> bool:

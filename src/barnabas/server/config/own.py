@@ -21,6 +21,7 @@ VALIDATION: Final = "barnabas.validation"
 BROKERS: Final = "barnabas.brokers"
 FIRST_BROKER_ID: Final = "barnabas.first.broker.id"
 EVENTS: Final = "barnabas.events.partitions"
+STRICT_RETENTION: Final = "barnabas.strict.retention"
 METADATA_ROLLBACK: Final = "barnabas.metadata.rollback.enable"
 METRICS_LISTENER: Final = "barnabas.metrics.listener"
 METRICS_AUTH_FILE: Final = "barnabas.metrics.auth.file"
@@ -116,6 +117,7 @@ TOPIC: Final[Mapping[str, ConfigKey]] = MappingProxyType(
     {
         ACK_MODE: ConfigKey(ACK_MODE, "string", None, ("in", (SYNCED, PAGE_CACHE)), hidden=True),
         EVENTS: ConfigKey(EVENTS, "int", "0", ("range", 0, None), hidden=True),
+        STRICT_RETENTION: ConfigKey(STRICT_RETENTION, "boolean", "false", None, hidden=True),
         **schema_validation.KEYS,
     }
 )
@@ -140,3 +142,8 @@ The three `REDELIVERY_` configs set the delay before a failed record is delivere
 `DEAD_LETTER_TOPICS` lists `TOPIC:DEAD_LETTER_TOPIC` pairs, for topics that have a separate
 dead-letter topic.
 """
+
+
+def is_queue(group_configs: Mapping[str, str]) -> bool:
+    """Whether a share group is a queue. Every release's `create_queue` sets this config."""
+    return group_configs.get(DEAD_LETTER_WHOLE_RECORD, "").strip().lower() == "true"

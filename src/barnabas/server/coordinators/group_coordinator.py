@@ -30,6 +30,7 @@ from barnabas.server.coordinators.groups.settings import (
     StreamsGroupSettings,
 )
 from barnabas.server.coordinators.groups.shard import GroupShard
+from barnabas.server.coordinators.kept_offsets import KeptOffsets
 from barnabas.server.coordinators.metadata_view import GroupConfigs, ImageTopics
 from barnabas.server.coordinators.response_handles import FutureHandle, RequestHandle
 from barnabas.server.coordinators.runtime import CoordinatorRuntime, Settings
@@ -101,6 +102,9 @@ class GroupCoordinator:
                 write_timeout_ms=node.config.get_int("offsets.commit.timeout.ms"),
             ),
         )
+        self._kept: KeptOffsets | None = None
+        if self._settings.keeps_offsets:
+            self._kept = KeptOffsets(parts, self.runtime, offsets, self._settings.offsets_check_ms)
 
     @property
     def serves_consumers(self) -> bool:
@@ -126,6 +130,8 @@ class GroupCoordinator:
             self._forget(self._issued_ids.take_oldest())
         while surplus := self._joining.evict_one():
             self._evict_member(*surplus)
+        if self._kept is not None:
+            self._kept.check_memory()
 
     def _forget(self, given: IssuedMemberId) -> None:
         number = self.runtime.partition_of(given.group_id)
@@ -270,6 +276,8 @@ class GroupCoordinator:
         """Write the pending tombstones, which would otherwise be lost, and unload all shards."""
         for _ in self._steps():
             pass
+        if self._kept is not None:
+            self._kept.stop()
         self.runtime.stop()
 
 
@@ -283,6 +291,7 @@ def group_settings(config: BrokerConfig) -> GroupSettings:
         initial_rebalance_delay_ms=config.get_int("group.initial.rebalance.delay.ms"),
         offset_metadata_max_bytes=config.get_int("offset.metadata.max.bytes"),
         offsets_retention_ms=config.get_int("offsets.retention.minutes") * _MINUTE_MS,
+        keeps_offsets=not config.is_set("offsets.retention.minutes"),
         offsets_check_ms=config.get_int("offsets.retention.check.interval.ms"),
         consumer=ConsumerGroupSettings(
             assignors=tuple(

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.log.log import Log
     from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.replicas.partition_table import Partitions
+    from barnabas.server.replicas.peers import BrokerPeers
     from barnabas.server.replicas.producer_state_limit import ProducerStateLimit
 
 
@@ -33,3 +34,4 @@ class CoordinatorParts(NamedTuple):
     producer_ids: ProducerIdAllocator
     producer_state_limit: ProducerStateLimit
     markers: MarkerWriter
+    peers: BrokerPeers

@@ -79,7 +79,9 @@ class Coordinators:
             lambda leader, marker, places: self.remote.write_markers(leader, marker, places),
             self._offsets_marked,
         )
-        self._parts = CoordinatorParts(node, logs, producer_ids, producer_state_limit, self.markers)
+        self._parts = CoordinatorParts(
+            node, logs, producer_ids, producer_state_limit, self.markers, peers
+        )
         self._created: dict[str, Coordinator] = {}
         self._stopped = False
 

@@ -2,8 +2,8 @@
 
 Recovery trusts everything below the recovery point without reading it, so all of that must be on
 disk first. The caller syncs the log's batches. This module then syncs the index files, and writes a
-producer snapshot and the leader epoch checkpoint. Only after that may the new recovery point be
-checkpointed. At a clean stop it also writes the last time index entry, and a snapshot at the log's
+producer snapshot, the leader epoch checkpoint and the list of late records. Only after that may the
+new recovery point be checkpointed. At a clean stop it also writes the last time index entry, and a snapshot at the log's
 end.
 
 Only this module and `LogManager.truncate` write the epoch checkpoint of an open log, and a
@@ -47,7 +47,7 @@ def run_flushes(disk: Disk, some: Sequence[Flush]) -> None:
     """Carry out the flushes of several logs together. Blocks. Raises `OSError`.
 
     All file contents are synced together, then the files are renamed, and then the directories are
-    synced. That takes a few file system commits for any number of logs. Up to five files of each
+    synced. That takes a few file system commits for any number of logs. Up to six files of each
     log are open at the same time.
     """
     files: list[File] = []
@@ -96,6 +96,7 @@ class Flush:
             log.files.replay_bytes = 0
         text = log.epochs.encode()
         self._epochs = text if text != log.files.epochs_written else None
+        self._late = log.late.text if log.late.text != log.late.stored_text else None
         taken = (
             [*log.files.snapshots, self.offset]
             if self._snapshot is not None
@@ -129,7 +130,8 @@ class Flush:
         """Whether there is anything to do."""
         if self._log.offline is not None or self._log.durable_offset < self.offset:
             return False  # the directory failed, or the log was truncated meanwhile
-        return not (self._clean_indexes and self._snapshot is None and self._epochs is None)
+        contents = (self._snapshot, self._epochs, self._late)
+        return not self._clean_indexes or any(each is not None for each in contents)
 
     def write(self, disk: Disk, files: list[File]) -> list[str]:
         """Write the new contents, and add the open files to `files` for the caller to sync.
@@ -149,6 +151,8 @@ class Flush:
             new[snapshot_path(log.path, self.offset)] = self._snapshot
         if self._epochs is not None:
             new[f"{log.path}/{names.LEADER_EPOCHS}"] = self._epochs.encode()
+        if self._late is not None:
+            new[f"{log.path}/{names.LATE_RECORDS}"] = self._late.encode()
         files += (write_temporary(disk, _staged(target), data) for target, data in new.items())
         return list(new)
 
@@ -164,6 +168,8 @@ class Flush:
         self._segment.time_bytes += len(self._time_entry)
         if self._epochs is not None:
             log.files.epochs_written = self._epochs
+        if self._late is not None:
+            log.late.stored_text = self._late
         if self._snapshot is not None:
             log.files.snapshots = [at for at in log.files.snapshots if at not in self._strays]
             log.files.add_snapshots([self.offset])

@@ -33,10 +33,7 @@ from barnabas.server.log.manifest import discard_manifest
 from barnabas.server.log.manifest_writer import ManifestWriter
 from barnabas.server.log.retention import Deletion, delete_old_segments
 from barnabas.server.log.syncer import BACKGROUND_NS
-from barnabas.telemetry import get_logger
 from barnabas.wire.partitions import TopicPartition
-
-logger = get_logger("barnabas.server")
 
 SLICE: Final = 32
 """How many logs are handled before the event loop gets control back."""
@@ -125,7 +122,6 @@ class LogMaintenance:
         self._all_due: Callable[[], None] | None = None
         """A `checkpoint_all` that waits for the running checkpoint, which may cover only some logs."""
         self._retain_again: dict[Log, int] = {}
-        self._warned_topics: set[str] = set()
         self._rolled: dict[TopicPartition, int] = {}
         """For each log, the size of the segments closed since recovery points were checkpointed."""
 
@@ -312,7 +308,8 @@ class LogMaintenance:
             return
         try:
             clock = manager.checked_clock
-            deletion, rolled = delete_old_segments(log, clock.deletion_ms(), mark, clock)
+            finished = manager.ask_queues(log, partial(self.retain, log, high_watermark))
+            deletion, rolled = delete_old_segments(log, clock.deletion_ms(), mark, clock, finished)
         except OSError as error:
             manager.read_failed(log, error)
             return
@@ -324,44 +321,25 @@ class LogMaintenance:
     def _delete(self, log: Log, deletion: Deletion) -> None:
         manager = self._manager
         home = manager.homes[log.topic, log.partition]
-        config = log.config
-        by_time = "delete" in config.cleanup_policy and config.retention_ms >= 0
-        watched = by_time and log.tiered_start < 0
 
-        def marked(early: bool | None, error: BaseException | None) -> None:
+        def marked(_: None, error: BaseException | None) -> None:
             manager.writer.unhold(log)
             again = self._retain_again.pop(log, None)
             if isinstance(error, OSError):
                 manager.failed(home, error)
                 return
-            if early:
-                self._warn_of_old_timestamps(log, deletion.base)
             log.files.disk_base = deletion.base
             self._manifests.refresh([log])
             manager.delete_later(home, log.config.file_delete_delay_ms, deletion.remove)
             if again is not None:
                 self.retain(log, again)
 
-        def mark() -> bool:
-            early = watched and deletion.expired_on_arrival(config.retention_ms)
+        def mark() -> None:
             discard_manifest(manager.disk, log.path)
             deletion.mark()
-            return early
 
         manager.writer.hold(log)
         manager.executor.submit(mark, marked)
-
-    def _warn_of_old_timestamps(self, log: Log, start: int) -> None:
-        if log.topic not in self._warned_topics:
-            self._warned_topics.add(log.topic)
-            logger.warning(
-                "%s-%d: retention deleted records below offset %d whose timestamps were older than "
-                "retention.ms when they were written. To keep such records, raise the topic's "
-                "retention.ms or set it to -1. This is logged once for each topic",
-                log.topic,
-                log.partition,
-                start,
-            )
 
     def _retain(self, left: list[TopicPartition]) -> None:
         """Apply retention to up to `SLICE` of the partitions in `left`, and schedule the rest."""

@@ -71,6 +71,7 @@ from barnabas.server.log.files import DEFAULT_LIMIT, FilePool
 from barnabas.server.log.local_replica import LocalReplica, LocalReplicas, Opened, Phase
 from barnabas.server.log.recovery import DAY_MS, Expected, open_log
 from barnabas.server.log.renames import Renames
+from barnabas.server.log.retention import AskQueues
 from barnabas.server.log.shortage import Shortages, lacking
 from barnabas.server.log.tier_state import RemotePart
 from barnabas.server.log.truncation import end_below, restart_at, truncate_to
@@ -121,6 +122,7 @@ class LogManager:
         self.executor = executor
         self.clock = clock
         self.checked_clock = CheckedClock(clock, clock_hold_ms)
+        self.ask_queues: AskQueues = lambda _log, _again: lambda _end: True
         self.random = random
         self.config_for = config_for
         self.pool = FilePool(disk, max_open_files)

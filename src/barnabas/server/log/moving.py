@@ -113,6 +113,7 @@ class FileCopy:
                 if name.startswith(names.KEY_RUN):
                     grows = not name.endswith(names.TEMPORARY)
                 small = parsed is not None or name in (
+                    names.LATE_RECORDS,
                     names.LEADER_EPOCHS,
                     names.PARTITION_METADATA,
                     names.TIER_STATE,

@@ -57,6 +57,7 @@ LARGE_JOURNAL_GUARDS: Final = {
 #: With an id, a file in the node's directory which says that this broker's folder must exist.
 BROKER_MARKER: Final = "barnabas.broker."
 TIER_STATE: Final = "barnabas.tier"
+LATE_RECORDS: Final = "barnabas.late"
 #: With a range of offsets, a file of an event store's key index (`server/events/runs.py`).
 KEY_RUN: Final = "barnabas-keys-"
 MANIFEST: Final = "barnabas-segments" + DELETED

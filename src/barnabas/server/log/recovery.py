@@ -49,7 +49,7 @@ ones. It is safe to repeat after an interruption.
 """
 
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 from barnabas.ports import Disk
@@ -62,10 +62,12 @@ from barnabas.server.log.damage import Damage, SegmentCheck
 from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.files import FilePool
 from barnabas.server.log.joining import find_gaps, find_surplus, restore_first, set_aside_foreign
+from barnabas.server.log.late_records import RUNS_PER_PERIOD
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.manifest import Listed, discard_manifest, read_manifest
 from barnabas.server.log.producer_recovery import recover_producers
 from barnabas.server.log.rebuild import Recovered, first_timestamp, recover_segment
+from barnabas.server.log.scan import headers
 from barnabas.server.log.segment import Segment, create_files, read_fingerprint, walk
 from barnabas.server.log.startup_cleanup import list_segments, remove_leftovers
 from barnabas.server.log.strays import set_aside_segments
@@ -154,6 +156,7 @@ def open_log(
         expiration_ms=producer_expiration_ms,
         unsynced=unsynced,
     )
+    opening.find_late_records(log, unsynced)
     opening.list_unsynced(log, max(recovery_point, high_watermark), unsynced)
     if shared is None:
         unsynced.sync(pool.disk)
@@ -316,6 +319,30 @@ class _Opening:
         self.epochs.truncate_from_start(max(self.log_start, self.segments[0].base_offset))
         log.adopt_epochs(self.epochs)
 
+    def find_late_records(self, log: Log, unsynced: Unsynced) -> None:
+        """Read the list of late records, and add those of which a crash may have lost the note.
+
+        They are above the recovery point, and arrived before their file was last modified.
+        """
+        path, late = f"{self.path}/{names.LATE_RECORDS}", log.late
+        late.adopt((read_file(self.disk, path) or b"").decode(errors="replace"))
+        late.stored_text = late.text
+        expiry_ms, point = self.config.expiry_ms, self.recovery_point
+        for done in self.recovered if expiry_ms >= 0 and not self.clean else ():
+            segment = done.segment
+            written_ms = self.disk.modified_ms(segment.path + names.LOG)
+            # A recent timestamp keeps the segment anyway, which spares ordinary logs this read.
+            if written_ms - segment.max_timestamp <= expiry_ms // RUNS_PER_PERIOD:
+                continue
+            start = _position_before(self.disk, segment, point)
+            with closing(self.disk.open(segment.path + names.LOG)) as file, suppress(LogDamaged):
+                for _, batch in headers(file, start, done.end):
+                    is_late = 0 <= batch.base_timestamp < written_ms - expiry_ms
+                    if is_late and batch.next_offset > point:
+                        late.note(batch.base_offset, batch.next_offset, written_ms, expiry_ms)
+        if late.text != late.stored_text:
+            unsynced.replacements[path], late.stored_text = late.text.encode(), late.text
+
     def list_unsynced(self, log: Log, synced_below: int, unsynced: Unsynced) -> None:
         """Add the epochs and the checked segments, which may be only in the page cache.
 
@@ -450,14 +477,19 @@ class _Opening:
         self.recovered = [done for done in self.recovered if done.segment not in below]
 
 
+def _position_before(disk: Disk, segment: Segment, offset: int) -> int:
+    """The file position of the last indexed batch at or before `offset`."""
+    with closing(disk.open(segment.path + names.OFFSET_INDEX)) as index:
+        base = segment.base_offset
+        return offset_index.lookup(index, index.size(), base, offset, pread_blocking)[1]
+
+
 def _write_again(disk: Disk, segment: Segment, offset: int, end: int) -> None:
     """Rewrite a segment's bytes in place, from about `offset` up to the file position `end`.
 
     That makes the pages dirty, so that the next sync writes them to the device.
     """
-    with closing(disk.open(segment.path + names.OFFSET_INDEX)) as index:
-        base = segment.base_offset
-        _, start = offset_index.lookup(index, index.size(), base, offset, pread_blocking)
+    start = _position_before(disk, segment, offset)
     with closing(disk.open(segment.path + names.LOG)) as file:
         for position in range(start, end, REWRITTEN_BYTES):
             file.pwritev([file.pread(min(REWRITTEN_BYTES, end - position), position)], position)

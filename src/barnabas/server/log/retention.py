@@ -1,8 +1,13 @@
-"""Retention: selects the segments to delete, and deletes them."""
+"""Retention: selects the segments to delete, and deletes them.
+
+A segment expires by its newest timestamp. Unless the topic has `barnabas.strict.retention`, it is
+still kept for a record that arrived late (`late_records.py`), and for a queue's unfinished job
+(`share/queue_retention.py`). `retention.bytes` and DeleteRecords make no such exceptions.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Final
+from typing import TypeAlias
 
 from barnabas.server.config.log_config import LogConfig
 from barnabas.server.datapath.log.log import Log
@@ -12,10 +17,12 @@ from barnabas.server.log.errors import LogDamaged
 from barnabas.server.log.lookup import pread_blocking
 from barnabas.server.log.segment import Segment, confirm_max_timestamp, load_max_timestamp
 
-ORDINARY_DELAY_MS: Final = 3_600_000
-"""A record must be older than this when it is written to count as expired on arrival.
+IsFinished: TypeAlias = Callable[[int], bool]
+"""Whether all jobs of a log below an offset are known to be finished."""
+AskQueues: TypeAlias = Callable[[Log, Callable[[], None]], IsFinished]
+"""Returns a log's `IsFinished`.
 
-Smaller delays are normal, however short the retention is.
+If that says no because it has yet to ask the queues, the callback is called when it knows.
 """
 
 
@@ -25,27 +32,14 @@ class Deletion:
     `base` is the base offset of the log's first remaining segment.
     """
 
-    __slots__ = ("_directory", "_disk", "_paths", "_snapshots", "_stamps", "base")
+    __slots__ = ("_directory", "_disk", "_paths", "_snapshots", "base")
 
     def __init__(self, log: Log, segments: list[Segment], snapshots: list[int]) -> None:
         self._disk = log.disk
         self._directory = log.path
         self._paths = [segment.path for segment in segments]
         self._snapshots = snapshots
-        self._stamps = [segment.max_timestamp for segment in segments]
         self.base = log.bases[0]
-
-    def expired_on_arrival(self, retention_ms: int) -> bool:
-        """Whether a segment's records were already past retention when they were written.
-
-        Blocks. Call it before `mark`.
-        """
-        limit = max(retention_ms, ORDINARY_DELAY_MS)
-        for path, stamp in zip(self._paths, self._stamps, strict=True):
-            with suppress(OSError):  # a disk failure is reported by `mark`
-                if 0 <= stamp < self._disk.modified_ms(path + names.LOG) - limit:
-                    return True
-        return False
 
     def mark(self) -> None:
         """Rename the segments' files to `.deleted`, and delete their producer snapshots. Blocks.
@@ -78,7 +72,11 @@ class Deletion:
 
 
 def delete_old_segments(
-    log: Log, now_ms: int, high_watermark: int, clock: CheckedClock | None = None
+    log: Log,
+    now_ms: int,
+    high_watermark: int,
+    clock: CheckedClock | None = None,
+    finished: IsFinished | None = None,
 ) -> tuple[Deletion | None, bool]:
     """Take the segments that are past retention out of `log`, and move its log start.
 
@@ -92,7 +90,7 @@ def delete_old_segments(
     if log.tiered_start >= 0:
         due = max(0, log.segment_index(log.removable_below))
     else:
-        due = count_due(log, log.config, now_ms, high_watermark, clock)
+        due = count_due(log, log.config, now_ms, high_watermark, clock, finished)
     if not due:
         return None, False
     rolled = False
@@ -120,6 +118,7 @@ def drop_segments(log: Log, count: int) -> Deletion:
     log.raise_local_start(start)
     log.producers.log_start_moved(log.log_start_offset)
     log.epochs.truncate_from_start(log.earliest_offset)
+    log.late.forget_below(log.earliest_offset)
     snapshots = [offset for offset in log.files.snapshots if offset < start]
     log.files.snapshots = log.files.snapshots[len(snapshots) :]
     log.start_moved()
@@ -127,7 +126,12 @@ def drop_segments(log: Log, count: int) -> Deletion:
 
 
 def count_due(
-    log: Log, config: LogConfig, now_ms: int, high_watermark: int, clock: CheckedClock | None = None
+    log: Log,
+    config: LogConfig,
+    now_ms: int,
+    high_watermark: int,
+    clock: CheckedClock | None = None,
+    finished: IsFinished | None = None,
 ) -> int:
     """How many of the oldest segments may be deleted by size, age or log start. Raises `OSError`.
 
@@ -147,24 +151,39 @@ def count_due(
     if deletes and config.retention_ms >= 0:
         held = clock if clock is not None and clock.compared and clock.held_back_ms() else None
 
-        def expired(_: int, segment: Segment) -> bool:
+        def expired(at: int, segment: Segment) -> bool:
             at_ms = now_ms
             if held is not None and _rested_ms(log, segment, held) > config.retention_ms:
                 at_ms = held.wall_ms()
-            return _expired(log, segment, at_ms, config.retention_ms)
+            return _expired(log, segment, at_ms, config.retention_ms) and not is_spared(
+                log, config, range(segment.base_offset, _end_of(log, at)), at_ms, finished
+            )
 
         rules.append(expired)
     longest = 0
     for rule in rules:
         count = 0
         for at, segment in enumerate(log.segments):
-            end = log.bases[at + 1] if at + 1 < len(log.bases) else log.end_offset
             last_and_empty = at + 1 == len(log.segments) and _active_is_empty(log)
-            if high_watermark < end or last_and_empty or not rule(at, segment):
+            if high_watermark < _end_of(log, at) or last_and_empty or not rule(at, segment):
                 break
             count += 1
         longest = max(longest, count)
     return longest
+
+
+def is_spared(
+    log: Log, config: LogConfig, offsets: range, now_ms: int, finished: IsFinished | None
+) -> bool:
+    """Whether records whose timestamps have expired must still be kept."""
+    return not config.strict_retention and (
+        log.late.keeps(offsets, now_ms, log.now_ms(), config.retention_ms)
+        or (finished is not None and not finished(offsets.stop))
+    )
+
+
+def _end_of(log: Log, at: int) -> int:
+    return log.bases[at + 1] if at + 1 < len(log.bases) else log.end_offset
 
 
 def _active_is_empty(log: Log) -> bool:

@@ -186,6 +186,7 @@ class NodePages:
             if broker.tiers is not None:
                 yield from tiered_storage(broker.tiers)
             yield from coordinators.coordinators(broker.coordinators, now_ms)
+            yield from coordinators.queues(broker.coordinators, broker.image)
             if broker.used_shares is not None:
                 yield from share.share(broker.used_shares.sessions)
             if broker.used_events is not None:

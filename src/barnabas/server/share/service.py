@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from barnabas.server.share.dead_letters import DeadLetterWriter
 from barnabas.server.share.offsets import ShareOffsets
+from barnabas.server.share.queue_retention import QueueRetention
 from barnabas.server.share.reading import LogReader
 from barnabas.server.share.sessions import ShareSessions
 from barnabas.server.share.state_client import StateClient
@@ -40,4 +41,5 @@ class ShareService:
         dead_letters = DeadLetterWriter(node, logs.partitions, peers, channel)
         reader = partial(LogReader, logs=logs, executor=node.executor, tiers=tiers)
         self.sessions = ShareSessions(node, reader, state, dead_letters)
+        self.retention = QueueRetention(node, state)
         self.offsets = ShareOffsets(node, coordinators, state, logs.partitions, peers)

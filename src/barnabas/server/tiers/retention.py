@@ -15,7 +15,7 @@ from barnabas.server.context import NodeContext
 from barnabas.server.datapath.log.access import Work
 from barnabas.server.datapath.log.log import Log
 from barnabas.server.log.checked_clock import CheckedClock
-from barnabas.server.log.retention import count_due, raise_log_start
+from barnabas.server.log.retention import IsFinished, count_due, is_spared, raise_log_start
 from barnabas.server.log.tier_state import TierState, write_tier_state
 from barnabas.server.replicas.replica_manager import ReplicaManager
 from barnabas.server.tiers.layout import contiguous, covered_until
@@ -29,13 +29,18 @@ def locally_due(log: Log, clock: CheckedClock, limit: int) -> int:
     """
     config = log.config
     local = replace(
-        config, retention_ms=config.local_retention_ms, retention_bytes=config.local_retention_bytes
+        config,
+        retention_ms=config.local_retention_ms,
+        retention_bytes=config.local_retention_bytes,
+        strict_retention=True,  # the store keeps what the exceptions spare
     )
     count = count_due(log, local, clock.deletion_ms(), min(limit, log.high_watermark), clock)
     return log.bases[min(count, len(log.bases) - 1)]
 
 
-def expired_until(remote: RemoteLog, now_ms: int, clock: CheckedClock) -> int:
+def expired_until(
+    remote: RemoteLog, now_ms: int, clock: CheckedClock, finished: IsFinished | None
+) -> int:
     """The log start that `retention.*` calls for, over both tiers.
 
     It never passes offsets that are missing from the store's listing.
@@ -52,12 +57,15 @@ def expired_until(remote: RemoteLog, now_ms: int, clock: CheckedClock) -> int:
     for span, size in zip(spans, sizes, strict=True):
         behind -= size
         too_old = 0 <= config.retention_ms < now_ms - span.segment.newest_ms
+        too_old = too_old and not is_spared(
+            log, config, range(span.start, span.end), now_ms, finished
+        )
         if not (too_old or 0 <= config.retention_bytes <= behind):
             return start
         start = min(span.end, local)
     if start < local:
         return start
-    count = count_due(log, config, now_ms, log.high_watermark, clock)
+    count = count_due(log, config, now_ms, log.high_watermark, clock, finished)
     return log.bases[count] if count < len(log.bases) else log.end_offset
 
 
@@ -98,8 +106,7 @@ class TieredRetention:
     async def apply(self, remote: RemoteLog) -> None:
         """Move the log start, save it on disk, and delete the local segments that may be deleted."""
         log, logs = remote.log, self._manager.logs
-        busy = not log.access.allows(Work.RETAIN) or remote.saving
-        if busy or remote.hosted.gone or log.offline is not None:
+        if not _is_available(remote):
             return
         if not log.config.remote_storage and log.tiered_start < 0:
             return
@@ -127,9 +134,7 @@ class TieredRetention:
         Returns the offset below which local segments may be deleted. Raises `OSError`.
         """
         log = remote.log
-        if self._leads(remote):
-            raise_log_start(remote.log, deleted_until(remote))
-            raise_log_start(remote.log, expired_until(remote, now_ms, self._node.checked_clock))
+        self._expire(remote)
         active = log.segments[-1]
         aged = 0 <= log.config.local_retention_ms < now_ms - active.max_timestamp
         if active.size and (log.tiered_start >= log.end_offset or (aged and copies(log))):
@@ -142,6 +147,14 @@ class TieredRetention:
             else 0
         )
         return log.bases[max(0, log.segment_index(max(log.tiered_start, copied)))]
+
+    def _expire(self, remote: RemoteLog) -> None:
+        """Move the log start if this replica leads."""
+        log, clock = remote.log, self._node.checked_clock
+        if _is_available(remote) and log.tiered_start >= 0 and self._leads(remote):
+            finished = self._manager.logs.ask_queues(log, partial(self._expire, remote))
+            raise_log_start(log, deleted_until(remote))
+            raise_log_start(log, expired_until(remote, clock.deletion_ms(), clock, finished))
 
     async def _save(self, remote: RemoteLog, state: TierState | None, removable: int) -> None:
         """Write the file `barnabas.tier`, or remove it if `state` is None.
@@ -174,6 +187,11 @@ class TieredRetention:
         logs.writer.hold(log)
         logs.executor.submit(partial(write_tier_state, log.disk, log.path, state), done)
         await ended.wait()
+
+
+def _is_available(remote: RemoteLog) -> bool:
+    busy = not remote.log.access.allows(Work.RETAIN) or remote.saving
+    return not (busy or remote.hosted.gone or remote.log.offline is not None)
 
 
 def copies(log: Log) -> bool:

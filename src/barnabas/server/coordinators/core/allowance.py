@@ -59,6 +59,11 @@ class Allowance:
             excess <= 0 or self.excess + excess <= excess_limit
         )
 
+    def beyond(self, percent: int) -> int:
+        """By how many bytes the usage is above `percent` of either limit, or 0."""
+        limit = self.limit * percent // 100
+        return max(0, self.total - limit, self.excess - limit // EXCESS_SHARE)
+
     def note_refusal(self) -> None:
         """Call the `refused` callback, because something did not fit within the limit."""
         if self._refused is not None:

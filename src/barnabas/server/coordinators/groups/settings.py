@@ -81,6 +81,7 @@ class GroupSettings:
       config for it.
     - `offset_metadata_max_bytes`: offset.metadata.max.bytes.
     - `offsets_retention_ms`: offsets.retention.minutes.
+    - `keeps_offsets`: whether that config is not set, so that offsets last as long as their records.
     - `offsets_check_ms`: offsets.retention.check.interval.ms.
     """
 
@@ -91,6 +92,7 @@ class GroupSettings:
     new_member_join_ms: int = 300_000
     offset_metadata_max_bytes: int = 4_096
     offsets_retention_ms: int = 604_800_000
+    keeps_offsets: bool = False
     offsets_check_ms: int = 600_000
     consumer: ConsumerGroupSettings = field(default_factory=ConsumerGroupSettings)
     share: ShareGroupSettings = field(default_factory=ShareGroupSettings)

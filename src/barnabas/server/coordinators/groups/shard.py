@@ -38,7 +38,7 @@ from barnabas.server.coordinators.groups.counters import GroupCounters
 from barnabas.server.coordinators.groups.extensions import ExtensionGroup, ExtensionTimer, replay_of
 from barnabas.server.coordinators.groups.offsets import commit, fetch
 from barnabas.server.coordinators.groups.offsets.bulk import BulkOffsets
-from barnabas.server.coordinators.groups.offsets.expiry import ScanPosition, expire
+from barnabas.server.coordinators.groups.offsets.expiry import Released, ScanPosition, expire
 from barnabas.server.coordinators.groups.offsets.table import Committed, OffsetKey, committed_by
 from barnabas.server.coordinators.groups.offsets.tombstones import AT_ONCE as LEFT_AT_ONCE
 from barnabas.server.coordinators.groups.offsets.tombstones import OffsetTombstones
@@ -114,6 +114,7 @@ class GroupShard:
         """The fast loader of offset records; None once loading is complete."""
         self._expired = ScanPosition()
         """The position of the current expiry scan."""
+        self._released = Released()
         self._new_names = 0
         """The estimated memory of the groups that were created since the last expiry scan."""
         self._restart: Restart | None = None
@@ -450,9 +451,17 @@ class GroupShard:
             effects.set_timer(EXPIRY, now.monotonic)
         return effects
 
+    def release_offsets(self, released: Released, now: Now) -> Effects:
+        """Replace the overdue offsets that may expire, and scan for them if there can be any."""
+        self._released = released
+        if not (released.groups or any(released.log_starts.values())):
+            return Effects()
+        self._expired = ScanPosition()
+        return Effects().set_timer(EXPIRY, now.monotonic)
+
     def _expire(self, now: Now) -> Effects:
         self._new_names = 0
-        effects, further = expire(self.state, now, self._expired)
+        effects, further = expire(self.state, now, self._expired, self._released)
         self._expired = further or ScanPosition()
         self._counters.offset_expirations += tombstones(effects)
         # Scan in small steps, so that a million offsets do not block the event loop.

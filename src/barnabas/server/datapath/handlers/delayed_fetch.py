@@ -386,6 +386,7 @@ class DelayedFetch:
                 upper = result.last_stable_offset if self.committed_only else result.high_watermark
                 if follower is not None:
                     upper = hosted.log.written_offset
+                    result.late_records = hosted.log.late.text or None
                 result.unread = partition.offset < upper
                 if (follower is not None or self._rack) and self._holds_back(look, hosted, result):
                     pass

@@ -279,20 +279,27 @@ class DelayedProduce:
                 and broker.schemas.passes(hosted, batch.view(), version)
             )
             if admitted and appending.append(hosted, batch, version, self.acks, now_ms, False):
-                self.settle(hosted, batch)
+                self.settle(hosted, batch, now_ms)
             else:
                 left.append(batch)
         return left
 
-    def settle(self, hosted: HostedPartition, batch: ProducedBatch) -> None:
+    def settle(self, hosted: HostedPartition, batch: ProducedBatch, now_ms: int = -1) -> None:
         """Handle the result of an append: refuse the batch, or wait for it as `acks` requires.
 
-        Call this directly after the append, before the partition's leader can change.
+        Call this directly after the append, before the partition's leader can change. A caller that
+        has just read the wall clock passes it as `now_ms`.
         """
         end = batch.end_offset
         if batch.refusal is not None:
             self.refuse(batch, batch.refusal)
-        elif self.acks == ACKS_ALL:
+            return
+        if now_ms < 0:
+            now_ms = self.broker.checked_clock.wall_ms()
+        # The header doesn't show a batch's oldest timestamp, so the first one stands for it.
+        if hosted.expiry_ms >= 0 and 0 <= batch.first_timestamp < now_ms - hosted.expiry_ms:
+            hosted.log.late.note(batch.base_offset, end, now_ms, hosted.expiry_ms)
+        if self.acks == ACKS_ALL:
             if end > hosted.replica.high_watermark:
                 self.waiting += 1
                 hosted.wait_committed(end, self)

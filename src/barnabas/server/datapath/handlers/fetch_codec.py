@@ -271,9 +271,12 @@ def _write_partition_data(
     if version >= 12:
         diverging_epoch = result.diverging
         current_leader = result.leader
+        late_records = result.late_records
         write_byte(
             out,
-            (1 if diverging_epoch is not None else 0) + (1 if current_leader is not None else 0),
+            (1 if diverging_epoch is not None else 0)
+            + (1 if current_leader is not None else 0)
+            + (1 if late_records is not None else 0),
         )
         if diverging_epoch is not None:
             start = begin_tag(out, 0)
@@ -282,6 +285,10 @@ def _write_partition_data(
         if current_leader is not None:
             start = begin_tag(out, 1)
             _write_leader_id_and_epoch(out, version, current_leader)
+            end_tag(out, start)
+        if late_records is not None:
+            start = begin_tag(out, 16005)
+            write_text(out, late_records, True)
             end_tag(out, start)
 
 

@@ -19,6 +19,7 @@ class LogFiles:
     __slots__ = (
         "disk_base",
         "epochs_written",
+        "held_by_queue",
         "marks",
         "replaced",
         "replay_bytes",
@@ -34,6 +35,8 @@ class LogFiles:
         #: The base offset of the oldest segment on disk. It is below `Log.bases[0]` during a
         #: deletion.
         self.disk_base = 0
+        #: Whether retention last stopped at an expired segment with a queue's unfinished job.
+        self.held_by_queue = False
         #: The writer is done with all files of segments below this base offset.
         self.settled_base = 0
         #: Incremented when compaction, truncation or a move replaces or renames segment files.

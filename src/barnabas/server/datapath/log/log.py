@@ -69,6 +69,7 @@ from barnabas.server.log.damage import MISSING, Damage
 from barnabas.server.log.errors import BrokenInvariant, StorageError
 from barnabas.server.log.files import FilePool
 from barnabas.server.log.journal import ENTRY
+from barnabas.server.log.late_records import LateRecords
 from barnabas.server.log.producer_log import track_batch
 from barnabas.server.log.segment import Segment
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -106,6 +107,7 @@ class Log(LogOffsets):
         "files",
         "follower",
         "integrity",
+        "late",
         "latest_epoch",
         "now_ms",
         "offline",
@@ -169,6 +171,8 @@ class Log(LogOffsets):
         self.epochs = LeaderEpochs()
         #: A copy of `epochs.latest`, which each append needs.
         self.latest_epoch = -1
+        #: The records that were past their retention when they were produced.
+        self.late = LateRecords()
 
         #: The active segment, and the bytes that wait for the writer.
         self.appender = Appender(config, now_ms, pick_jitter)

@@ -40,6 +40,7 @@ class FetchResult:
         "error",
         "high_watermark",
         "last_stable_offset",
+        "late_records",
         "leader",
         "log_start_offset",
         "partition",
@@ -77,6 +78,8 @@ class FetchResult:
         self.leader = leader
         #: The follower that the consumer is sent to (KIP-392).
         self.preferred_replica = -1
+        #: For a follower, `LateRecords.text` unless it is empty.
+        self.late_records: str | None = None
         #: Whether the partition has records for this reader, even if none fitted into the response.
         self.unread = False
         #: The cached encoding of a result without records, which later responses can reuse.

@@ -70,6 +70,7 @@ class Fetched:
         "error_code",
         "high_watermark",
         "index",
+        "late_records",
         "log_start_offset",
         "source",
         "start",
@@ -87,6 +88,7 @@ class Fetched:
         log_start_offset: int,
         diverging_epoch: int,
         diverging_end: int,
+        late_records: str,
         body: bytes,
         start: int,
         stop: int,
@@ -99,6 +101,7 @@ class Fetched:
         #: The epoch and end offset at which this log diverges from the leader's (KIP-595), or -1.
         self.diverging_epoch = diverging_epoch
         self.diverging_end = diverging_end
+        self.late_records = late_records
         self.body = body
         #: `body` as the logs hold it. `read_response` gives all partitions the same one.
         self.source: Source | None = None

@@ -55,6 +55,7 @@ def _read_fetch_response(
 def _read_partition_data(reader: Reader, data: bytes, version: int, topic_id: bytes) -> Fetched:
     diverging_epoch_epoch: int = -1
     diverging_epoch_end_offset: int = -1
+    late_records: str = ""
     pos = reader.pos
     partition_index = int(read_i32_be(data, pos))
     pos += 4
@@ -83,6 +84,8 @@ def _read_partition_data(reader: Reader, data: bytes, version: int, topic_id: by
             diverging_epoch_end_offset = int(read_i64_be(data, reader.pos))
             reader.pos += 8
             reader.skip_tags()
+        elif tag == 16005:
+            late_records = reader.text()
         else:
             reader.pos = end
         reader.expect(end)
@@ -94,6 +97,7 @@ def _read_partition_data(reader: Reader, data: bytes, version: int, topic_id: by
         log_start_offset=log_start_offset,
         diverging_epoch=diverging_epoch_epoch,
         diverging_end=diverging_epoch_end_offset,
+        late_records=late_records,
         body=data,
         start=records_start,
         stop=records_start + records,

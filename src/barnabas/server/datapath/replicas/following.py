@@ -194,6 +194,8 @@ class FollowerSession:
             unusual = fetched.error_code != 0 or fetched.diverges or hosted.log.unconfirmed
             if unusual and not self._fetcher.goes_on(followed, fetched):
                 continue
+            if fetched.late_records != hosted.log.late.text:
+                hosted.log.late.adopt(fetched.late_records)
             if fetched.start < fetched.stop and not self._append_or_pause(followed, fetched):
                 continue
             followed.failures = followed.refuses = 0

@@ -88,6 +88,7 @@ class HostedPartition:
         "_watchers",
         "awaited",
         "counters",
+        "expiry_ms",
         "follower_throttled",
         "followers_serve",
         "gated",
@@ -153,6 +154,7 @@ class HostedPartition:
         #: to read.
         self.min_insync_replicas = 1
         self.synced = self.stamps = self.unclean_elections = False
+        self.expiry_ms = -1
         #: Whether a Produce needs more than the usual checks: the topic has schema rules, or is an
         #: event store, which refuses it.
         self.gated = False
@@ -230,7 +232,7 @@ class HostedPartition:
         node_id = self.replica.node_id
         self.min_insync_replicas = config.min_insync_replicas
         self.synced = self.log.syncs
-        self.stamps = self.rules.append_time
+        self.stamps, self.expiry_ms = self.rules.append_time, config.expiry_ms
         self.unclean_elections = config.unclean_leader_election
         self.gated = bool(config.schema_rules or config.events_partitions)
         self.syncs_each = config.syncs_each

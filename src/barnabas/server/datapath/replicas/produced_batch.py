@@ -94,6 +94,12 @@ class ProducedBatch:
         )
 
     @property
+    def first_timestamp(self) -> int:
+        """The timestamp of the first record of a batch that has been appended."""
+        created = int(read_i64_be(self.data, self.start + layout.BASE_TIMESTAMP_OFFSET))
+        return created if self.append_time < 0 else self.append_time
+
+    @property
     def producer_id(self) -> int:
         """The producer id. This and the next two properties require a complete header."""
         return int(read_i64_be(self.data, self.start + layout.PRODUCER_ID_OFFSET))

@@ -5,12 +5,15 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 from barnabas.metrics.prometheus import counter, gauge, head, text
+from barnabas.server.config.own import is_queue
+from barnabas.server.metadata.image.configs import GROUP
 
 if TYPE_CHECKING:
     from barnabas.server.coordinators.group_coordinator import GroupCoordinator
     from barnabas.server.coordinators.groups.counters import GroupCounters
     from barnabas.server.coordinators.registry import Coordinators
     from barnabas.server.coordinators.runtime import CoordinatorRuntime
+    from barnabas.server.metadata.image import MetadataImage
 
 CLASSIC, CONSUMER, SHARE, STREAMS = "classic", "consumer", "share", "streams"
 CLASSIC_STATES: Final = ("PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty")
@@ -124,6 +127,21 @@ def _offsets(found: GroupCoordinator) -> Iterator[str]:
                         yield f'{name}{{{labels},partition="{index}"}} {committed.offset}\n'
     about = "Committed offsets omitted because there are too many, or the group id is too long."
     yield gauge("barnabas_unlisted_group_offsets", about, unlisted)
+
+
+def queues(found: Coordinators, image: MetadataImage) -> Iterator[str]:
+    """Yield the progress of queues, which Prometheus subtracts from the log end offset."""
+    name, listed = "barnabas_queue_finished_offsets", 0
+    yield head(name, "gauge", "A queue's start offset, plus its finished jobs after that.")
+    runtime = dict(found.runtimes()).get(SHARE)
+    for shard in () if runtime is None else runtime.shards:
+        for (group_id, topic_id, index), stored in list(shard.stored.items()):
+            topic = image.topics.by_id.get(topic_id)
+            fits = listed < MAX_LISTED_OFFSETS and len(group_id) <= MAX_LISTED_GROUP_ID
+            if topic and fits and is_queue(image.configs.of(GROUP, group_id)):
+                listed += 1
+                labels = f'group={text(group_id)},topic="{topic.name}",partition="{index}"'
+                yield f"{name}{{{labels}}} {max(0, stored.start) + max(0, stored.complete)}\n"
 
 
 def _of(states: Counter[tuple[str, str]], wanted: str) -> int:

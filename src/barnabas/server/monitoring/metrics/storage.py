@@ -36,6 +36,11 @@ def logs(manager: LogManager) -> Iterator[str]:
                 yield ""
             else:
                 yield f'{name}{{topic="{log.topic}",partition="{log.partition}"}} {value}\n'
+    name = "barnabas_queue_held_bytes"
+    yield head(name, "gauge", "The size of a log whose retention waits for an unfinished job.")
+    for log in found:
+        if log.files.held_by_queue and log.offline is None and (size := known_size(log)):
+            yield f'{name}{{topic="{log.topic}",partition="{log.partition}"}} {size}\n'
 
 
 Volumes = Mapping[str, tuple[int, int, int]]
