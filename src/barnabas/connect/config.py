@@ -83,9 +83,16 @@ class Setting:
     group: str | None = None
     java_default: Any = _SAME
     """The default to use instead of `default` when `output.form` is java."""
+    lossy_default: Any = _SAME
+    """Java's default, if that loses data. It applies only if the config sets `output.form=java`."""
 
-    def in_form(self, form: str) -> Setting:
-        """Return this setting with the default that applies in the given output `form`."""
+    def in_form(self, form: str, *, lossy: bool = False) -> Setting:
+        """Return this setting with the default that applies in the given output `form`.
+
+        `lossy` says that the config sets `output.form=java` itself.
+        """
+        if lossy and self.lossy_default is not _SAME:
+            return replace(self, default=self.lossy_default)
         differs = form == JAVA and self.java_default is not _SAME
         return replace(self, default=self.java_default) if differs else self
 
@@ -129,9 +136,9 @@ class Setting:
 OUTPUT_FORM: Final = Setting(
     "output.form",
     default=None,
-    doc="java writes the same output as the Java plugin, and barnabas writes Barnabas's native "
-    "output. If it is not set, a connector keeps the form that it has written so far. A new "
-    "connector gets java if it is configured with a Java class name, and otherwise barnabas.",
+    doc="java writes the same output as the Java plugin, even where that drops data. barnabas "
+    "writes Barnabas's native output. If it is not set, nothing is dropped, and a connector keeps "
+    "its notation. A new one gets Java's under a Java class name, and otherwise Barnabas's.",
     choices=(JAVA, BARNABAS),
 )
 """The setting `output.form`, which a plugin with two output forms lists in its `settings`.

@@ -4,6 +4,10 @@ The form `java` is what the Java plugin of the same name writes, so that a pipel
 without changes to its readers. The form `barnabas` is the native output. `runtime/output_forms.py`
 chooses a connector's form.
 
+A class name chooses only the notation. Where the Java plugin drops or changes data, ours does so
+only if the config itself sets `output.form=java`, which `is_lossy` detects. Those differences are
+the rows `_IF_LOSSY`, and each setting's `lossy_default`.
+
 A built-in plugin never asks which form it has. It asks its table for one behaviour, as in
 `forms.Mirror(config).copies_aborted_records`, so every difference is listed here. Readers depend
 on these rows: changing one changes the output of running connectors.
@@ -15,22 +19,54 @@ from typing import Any, ClassVar, Final
 
 from barnabas.connect.config import BARNABAS, JAVA, OUTPUT_FORM, Setting
 
+IMPLIED: Final = "output.form.implied"
+"""The key that the worker adds to a config in which it has filled in `output.form` itself."""
+_LOSSY: Final = "lossy"
+USE_DEFAULTS: Final = Setting(
+    "replace.null.with.default",
+    "boolean",
+    None,
+    "Replace null with the field's default, if it has one. If unset, an optional field stays null.",
+    lossy_default=True,
+)
+
+
+def is_lossy(raw: Mapping[str, str]) -> bool:
+    """Return whether the user has asked for all of Java's behaviour, including its losses."""
+    return raw.get(OUTPUT_FORM.name, "").strip().lower() == JAVA and IMPLIED not in raw
+
 
 @dataclass(frozen=True)
 class _Only:
-    """A row of a table: a behaviour that is on in one form, and off in the other."""
+    """A row of a table: a behaviour that is on in only one form, or only if losses are allowed."""
 
     form: str
 
     def __get__(self, table: _Table, owner: type) -> bool:
-        return table.form == self.form
+        return table.lossy if self.form == _LOSSY else table.form == self.form
 
 
 _IN_JAVA: Final = _Only(JAVA)
 _IN_BARNABAS: Final = _Only(BARNABAS)
+_IF_LOSSY: Final = _Only(_LOSSY)
 
-JAVA_ADJUSTMENTS: Final = ("round",)
-"""The default of `value.adjustments` in the Java form, for every sink that has the setting."""
+_CAPTURE_STOPS: Final = (
+    "a TRUNCATE, if its topic is compacted, or a transform or sink can't follow it "
+    "(skipped.operations=t skips it)"
+)
+_ROUNDS: Final = "a value that must be rounded (value.adjustments=round rounds it)"
+_TOMBSTONE: Final = "a tombstone (behavior.on.null.values=ignore skips it)"
+_NEW_FIELD: Final = "a registry or sink that refuses a column which was left out so far"
+STOPS: Final = {
+    "PostgresSource": f"{_CAPTURE_STOPS}; an interval with months; {_NEW_FIELD}",
+    "MySqlSource": _CAPTURE_STOPS,
+    "SqlSource": f"a number that a double can't hold; {_NEW_FIELD}",
+    "SqlSink": f"{_ROUNDS}; a delete or TRUNCATE that it can't apply; a null in a NOT NULL column",
+    "IcebergSink": f"{_ROUNDS}; {_TOMBSTONE}; a field without a column; a record without a route",
+    "ObjectStoreSink": _ROUNDS,
+    "OpenSearchSink": _TOMBSTONE,
+}
+"""What can stop each connector under a Java class name, where releases up to 0.7 dropped data."""
 
 
 class _Table:
@@ -41,6 +77,7 @@ class _Table:
 
     def __init__(self, config: Mapping[str, Any]) -> None:
         self.form = JAVA if config.get(OUTPUT_FORM.name) == JAVA else BARNABAS
+        self.lossy = is_lossy(getattr(config, "raw", config))
 
     @classmethod
     def settings(cls, *own: Setting) -> tuple[Setting, ...]:
@@ -55,12 +92,8 @@ class _Table:
 class Capture(_Table):
     """Change capture. MySQL's connector has only the Java form."""
 
-    java_defaults: ClassVar = {
-        "snapshot.on.schema.change": False,
-        "skipped.operations": ("t",),
-        "interval.handling.mode": "numeric",
-        "include.unknown.datatypes": False,
-    }
+    java_defaults: ClassVar = {"snapshot.on.schema.change": False}
+    rounds_money = _IF_LOSSY
     debezium_types = _IN_JAVA  # `postgres/java_types.py`, and the settings that only it follows
     debezium_source_block = _IN_JAVA  # with `origin`, a snapshot's `txId`, marks for each table
     not_null_is_required = _IN_JAVA  # in the field's schema; an absent value is sent as empty
@@ -78,12 +111,14 @@ class Unwrap(_Table):
     """The transform ExtractNewRecordState, in a source."""
 
     debezium_deletes = _IN_JAVA  # the schema and headers of deletes and tombstones
+    drops_truncates = _IF_LOSSY
 
 
 class Outbox(_Table):
     """The transform EventRouter, when it expands a JSON payload."""
 
-    may_drop_empty_arrays = _IN_JAVA
+    may_drop_empty_arrays = _IN_JAVA  # if its setting is given
+    drops_empty_arrays = _IF_LOSSY
     unknown_type_is_string = _IN_JAVA  # otherwise bytes
 
 
@@ -91,6 +126,7 @@ class SqlSource(_Table):
     """The JDBC source."""
 
     jdbc_types = _IN_JAVA  # `sql/java_columns.py`
+    drops_columns_and_digits = _IF_LOSSY  # types that JDBC lacks; numbers that become doubles
     reads_all_postgres_schemas = _IN_JAVA
     partitioned_table_is_table = _IN_BARNABAS  # for `table.types`, even if it is not listed
     schema_pattern_overrides_mysql_url = _IN_BARNABAS
@@ -99,7 +135,7 @@ class SqlSource(_Table):
 class SqlSink(_Table):
     """The JDBC sink."""
 
-    java_defaults: ClassVar = {"truncate.enabled": False}
+    debezium_skips_deletes = _IF_LOSSY  # under Debezium's class name, without `delete.enabled`
     vendor_types = _IN_JAVA  # `sql/java_tables.py`
     ignores_other_vendors_settings = _IN_JAVA
     topic_dots_qualify = _IN_JAVA  # the topic `a.b` goes to the table `b` in the schema `a`
@@ -108,11 +144,11 @@ class SqlSink(_Table):
 class Iceberg(_Table):
     """The Iceberg sink."""
 
-    java_defaults: ClassVar = {"iceberg.tables.replace-null-with-default": True}
+    java_defaults: ClassVar = {"value.adjustments": ("convert",)}
     java_column_types = _IN_JAVA  # and Java's rules for widening them
     required_columns = _IN_JAVA  # for required fields
-    lenient_by_default = _IN_JAVA  # skips tombstones; converts, rounds and cuts values
-    skips_unrouted_records = _IN_JAVA
+    lenient_by_default = _IF_LOSSY  # skips tombstones; rounds and cuts values
+    skips_unrouted_records = _IF_LOSSY
 
 
 class ObjectStore(_Table):
@@ -136,7 +172,7 @@ class ObjectStore(_Table):
 class Mirror(_Table):
     """MirrorMaker's connectors."""
 
-    copies_aborted_records = _IN_JAVA  # unless `isolation.level` is set
+    copies_aborted_records = _IF_LOSSY  # unless `isolation.level` is set
     bare_client_prefixes = _IN_JAVA  # `consumer.*` counts without `source.` before it
     allows_empty_separator = _IN_JAVA
 

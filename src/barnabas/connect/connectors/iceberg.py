@@ -164,6 +164,8 @@ def _sqlalchemy_url(url: DatabaseUrl, context: Context) -> str:
 
 def _properties(config: Config, context: Context) -> dict[str, str]:
     properties = _translated(config.prefixed(PREFIX))
+    if properties.get("uri", "").startswith("postgres:"):  # SQLAlchemy lacks this spelling
+        properties["uri"] = properties["uri"].replace("postgres", "postgresql", 1)
     if is_jdbc := properties.get("uri", "").startswith("jdbc:"):
         login = [properties.pop(f"jdbc.{name}", None) for name in ("user", "password")]
         try:
@@ -310,6 +312,7 @@ class IcebergSink(WarehouseSink):
             "boolean",
             False,
             "Whether to write a field's default value in place of null.",
+            lossy_default=True,
         ),
     )
     accepted = (
@@ -354,7 +357,6 @@ class IcebergSink(WarehouseSink):
         self.rules = replace(self.rules, defaults=config[_DEFAULTS])
         if config[_UPSERT] or config[_CDC]:
             self.rules = replace(self.rules, mode="upsert", key_mode="record_value")
-        self._has_warned_of_route = False
         self._names: dict[str, str] = {}
         self._evolution = Evolution(create, add, f"{_CREATE}=true", f"{_EVOLVE}=true")
         self._checked: set[tuple[tuple[str, ...], TopicPartition]] = set()
@@ -472,15 +474,11 @@ class IcebergSink(WarehouseSink):
         tables: dict[str, list[Record]] = {}
         for record in batch:
             names = self._routes(record.value)
-            if not names and forms.Iceberg(self.config).skips_unrouted_records:
-                if not self._has_warned_of_route:
-                    self._has_warned_of_route = True
-                    text = "Records whose %s leads to no table are skipped, as Java's sink does."
-                    self.context.log.warning(text, self.config[_ROUTE])
-            elif not names:
-                self.context.report(
-                    record, DataError(f"its {self.config[_ROUTE]} leads to no table")
+            if not names and not forms.Iceberg(self.config).skips_unrouted_records:
+                text = (
+                    "leads to no table. Add a route, or set output.form=java to skip such records"
                 )
+                self.context.report(record, DataError(f"its {self.config[_ROUTE]} {text}"))
             for name in names:
                 tables.setdefault(name, []).append(record)
         for name, records in tables.items():

@@ -245,8 +245,9 @@ class AivenS3Sink(ObjectStoreSink):
             "timestamp.extractor": "Record" if event else "Wallclock",
         }
         raw |= {each.name: config.raw[each.name] for each in SHARED if each.name in config.raw}
-        form = forms.ObjectStore(config).form
-        return parsed((each.in_form(form) for each in ObjectStoreSink.settings), raw)
+        raw |= {forms.IMPLIED: "true"} if forms.IMPLIED in config.raw else {}
+        form, lossy = forms.ObjectStore(config).form, forms.is_lossy(raw)
+        return parsed((each.in_form(form, lossy=lossy) for each in ObjectStoreSink.settings), raw)
 
     def stores_keys(self) -> bool:
         """Return whether the key is one of the output fields."""

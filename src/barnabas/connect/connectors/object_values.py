@@ -70,7 +70,7 @@ def _in_milliseconds(exact: Convert, cutting: Convert, adjustments: Adjustments)
 
 def _is_plain(schema: Schema) -> bool:
     """Return whether `dumps` writes values of `schema` as JsonConverter does, with no conversion."""
-    if (schema.name or "").startswith(CONNECT) or (schema.optional and schema.default is not None):
+    if (schema.name or "").startswith(CONNECT):
         return False
     if schema.keys is not None and schema.keys.type != "string":
         return False
@@ -150,8 +150,8 @@ class AvroFile:
 
     def _compile(self, schema: Schema) -> tuple[str, Convert]:
         valid = scrubbed_schema(schema, "0123456789") if self._scrubs else schema
-        text, java = avro_text(valid, self._style), self._style.java
-        exact, cutting = (avro_encoder([text], use_defaults=java, cuts=c) for c in (False, True))
+        text = avro_text(valid, self._style)
+        exact, cutting = (avro_encoder([text], use_defaults=None, cuts=c) for c in (False, True))
         encode = _in_milliseconds(exact, cutting, self._adjustments)
         return text, encode if valid == schema else lambda v: encode(renamed(schema, valid, v))
 

@@ -414,7 +414,7 @@ def _has_entries(schema: Schema) -> bool:
 
 
 class _AvroWriter(Writer):
-    def __init__(self, *, use_defaults: bool, cuts: bool) -> None:
+    def __init__(self, *, use_defaults: bool | None, cuts: bool) -> None:
         super().__init__(use_defaults=use_defaults)
         self._cuts = cuts
 
@@ -540,8 +540,8 @@ def _fuse(plan: Plan, schema: Schema, translator: Translator) -> None:
         plan.ready = None
     elif plan.kind in (kernel.RECORD, kernel.ARRAY, kernel.MAP):
         members = [schema.values] if schema.values else list(schema.by_name.values())
-        plan.defaults = [each.default if translator.use_defaults else None for each in members]
-        plan.null_takes_default = True
+        plan.defaults = [None if translator.use_defaults is False else m.default for m in members]
+        plan.null_takes_default = bool(translator.use_defaults)
         for part, member in zip(plan.parts, members, strict=True):
             _fuse(part, member, translator)
     else:
@@ -570,7 +570,7 @@ def _parse(
     return _layout(parsed, named, count()), schema
 
 
-def avro_encoder(texts: Sequence[str], *, use_defaults: bool, cuts: bool) -> Encode:
+def avro_encoder(texts: Sequence[str], *, use_defaults: bool | None, cuts: bool) -> Encode:
     """Return a function that encodes values with the last schema in `texts`. Raises `DataError`.
 
     The earlier schemas are those that it refers to. With `cuts`, a type that holds only

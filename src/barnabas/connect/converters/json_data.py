@@ -81,7 +81,7 @@ def _from_base64(value: Any) -> bytes:
 class JsonWriter(Writer):
     """Converts Connect's values to values that `dumps` can write."""
 
-    def __init__(self, *, use_defaults: bool = True, numeric_decimals: bool = False) -> None:
+    def __init__(self, *, use_defaults: bool | None = None, numeric_decimals: bool = False) -> None:
         super().__init__(use_defaults=use_defaults)
         self._numeric = numeric_decimals
 
@@ -119,7 +119,7 @@ class JsonWriter(Writer):
 class JsonReader(Reader):
     """Converts the values that `json.loads` returns to Connect's values."""
 
-    def __init__(self, *, use_defaults: bool = True, selects_fields: bool = False) -> None:
+    def __init__(self, *, use_defaults: bool | None = None, selects_fields: bool = False) -> None:
         """With `selects_fields`, drop a field that the schema lacks instead of refusing it."""
         super().__init__(use_defaults=use_defaults)
         self._selects_fields = selects_fields

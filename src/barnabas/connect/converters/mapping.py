@@ -120,6 +120,15 @@ def _integer(kind: str) -> Convert:
     return convert
 
 
+def replaces_null(schema: Schema, use_defaults: bool | None) -> bool:
+    """Return whether a null of `schema` becomes its default.
+
+    `use_defaults` is the user's choice. Without one, a null stays wherever the schema allows it.
+    """
+    wanted = not schema.optional if use_defaults is None else use_defaults
+    return wanted and schema.default is not None
+
+
 class Translator:
     """The base class of `Writer` and `Reader`.
 
@@ -127,7 +136,8 @@ class Translator:
     methods for the types that its format stores differently.
     """
 
-    def __init__(self, *, use_defaults: bool = True) -> None:
+    def __init__(self, *, use_defaults: bool | None = None) -> None:
+        """`use_defaults` is explained at `replaces_null`."""
         self.use_defaults = use_defaults
         self._compiled: dict[Schema, Convert] = {}
 
@@ -138,7 +148,7 @@ class Translator:
     def nullable(self, schema: Schema) -> Convert:
         """Like `present`, but also handle None, by the schema's default or `optional`."""
         convert = self.present(schema)
-        if schema.default is not None and self.use_defaults:
+        if replaces_null(schema, self.use_defaults):
             default = self.default(schema, convert)
             return lambda value: default if value is None else convert(value)
         if schema.optional:
@@ -248,6 +258,14 @@ class Translator:
                 raise DataError(f"field {name!r}: {error}") from None
             return made
 
+        # Unlike a null, a field that is absent takes its default.
+        absent = {
+            name: self.default(kind, self.present(kind))
+            for name, kind in schema.fields
+            if self.use_defaults is None and kind.optional and kind.default is not None
+        }
+        if absent:
+            return lambda value: convert(value) | {n: absent[n] for n in absent if n not in value}
         return convert
 
 

@@ -110,8 +110,10 @@ class RegistryConverter(Converter):
         Setting(
             "ignore.default.for.nullables",
             "boolean",
-            False,
-            "Keep null instead of replacing it with the field's default.",
+            None,
+            "With false, null is replaced by the field's default. If unset, an optional field "
+            "stays null.",
+            lossy_default=False,
         ),
         *(
             Setting(
@@ -183,7 +185,8 @@ class RegistryConverter(Converter):
             raise ConfigError("schema.registry.url", str(error)) from None
         side = "key" if part == "key" else "value"
         self._subject = _subject_format(config[f"{side}.subject.name.strategy"])
-        self.use_defaults: bool = not config["ignore.default.for.nullables"]
+        keeps_null = config["ignore.default.for.nullables"]
+        self.use_defaults: bool | None = None if keeps_null is None else not keeps_null
         self._encoders: dict[tuple[str, Schema | None], tuple[bytes, Encode]] = {}
         self._last_used: dict[str, tuple[Schema | None, bytes, Encode]] = {}
         self._decoders: dict[int, Decode] = {}

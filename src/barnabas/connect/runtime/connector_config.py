@@ -32,6 +32,7 @@ from barnabas.connect.converters.base import Converter
 from barnabas.connect.converters.detecting import DetectingConverter
 from barnabas.connect.converters.registry import RegistryConverter
 from barnabas.connect.errors import ConfigError, ConnectError, Problem, raise_problems
+from barnabas.connect.forms import IMPLIED, is_lossy
 from barnabas.connect.patterns import compile_pattern
 from barnabas.connect.plugin import Plugin
 from barnabas.connect.plugins import CONNECTORS, Plugins
@@ -268,7 +269,7 @@ _ACCEPTED: Final = (
     *(f"{role}.override.*" for role in ROLES),
     *(f"{part}.converter.*" for part in PARTS),
     *("transforms.*", "predicates.*", "topic.creation.*", TASK_CLASS, "connector.plugin.version"),
-    OUTPUT_FORM.name,
+    *(OUTPUT_FORM.name, IMPLIED),
     "barnabas.application",  # `barnabas apply` marks an application's connectors with it.
 )
 _KINDS: Final[dict[type, str]] = {
@@ -298,6 +299,8 @@ class ConnectorSpec:
     """Known keys that have no effect here, with the reason."""
     form: str = BARNABAS
     """The value of `output.form`."""
+    lossy: bool = False
+    """Whether the user has set `output.form=java`, which allows the Java plugins' losses."""
     has_forms: bool = False
     """Whether the connector or one of its converters has the setting `output.form`."""
     definitions: list[Setting] = field(default_factory=list)
@@ -427,9 +430,11 @@ class _Loader:
         )
         chosen = self._raw.get(OUTPUT_FORM.name, "").strip().lower()
         spec.form = spec.cls.only_form or chosen or form_of_task(self._raw) or by_name
+        spec.lossy = is_lossy(self._raw)
         own = {each.name for each in spec.cls.settings}
         shared = [each for each in (*COMMON, *BY_KIND[spec.kind]) if each.name not in own]
-        spec.definitions[:] = [*shared, *(each.in_form(spec.form) for each in spec.cls.settings)]
+        in_form = (each.in_form(spec.form, lossy=spec.lossy) for each in spec.cls.settings)
+        spec.definitions[:] = [*shared, *in_form]
         spec.config = self._config(spec.cls, spec.definitions, self._raw, "", _ACCEPTED)
         for part in PARTS:
             self._converter(part)
@@ -453,17 +458,19 @@ class _Loader:
         `prefix` is what precedes the plugin's keys in the connector's config. `shared` has glob
         patterns of keys that are valid although the plugin does not list them.
         """
+        lossy = is_lossy(raw) if raw.get(OUTPUT_FORM.name, "").strip() else self._spec.lossy
         if OUTPUT_FORM in settings:
             # A transform only follows its connector's form, so it does not count here.
             self._spec.has_forms |= not issubclass(cls, Transform)
             form = self._spec.form if self._spec.has_forms or self._spec.cls.only_form else BARNABAS
             raw = {**raw, OUTPUT_FORM.name: raw.get(OUTPUT_FORM.name, "").strip().lower() or form}
+            raw = raw if lossy else {**raw, IMPLIED: "true"}
         form = raw.get(OUTPUT_FORM.name, BARNABAS)
         ignored = dict(getattr(cls, "ignored_settings", lambda _: {})(raw))
         raw = {key: text for key, text in raw.items() if key not in ignored}
         ignored |= overridden(settings, raw)
         self._spec.unused |= {prefix + key: reason for key, reason in ignored.items()}
-        config, problems = parse((each.in_form(form) for each in settings), raw)
+        config, problems = parse((each.in_form(form, lossy=lossy) for each in settings), raw)
         refused, rest = refusals(settings, raw, getattr(cls, "refused", ()))
         accepted = (*shared, *getattr(cls, "accepted", ()))
         known = {name for each in settings for name in (each.name, *each.aliases)}

@@ -88,8 +88,16 @@ def earlier_defaults(spec: ConnectorSpec) -> dict[str, str]:
     return {MIN_SCALE: "0"} if config["query"] and "postgres" in config["connection.url"] else {}
 
 
+def new_stops(spec: ConnectorSpec) -> str | None:
+    """Return what can stop this connector that did not in releases up to 0.7, or None."""
+    found = filter(None, map(forms.STOPS.get, _built_in_names(spec.cls)))
+    return next(found, None) if spec.form == JAVA and not spec.lossy else None
+
+
 async def has_run(worker: Worker, spec: ConnectorSpec) -> bool:
-    """Whether a source has written records already, and so needs its `earlier_defaults`."""
+    """Whether a source has written records already, or a sink has committed offsets."""
+    if spec.kind == "sink":
+        return bool(await _commit_metadata(spec))
     offsets = await worker.offsets.read(spec.name, spec.config["offsets.storage.topic"])
     return bool(offsets) or await _has_written(spec)
 

@@ -15,9 +15,11 @@ connector's start is retried (`FormUndecided`) rather than the form guessed.
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from barnabas.client.errors import ClientError
 from barnabas.connect.config import BARNABAS, JAVA, OUTPUT_FORM
 from barnabas.connect.errors import ConnectError, RetriableError
 from barnabas.connect.runtime import form_migration
@@ -25,6 +27,7 @@ from barnabas.connect.runtime.bad_records import is_transient_client_error
 from barnabas.connect.runtime.calls import in_thread
 from barnabas.connect.runtime.connector_config import ConnectorSpec
 from barnabas.telemetry import get_logger
+from barnabas.wire.errors import KafkaError
 
 if TYPE_CHECKING:
     from barnabas.connect.runtime.worker import Worker
@@ -91,6 +94,22 @@ async def record(worker: Worker, spec: ConnectorSpec) -> None:
             # writable. A sink's offset commits record the form too.
             if spec.kind == "source":
                 raise
+
+
+async def announce_stops(worker: Worker, spec: ConnectorSpec) -> None:
+    """Say once what can now stop a connector that has run before. Call it before `record`."""
+    stops, key = form_migration.new_stops(spec), _key(spec) | {"choice": "losses"}
+    if not stops or any(k == key for k, _ in await worker.offsets.read(RECORDS, None)):
+        return
+    # A notice must not keep a connector from starting. If it can't be stored, it is repeated.
+    with suppress(ConnectError, ClientError, KafkaError):
+        if await _choice(worker, spec) or await form_migration.has_run(worker, spec):
+            _log.warning(
+                "%s keeps its notation and offsets, but no longer drops data or replaces nulls as "
+                "Java's class does. It can now stop at %s. %s=%s restores Java's behaviour.",
+                *(spec.name, stops, OUTPUT_FORM.name, JAVA),
+            )
+        await worker.offsets.write(RECORDS, None, [(key, {"announced": True})])
 
 
 async def kept_defaults(worker: Worker, spec: ConnectorSpec) -> dict[str, str]:

@@ -22,9 +22,10 @@ from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 from barnabas.client.compacted_topic import Entry
 from barnabas.client.errors import ClientError
-from barnabas.connect.config import OUTPUT_FORM, as_text
+from barnabas.connect.config import JAVA, OUTPUT_FORM, as_text
 from barnabas.connect.connector import SourceOffsets
 from barnabas.connect.errors import ConnectError, RetriableError
+from barnabas.connect.forms import IMPLIED
 from barnabas.connect.plugins import CONNECTORS, version_of
 from barnabas.connect.rest.client import RestError
 from barnabas.connect.runtime import output_forms
@@ -211,6 +212,7 @@ class Supervisor:
                 spec = (await output_forms.load(worker, raw)).checked()
                 if running.version is None:  # once for each start of the connector
                     worker.keep_nodes(spec)
+                    await output_forms.announce_stops(worker, spec)
                     await output_forms.record(worker, spec)
                     for key, text in spec.without_effect().items():
                         _log.warning("%s: the setting %s %s", work.connector, key, text)
@@ -262,6 +264,8 @@ def task_configs(spec: ConnectorSpec) -> list[dict[str, str]]:
     marker = {TASK_CLASS: OUR_TASKS + spec.cls.__name__}
     if spec.has_forms:
         marker[OUTPUT_FORM.name] = spec.form
+        if spec.form == JAVA and not spec.lossy:
+            marker[IMPLIED] = "true"
     return [
         {**spec.raw, **{key: restore(as_text(value)) for key, value in extra.items()}, **marker}
         for extra in extras

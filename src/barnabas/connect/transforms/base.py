@@ -6,18 +6,14 @@ from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, Final, TypeVar
 
 from barnabas.connect.config import REQUIRED, Config, Setting, SettingType
+from barnabas.connect.converters.mapping import replaces_null
 from barnabas.connect.converters.quoted_keys import check_key
 from barnabas.connect.errors import DataError
+from barnabas.connect.forms import USE_DEFAULTS
 from barnabas.connect.records import Record
 from barnabas.connect.schema import Schema
 
 F = TypeVar("F", bound=Callable[..., Any])
-USE_DEFAULTS: Final = Setting(
-    "replace.null.with.default",
-    "boolean",
-    True,
-    "Replace null with the field's default, if it has one.",
-)
 _CACHED_SCHEMAS: Final = 10_000
 """High enough for one schema per captured table, yet a bound if producers keep making new ones."""
 _TYPES: Final[dict[str, SettingType]] = {
@@ -145,7 +141,7 @@ class PartTransform(Transform):
 
     def __init__(self, config: Config) -> None:
         self._schemas: dict[Schema, Schema] = {}
-        self._use_defaults = config.get(USE_DEFAULTS.name, True)
+        self._use_defaults = config.get(USE_DEFAULTS.name)
         super().__init__(config)
 
     def __call__(self, record: Record) -> Record | None:
@@ -185,7 +181,7 @@ class PartTransform(Transform):
     def fields(self, schema: Schema | None, value: Any) -> dict[str, Any]:
         """Return a copy of the fields of a struct, or of a dict that has no schema.
 
-        Null fields get their defaults, unless `replace.null.with.default` is false. Raises
+        Null and absent fields get their defaults as `replace.null.with.default` says. Raises
         `DataError` for any other kind of value.
         """
         if not isinstance(value, dict) or (schema is not None and schema.type != "struct"):
@@ -196,11 +192,13 @@ class PartTransform(Transform):
             )
         if schema is None:
             return dict(value)
-        get = value.get
-        if not self._use_defaults:
+        get, wanted = value.get, self._use_defaults
+        if wanted is False:
             return {name: get(name) for name in schema.by_name}
         return {
-            name: kind.default if (item := get(name)) is None else item
+            name: kind.default
+            if (item := get(name)) is None and (name not in value or replaces_null(kind, wanted))
+            else item
             for name, kind in schema.fields
         }
 

@@ -16,9 +16,10 @@ from barnabas.connect.change_events import is_unavailable, placeholder
 from barnabas.connect.config import Setting
 from barnabas.connect.dates import DatePattern
 from barnabas.connect.errors import ConfigError, DataError, MismatchError
+from barnabas.connect.forms import USE_DEFAULTS
 from barnabas.connect.records import Record
 from barnabas.connect.schema import INTEGER_BITS, TYPES, Schema
-from barnabas.connect.transforms.base import USE_DEFAULTS, PartTransform, for_keys
+from barnabas.connect.transforms.base import PartTransform, for_keys
 from barnabas.wire.logical_types import TIME_TYPES
 
 _TARGETS: Final = TYPES[:8]

@@ -7,9 +7,10 @@ from barnabas.connect.change_events import TRUNCATE_HEADER, is_change_event
 from barnabas.connect.config import Refused, Setting, Unused
 from barnabas.connect.connector import Source
 from barnabas.connect.errors import DataError
+from barnabas.connect.forms import USE_DEFAULTS
 from barnabas.connect.records import Record
 from barnabas.connect.schema import Schema
-from barnabas.connect.transforms.base import USE_DEFAULTS, PartTransform
+from barnabas.connect.transforms.base import PartTransform
 from barnabas.telemetry import get_logger
 
 DELETED: Final = "__deleted"
@@ -177,7 +178,8 @@ class ExtractNewRecordState(PartTransform):
         leave copies of the table out of date without any notice.
         """
         passes_deletes = self._deletes != "drop" or self._keep_tombstones
-        passes_deletes, is_source = passes_deletes and not self._as_debezium, self._in_source
+        is_source = self._in_source
+        passes_deletes &= not (is_source and forms.Unwrap(self.config).drops_truncates)
         sends_nulls = is_source and (self._deletes == "none" or self._keep_tombstones)
         if is_source and passes_deletes and not sends_nulls:
             raise DataError(

@@ -9,9 +9,10 @@ from typing import Any, Final, TypeAlias
 from barnabas.connect import logical
 from barnabas.connect.config import Setting, suggestion
 from barnabas.connect.errors import ConfigError, DataError
+from barnabas.connect.forms import USE_DEFAULTS
 from barnabas.connect.records import Record
 from barnabas.connect.schema import Schema
-from barnabas.connect.transforms.base import USE_DEFAULTS, PartTransform, for_keys
+from barnabas.connect.transforms.base import PartTransform, for_keys
 from barnabas.telemetry import get_logger
 
 Part: TypeAlias = tuple[Schema | None, Any]
@@ -111,7 +112,10 @@ class Flatten(PartTransform):
             return schema, value
         flat: dict[str, Any] = {}
         self._flatten(schema, value, "", flat)
-        return schema and self.updated(schema), flat
+        if made := schema and self.updated(schema):
+            # The fields of a null struct are null. If they were absent, they would get defaults.
+            flat |= {n: flat.get(n) for n, kind in made.fields if kind.default is not None}
+        return made, flat
 
     def _flatten(
         self, schema: Schema | None, value: Any, prefix: str, flat: dict[str, Any]

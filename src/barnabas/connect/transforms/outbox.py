@@ -145,7 +145,7 @@ class EventRouter(Transform):
             "table.json.payload.empty.array.behavior",
             "ignore optional_string",
             "What happens to empty arrays in an expanded payload. ignore leaves them out, but "
-            "only with output.form=java.",
+            "only if you set it under Debezium's name, or set output.form=java.",
         ),
     )
     unused = (
@@ -162,10 +162,9 @@ class EventRouter(Transform):
         self._left_out: list[Any] = []
         if config["table.json.payload.null.behavior"] == "ignore":
             self._left_out.append(None)
-        if (
-            forms.Outbox(config).may_drop_empty_arrays
-            and config["table.json.payload.empty.array.behavior"] == "ignore"
-        ):
+        form, empty = forms.Outbox(config), "table.json.payload.empty.array.behavior"
+        may_drop = form.drops_empty_arrays or (form.may_drop_empty_arrays and empty in config.raw)
+        if may_drop and config[empty] == "ignore":
             self._left_out.append([])
         self._strict = config["table.fields.additional.error.on.missing"] and (
             config["table.field.additional.missing"] == "error"

@@ -55,30 +55,20 @@ class Output:
         return records
 
     def wants_truncates(self) -> bool:
-        """Whether the caller should pass a TRUNCATE to `truncate`.
-
-        It is false only if the user has put `t` in `skipped.operations` explicitly. If `t` is there
-        only by default, the result is true, so that `truncate` can warn that it skips the TRUNCATE.
-        """
-        return (
-            "t" not in self._config["skipped.operations"]
-            or "skipped.operations" not in self._config.raw
-        )
+        """Whether the caller should pass a TRUNCATE to `truncate`."""
+        older = self._config.raw.get("truncate.handling.mode", "").strip()  # it can only be "skip"
+        return "t" not in self._config["skipped.operations"] and not older
 
     def truncate(
         self, table: Table, facts: dict[str, Any], others: Iterable[tuple[str, str]]
     ) -> list[Record]:
-        """Return the event for a TRUNCATE of `table`, or nothing if it is skipped or reported.
+        """Return the event for a TRUNCATE of `table`, or nothing if it is reported.
 
         `others` has the schema and name of each captured table that was not truncated. If the
         transforms route one of them to the same topic, the event gets `SHARED_HEADER`. That header
         tells sinks that the topic also has rows which were not deleted.
         """
         context = self._context
-        if "t" in self._config["skipped.operations"]:
-            text = "A TRUNCATE in %s is skipped, as in Debezium. skipped.operations=none sends it."
-            context.log.warning(text, table.topic)
-            return []
         event = table.event("t", None, None, None, facts)
         if context.needs_key(event):
             reason = (

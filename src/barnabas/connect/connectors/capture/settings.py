@@ -117,9 +117,9 @@ SHARED: Final = (
     Setting(
         "replace.null.with.default",
         "boolean",
-        True,
-        "With output.form=java, put the defaults of nullable columns in the schemas. Converters, "
-        "transforms and sinks then replace NULL by them. With false, NULL stays NULL everywhere.",
+        None,
+        "Under Debezium's name, true sends a column's default for NULL. false leaves the defaults "
+        "of nullable columns out of the schemas, so that Java's readers keep NULL too.",
     ),
     Setting("tombstones.on.delete", "boolean", True, "Follow each delete with a tombstone."),
     Setting(
@@ -286,6 +286,6 @@ SHARED_REFUSED: Final = (
         unless=["__debezium_unavailable_value"],
     ),
     Refused("notification.enabled.channels", "Progress is in the worker's log.", unless=["log"]),
-    Refused("truncate.handling.mode", "Use skipped.operations=none.", unless=["skip"]),
+    Refused("truncate.handling.mode", "Remove it to send TRUNCATEs.", unless=["skip"]),
     Refused("driver.*"),
 )

@@ -13,7 +13,7 @@ from datetime import UTC, tzinfo
 from decimal import MAX_PREC, ROUND_HALF_UP, Context, Decimal
 from typing import Any, Final
 
-from barnabas.connect import forms, logical
+from barnabas.connect import logical
 from barnabas.connect.config import Setting
 from barnabas.connect.connectors.exact.types import NUMBERS, Type
 from barnabas.connect.connectors.exact.values import (
@@ -185,7 +185,7 @@ ADJUSTMENTS: Final = Setting(
     "entry such as FIELD:round applies to one field. Key fields are changed only by such "
     "entries.",
     check=_check_entries,
-    java_default=forms.JAVA_ADJUSTMENTS,
+    lossy_default=("round",),
 )
 
 

@@ -93,7 +93,7 @@ SETTINGS: Final = (
         "output.form",
         "string",
         JAVA,
-        "The format of the records. This connector has only Debezium's format, java.",
+        "The records always have Debezium's notation. Setting java also allows Debezium's losses.",
         choices=(JAVA,),
     ),
     *lists("database"),
@@ -156,9 +156,10 @@ SETTINGS: Final = (
     Setting(
         "skipped.operations",
         "list",
-        ("t",),
+        (),
         "The operations that are not sent: c (insert), u (update), d (delete) or t (TRUNCATE).",
         choices=(*"cudt", "none"),
+        lossy_default=("t",),
     ),
     choice(
         "time.precision.mode",

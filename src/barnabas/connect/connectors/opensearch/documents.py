@@ -144,7 +144,8 @@ def mapping_of(schema: Schema) -> dict[str, Any]:
         default = logical.to_epoch_ms(default) if hasattr(default, "isoformat") else None
     elif schema.name == DECIMAL_NAME:
         kind = "double"
-    if default is None or kind == "binary" or not math.isfinite(default):
+    # An optional field gets no `null_value`, with which searches would take null for the default.
+    if default is None or schema.optional or kind == "binary" or not math.isfinite(default):
         return {"type": kind}
     return {"type": kind, "null_value": default}
 

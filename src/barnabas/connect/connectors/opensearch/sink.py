@@ -499,7 +499,7 @@ class OpenSearchSink(_SearchSink):
     """Writes documents to OpenSearch, or to Elasticsearch 7 or later, with Aiven's settings.
 
     The index has the topic's name in lower case. A document's id is the record's key, and its
-    version is the record's offset. Tombstones are skipped unless `behavior.on.null.values` says
+    version is the record's offset. A tombstone is a bad record unless `behavior.on.null.values` says
     otherwise. The sink creates a template for a data stream only if none matches its name.
 
     With an ingest pipeline, or without `_source` or the right to read it, the sink warns and

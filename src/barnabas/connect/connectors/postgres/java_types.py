@@ -8,7 +8,7 @@ from collections.abc import Callable
 from decimal import ROUND_HALF_UP, Decimal
 from typing import Any, Final
 
-from barnabas.connect import logical
+from barnabas.connect import forms, logical
 from barnabas.connect.change_events import UNAVAILABLE
 from barnabas.connect.config import Config
 from barnabas.connect.connectors.capture.kinds import Kind, java_hash_order, named
@@ -142,13 +142,14 @@ class JavaTypes(Types):
                 "{}",
                 dumps(missing),
             )
+        rounds = forms.Capture(config).rounds_money or "money.fraction.digits" in config.raw
         self._by_name = geometry.KINDS | {
             **dict.fromkeys(_TEXTS, Kind(Schema.STRING, str)),
             "ltree": Kind(named("string", "data.Ltree"), str),
             "tsvector": Kind(named("string", "data.Tsvector"), str),
             "timetz": Kind(named("string", "time.ZonedTime"), _zoned_time, "00:00:00Z"),
             "hstore": hstore,
-            "money": self._money(config["money.fraction.digits"]),
+            "money": self._money(config["money.fraction.digits"], rounds=rounds),
         }
 
     def captured(self, oid: int, modifier: int) -> Kind | None:
@@ -229,7 +230,7 @@ class JavaTypes(Types):
             kind = _with_infinities(kind, special)
         return kind._replace(empty=kind.parse(_at_scale("0", modifier)))
 
-    def _money(self, scale: int) -> Kind:
+    def _money(self, scale: int, *, rounds: bool) -> Kind:
         """Return the `Kind` for MONEY, with `scale` decimal places.
 
         The text format depends on the session's `lc_monetary`, so only digits and sign are read.
@@ -239,7 +240,10 @@ class JavaTypes(Types):
         def parse(text: str) -> Any:
             sign = "-" if "-" in text or "(" in text else ""
             number = Decimal(sign + re.sub(r"\D", "", text)).scaleb(-places)
-            return kind.parse(f"{number.quantize(Decimal(1).scaleb(-scale), ROUND_HALF_UP):f}")
+            rounded = number.quantize(Decimal(1).scaleb(-scale), ROUND_HALF_UP)
+            if rounded != number and not rounds:
+                raise ValueError(f"it has more than {scale} places; set money.fraction.digits")
+            return kind.parse(f"{rounded:f}")
 
         schema = Schema.decimal(scale) if kind.schema.name == DECIMAL_NAME else kind.schema
         return Kind(schema, parse, kind.parse(f"{0:.{scale}f}"))

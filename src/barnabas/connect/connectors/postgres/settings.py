@@ -117,6 +117,7 @@ SETTINGS: Final = forms.Capture.settings(
         (),
         "The operations that are not sent: c (insert), u (update), d (delete) or t (TRUNCATE).",
         choices=(*"cudt", "none"),
+        lossy_default=("t",),
     ),
     choice(
         "time.precision.mode",
@@ -132,6 +133,7 @@ SETTINGS: Final = forms.Capture.settings(
         "approximates months. If unset, microseconds are sent, and an interval with months is "
         "a bad record.",
         choices=("numeric", "string"),
+        lossy_default="numeric",
     ),
     choice(
         "array.handling.mode",
@@ -154,6 +156,7 @@ SETTINGS: Final = forms.Capture.settings(
         True,
         "Send columns whose type has no mapping, instead of leaving them out. false needs "
         "output.form=java.",
+        lossy_default=False,
     ),
     Setting(
         "replica.identity.autoset.values",

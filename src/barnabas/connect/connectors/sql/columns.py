@@ -39,6 +39,8 @@ class FieldSettings(NamedTuple):
     """The value of `numeric.unbounded.scale`."""
     java_scale: int | None = None
     """The scale that the Java connector gives a NUMERIC without one, used if `scale` is not set."""
+    lossy: bool = False
+    """Whether columns may be left out, and numbers rounded, as in Java."""
 
 
 class Field(NamedTuple):

@@ -307,6 +307,14 @@ class Dialect:
         """Return the current time by the database's clock."""
         raise NotImplementedError
 
+    def open_writers(self, source: str, *, future: bool) -> dict[str, str] | None:
+        """Return the open transactions that may have written to `source`, a table or a subquery.
+
+        The result maps an id that lasts as long as each transaction to a description. It is None if
+        the database won't tell. `future` adds the transactions that could still write rows with the
+        time at which they began.
+        """
+
     def server_time(self, at: Timestamp) -> Timestamp | None:
         """Convert an instant to local time in the server's zone. None if there is no server."""
 

@@ -1,12 +1,13 @@
 """Maps columns to fields as the Java JDBC sources do, where that differs from `columns.py`.
 
 The Java sources use the type that the JDBC driver reports. They leave out columns whose type JDBC
-has no name for.
+has no name for, and round to doubles. Here that happens only if `FieldSettings.lossy` is set.
 """
 
 import re
 from collections.abc import Sequence
 from contextlib import closing
+from decimal import Decimal
 from typing import Final
 
 from barnabas.connect.connectors.exact import types
@@ -62,7 +63,10 @@ def field_of(column: Column, reading: FieldSettings, database: str) -> Field | N
     if kind.kind == "time":
         return _shifted(columns.field_of(column, reading), reading)
     unnamed = kind.kind in ("list", "interval", "other") and kind.name != "xml"
-    return None if unnamed and database == "postgresql" else columns.field_of(column, reading)
+    if unnamed and database == "postgresql":
+        # The field is optional, so that the schema stays compatible with one that lacks it.
+        return None if reading.lossy else columns.field_of(column._replace(nullable=True), reading)
+    return columns.field_of(column, reading)
 
 
 def _different(kind: Type, reading: FieldSettings, database: str) -> tuple[Schema, Convert] | None:
@@ -82,7 +86,7 @@ def _different(kind: Type, reading: FieldSettings, database: str) -> tuple[Schem
     if kind.kind == "float32":
         return Schema.FLOAT32, float
     if kind.name == "money":
-        return Schema.FLOAT64, _money
+        return Schema.FLOAT64, lambda text: _double(_money(text), reading)
     if kind.kind == "other" and kind.name.endswith("with time zone"):
         return Schema.TIME, _time_in_utc
     return None
@@ -99,7 +103,7 @@ def _numeric(kind: Type, reading: FieldSettings) -> tuple[Schema, Convert]:
         return Schema.decimal(reading.java_scale, precision), columns.at_scale(
             reading.java_scale, rounds=False
         )
-    return schema, float if schema.type == "float64" else read
+    return schema, float if schema.type == "float64" and reading.lossy else read
 
 
 def _shifted(field: Field, reading: FieldSettings) -> Field:
@@ -144,10 +148,16 @@ def _signed(number: int) -> int:
     return number
 
 
-def _money(text: str) -> float:
+def _double(text: str, reading: FieldSettings) -> float:
+    if not reading.lossy and Decimal(repr(float(text))) != Decimal(text):
+        raise ValueError("a double can't hold it; output.form=barnabas sends text, and java rounds")
+    return float(text)
+
+
+def _money(text: str) -> str:
     if not (found := re.fullmatch(r"(-|\()?\D*([\d,]+(?:\.\d+)?)\)?", text)):
         raise ValueError("the server's lc_monetary is not English; output.form=barnabas sends text")
-    return float(found[2].replace(",", "")) * (-1 if found[1] else 1)
+    return ("-" if found[1] else "") + found[2].replace(",", "")
 
 
 def _time_in_utc(text: str) -> object:

@@ -25,7 +25,7 @@ from barnabas.connect.connectors.sql.mysql_triggers import (
     called_names,
     stays_in_row,
 )
-from barnabas.connect.errors import DataError, require
+from barnabas.connect.errors import DataError, Unavailable, require
 from barnabas.connect.temporal import Timestamp
 from barnabas.host.clock import monotonic_ms
 
@@ -566,6 +566,27 @@ class MySql(Dialect):
     def now(self) -> Timestamp:
         """Return the server's current time."""
         return Timestamp.parse(self.query("SELECT utc_timestamp(6)")[0][0] + "Z")
+
+    def open_writers(self, source: str, *, future: bool) -> dict[str, str] | None:
+        """Find the writers of all tables in InnoDB's status, which needs the privilege PROCESS.
+
+        `information_schema.innodb_trx` won't do: it is a cache that frequent reads keep stale.
+        """
+        del source, future
+        self.driver.use_unicode = False  # the status quotes statements, which may hold any bytes
+        try:
+            status: bytes = self.query("SHOW ENGINE INNODB STATUS")[0][2]
+        except self.error as error:
+            if is_transient(error):
+                raise
+            return None
+        finally:
+            self.driver.use_unicode = True
+        if b"\n... truncated...\n" in status:
+            raise Unavailable("the server has too many open transactions to list them")
+        # A transaction that only reads has a memory address in place of an id.
+        ids = map(int, re.findall(rb"(?m)^---TRANSACTION (\d+), (?!not started)", status))
+        return {str(each): f"transaction {each}" for each in ids if 0 < each < 1 << 48}
 
     def server_time(self, at: Timestamp) -> Timestamp | None:
         """Convert an instant to local time in the server's global time zone."""

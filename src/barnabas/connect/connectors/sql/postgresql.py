@@ -171,6 +171,25 @@ ORDER BY relpages DESC LIMIT 100"""
 Users' objects have oids from 16384. A table's age is taken from the catalog row of a system column,
 which is as old as the table.
 """
+_SEES_WRITERS: Final = """
+SELECT NOT pg_is_in_recovery() AND has_table_privilege('pg_locks', 'SELECT')
+  AND has_table_privilege('pg_stat_activity', 'SELECT')"""
+_WRITERS: Final = """
+WITH locks AS (SELECT * FROM pg_locks), here AS (
+  SELECT oid FROM pg_database WHERE datname = current_database()), tables AS (
+  SELECT relation FROM locks WHERE pid = pg_backend_pid() AND relation >= 16384), watched AS (
+  TABLE tables
+  UNION SELECT objid FROM pg_depend JOIN tables ON refobjid = relation WHERE deptype IN ('a', 'i')
+  UNION SELECT refobjid FROM pg_attrdef d JOIN tables ON adrelid = relation
+    JOIN pg_depend ON classid = d.tableoid AND objid = d.oid)
+SELECT virtualtransaction, coalesce('process ' || pid, 'a prepared transaction') FROM locks
+WHERE pid IS DISTINCT FROM pg_backend_pid() AND (
+  mode = 'RowExclusiveLock' AND database = (TABLE here) AND relation IN (TABLE watched)
+  OR %s AND pid IN (SELECT pid FROM pg_stat_activity WHERE datid = (TABLE here) AND usesysid > 0))"""
+"""Lists the writers of the tables that this transaction has read, and the users of their sequences.
+
+If the parameter is true, it lists all transactions of the database's clients too.
+"""
 
 
 def _modified(name: str, spelled: str, modifier: int) -> Type:
@@ -497,6 +516,14 @@ class PostgreSql(Dialect):
     def now(self) -> Timestamp:
         """Return the start time of the current transaction."""
         return Timestamp.of(self.query("SELECT now()")[0][0])
+
+    def open_writers(self, source: str, *, future: bool) -> dict[str, str] | None:
+        """Find the writers in `pg_locks`, which every user may read by default."""
+        if not self.query(_SEES_WRITERS)[0][0]:
+            return None
+        # This locks every table behind a view or a query, and every partition, for `_WRITERS`.
+        self.query(f"SELECT FROM {source} LIMIT 0")
+        return dict(self.query(_WRITERS, future))
 
     def server_time(self, at: Timestamp) -> Timestamp:
         """Convert an instant to local time in the default zone of the server, database or user."""

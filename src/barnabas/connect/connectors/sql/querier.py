@@ -8,7 +8,7 @@ sent. Each query selects the rows after it:
   timestamp+incrementing  a later timestamp, or the same one with a higher number
   bulk                    all rows; there is no position
 
-Three rules keep rows from being skipped:
+Four rules keep rows from being skipped:
 
 - Several rows can share a position, so it is stored only after the last of them has been sent. The
   querier reads one row ahead to know that. After a crash, the earlier ones are repeated.
@@ -18,10 +18,14 @@ Three rules keep rows from being skipped:
 - An offset records its "identity": the columns, the database and, if it has no timestamp, the table
   that it belongs to. The task fails if the identity changes, or if the table's counter has gone
   back.
+- A row can commit after one with a later position. So the querier notes a "ceiling", which is the
+  current time or the highest number, and then the open writers. It reads up to that ceiling only
+  when they have all ended. Writers that began later get positions above it.
 
-Polling can't see a row that is committed after the position has passed it, nor a deleted row.
+Polling can't see a deleted row.
 """
 
+import math
 import re
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
@@ -56,6 +60,7 @@ _WALL: Final = "timestamp_wall_micros"
 That happens for a time that a clock change in `db.timezone` skips.
 """
 _SECOND: Final = 1_000_000
+_DELAY: Final = "timestamp.delay.interval.ms"
 LIMITS: Final = re.compile("limit|fetch", re.IGNORECASE)
 """Matches a `query.suffix` that may limit the number of rows."""
 _FINAL_LIMIT: Final = re.compile(r"\b(limit\s+\d+|rows?\s+only)$", re.IGNORECASE)
@@ -101,6 +106,7 @@ class Querier:
             zero_dates(address_of(config, context).url.parameters),
             config["numeric.unbounded.scale"],
             None if db.name != "postgresql" else 0 if is_aiven else 127,
+            forms.SqlSource(config).drops_columns_and_digits,
         )
         self._query = db.text(config["query"].rstrip("; \n"))
         self._topic = topic_name(config["topic.prefix"] + (table.name if table else ""))
@@ -112,6 +118,10 @@ class Querier:
         self._at: Timestamp | None = None
         self._ahead: list[Sequence[Any]] = []
         """The row that was read ahead from the open query, if there is one."""
+        self._ceiling: Timestamp | int | None = None
+        """How far the next query may read, once the `_awaited` transactions have ended."""
+        self._awaited: dict[str, str] = {}
+        self._noted_ms = 0
         self._from_java = False
         self._clock = ColumnClock(db, self._zone, self._has_rows_between, self._warn)
         self._version: object = None
@@ -225,7 +235,7 @@ class Querier:
         self._fields = [field for _, field in fields if field]
         if not self._fields:
             raise ConnectError(
-                f"{table or 'the query'} has no column to send; set output.form=barnabas"
+                f"{table or 'the query'} has no column to send; remove output.form=java"
             )
         names: list[str] = []
         if "timestamp" in config["mode"]:
@@ -262,7 +272,7 @@ class Querier:
         if field is None:
             self._warn(
                 f"The column {column.name} ({column.type}) is left out, as in Java. Cast it in a "
-                "query, or set output.form=barnabas, to send it as text."
+                "query, or remove output.form=java, to send it as text."
             )
         elif column.type.precision is self._reading.scale is None and (
             scale := field.schema.parameters.get("scale")
@@ -372,6 +382,10 @@ class Querier:
             self._describe()
             if self._identity != identity and self._offset():
                 self._check_upgrade(identity)
+            # The query needs a new transaction, whose snapshot has the awaited writers' rows.
+            with self._db.transaction():
+                if config["mode"] != "bulk" and not self._may_read():
+                    return None
             self._cursor, self._ahead = self._db.stream(*self._select()), []
         rows = [*self._ahead, *self._cursor.fetchmany(size + 1 - len(self._ahead))]
         rows, self._ahead = rows[:size], rows[size:]
@@ -379,6 +393,7 @@ class Querier:
         if not self._ahead:
             self.close()
             cut_short = config["query.suffix"] and rows and config["mode"] != "bulk"
+            self._ceiling = self._ceiling if cut_short else None
             self._due_ms = monotonic_ms() + (0 if cut_short else config["poll.interval.ms"])
         self._advance(rows)
         if not rows and self._offset() == before:
@@ -392,6 +407,63 @@ class Querier:
             source_partition=self._partition,
             source_offset=offset,
         )
+
+    def _may_read(self) -> bool:
+        """Note a ceiling if there is none. Return whether all rows below it are committed."""
+        now, interval = monotonic_ms(), self._config["poll.interval.ms"]
+        if self._ceiling is None:
+            self._ceiling, self._noted_ms = self._limit() if self._stamps else self._highest(), now
+            if self._ceiling is None:
+                self._due_ms = now + interval
+                return False
+            self._awaited = self._writers()
+        elif self._awaited:
+            self._awaited = {k: v for k, v in self._writers().items() if k in self._awaited}
+        if self._awaited and self._has_no_gap():
+            self._awaited = {}
+        if (waited := now - self._noted_ms) > 60_000 and self._awaited:
+            names = ", ".join(sorted(set(self._awaited.values())))
+            self._warn(f"New rows wait for open transactions that may add earlier ones: {names}.")
+        self._due_ms = now + min(interval, waited + 20)
+        return not self._awaited
+
+    def _writers(self) -> dict[str, str]:
+        # With a delay of their own, users have said how old a new row's timestamp can be.
+        future = bool(self._stamps) and _DELAY not in self._config.raw
+        found = self._db.open_writers(self._source(), future=future)
+        if found is None and self._db.name != "sqlite" and _DELAY not in self._config.raw:
+            self._warn(
+                "Rows that commit late are missed, because the open writers can't be seen. Poll "
+                "the primary server, with the privilege PROCESS or the right to read pg_locks."
+            )
+        return found or {}
+
+    def _highest(self) -> int | None:
+        """Return the highest committed number, or None if there are no new rows."""
+        found = self._of_new_numbers("max(")
+        return None if found is None else math.ceil(Decimal(found))
+
+    def _has_no_gap(self) -> bool:
+        """Whether every number up to the ceiling is committed, so that no writer can matter."""
+        if not isinstance(self._ceiling, int) or self._number is None:
+            return False
+        return int(self._of_new_numbers("count(DISTINCT ")) == self._ceiling - self._number
+
+    def _of_new_numbers(self, call: str) -> Any:
+        """Return an aggregate of the new rows' numbers. `call` is its text before the argument."""
+        number, where, values = self._new_numbers()
+        statement = f"SELECT {call}{number}) FROM {self._source()} WHERE {' AND '.join(where)}"
+        return self._db.query(statement, *values)[0][0]
+
+    def _new_numbers(self) -> tuple[str, list[str], list[Any]]:
+        """Return the incrementing column, the conditions for its new values, and their parameters."""
+        assert self._counter is not None
+        number, mark = self._db.quote(self._counter.name), self._db.mark
+        where = [f"{number} IS NOT NULL" if self._number is None else f"{number} > {mark}"]
+        values = [] if self._number is None else [self._number]
+        if isinstance(self._ceiling, int):
+            return number, [*where, f"{number} <= {mark}"], [*values, self._ceiling]
+        return number, where, values
 
     def _stamp(self, text: str) -> Timestamp | None:
         try:
@@ -470,9 +542,7 @@ class Querier:
         db, stamp, number = self._db, "NULL", "NULL"
         where, values = ["1 = 1"], list[Any]()
         if self._counter is not None:
-            number = db.quote(self._counter.name)
-            where = [f"{number} IS NOT NULL" if self._number is None else f"{number} > {db.mark}"]
-            values = [] if self._number is None else [self._number]
+            number, where, values = self._new_numbers()
         if self._stamps:
             stamp, bound = self._stamp_expression(), db.comparable(db.mark)
             if self._at is None:
@@ -483,7 +553,7 @@ class Querier:
                 where = [f"({stamp} > {bound} OR ({stamp} = {bound} AND {where[0]}))"]
                 values = [self._at, self._at, *values]
             where.append(f"{stamp} < {bound}")
-            values.append(self._limit())
+            values.append(self._ceiling)
         listed = ", ".join(map(db.selected, self._sent))
         rows, suffix = (
             f"FROM {self._source()} WHERE {' AND '.join(where)}",
@@ -523,7 +593,7 @@ class Querier:
 
         A column without fractional seconds can still get rows for the current second.
         """
-        now, delay = self._db.now(), self._config["timestamp.delay.interval.ms"] * 1000
+        now, delay = self._db.now(), self._config[_DELAY] * 1000
         limit = Timestamp((now.micros - delay) // _SECOND * _SECOND, True)
         return limit if self._is_zoned else self._clock.passed_at(limit, now)
 

@@ -59,8 +59,8 @@ def _patterns(texts: Sequence[str]) -> list[Any]:
 class SqlSource(Source):
     """Polls tables, or a query, in PostgreSQL, MySQL, MariaDB or SQLite for new rows.
 
-    Polling can't see deletes. It also misses a row that is committed after rows with a later
-    timestamp or a higher number have been read.
+    Polling can't see deletes. New rows wait for open transactions that could still commit earlier
+    ones. On MySQL and MariaDB, that needs the privilege PROCESS.
 
     In a column of local times without a zone, the hour that repeats in autumn is ambiguous. Polling
     waits until the clocks have been set back.
@@ -114,8 +114,8 @@ class SqlSource(Source):
             "timestamp.delay.interval.ms",
             "long",
             0,
-            "Read a row only when its timestamp is this old, so that slow transactions can "
-            "commit first.",
+            "Read a row only when its timestamp is this old. If it is set, PostgreSQL's rows wait "
+            "only for their table's writers, and not for every open transaction.",
             minimum=0,
         ),
         Setting("table.whitelist", "list", (), "The names of the tables to read."),

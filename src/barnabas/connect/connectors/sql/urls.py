@@ -17,7 +17,9 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote, unquote_plus
 
 _PORTS: Final = {"postgresql": 5432, "mysql": 3306, "mariadb": 3306}
-_SCHEME: Final = re.compile(r"(jdbc:)?(postgresql|mysql|mariadb|sqlite)(?:\+(\w+))?:(.*)", re.S)
+_SCHEME: Final = re.compile(
+    r"(jdbc:)?(postgres(?:ql)?|mysql|mariadb|sqlite)(?:\+(\w+))?:(.*)", re.S
+)
 _MODE: Final = re.compile(r"(loadbalance|load-balance|replication|sequential|failover):(?=//)")
 _HOST: Final = re.compile(r"(?:\[([\w:.%]+)\]|([\w.-]*))(?::([0-9]{0,9}))?")
 _KEYED_HOST: Final = re.compile(r"(address=)?(\([^()]*\)\s*)+")
@@ -66,6 +68,7 @@ def parse_url(text: str, user: str | None = None, password: str | None = None) -
     if not (scheme := _SCHEME.fullmatch(text)):
         raise ValueError("is not a URL of postgresql, mysql, mariadb, sqlite")
     jdbc, backend, variant, rest = scheme.groups()
+    backend = "postgresql" if backend == "postgres" else backend
     if variant == "srv":
         raise ValueError("can't look up SRV records; list the hosts, with commas between")
     if backend == "sqlite":
