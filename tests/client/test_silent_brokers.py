@@ -5,7 +5,7 @@ All times are the simulator's.
 
 import asyncio
 from collections import Counter
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from random import Random
 
 import pytest
@@ -327,7 +327,7 @@ def test_records_for_an_only_replica_are_stored_once_when_it_wakes_up(config):
 
 
 @pytest.mark.parametrize("acks", [1, -1])
-def test_records_without_sequence_numbers_go_to_the_new_leader(acks):
+def test_records_without_sequence_numbers_go_to_the_new_leader_after_their_timeout(acks):
     async def scenario(nodes):
         victim, *others = followers(nodes)
         await nodes.create("t", [victim, *others])
@@ -335,7 +335,58 @@ def test_records_without_sequence_numbers_go_to_the_new_leader(acks):
         async with sending(nodes, others[0], config) as sender:
             await asyncio.sleep(0.5)
             async with nodes.silent(victim):
-                assert await ends_within(4, await send(sender, 1))
+                assert await ends_within(32, await send(sender, 1))
+        assert await nodes.read("t") == {0: [0, 1]}
+
+    Nodes().run(scenario)
+
+
+PRODUCERS = {
+    "idempotent": ProducerConfig(),
+    "idempotent, no retries": ProducerConfig(retries=0),
+    "acks=all": ProducerConfig(enable_idempotence=False),
+    "acks=1": UNSEQUENCED,
+    "acks=1, no retries": ProducerConfig(acks=1, enable_idempotence=False, retries=0),
+}
+
+
+@pytest.mark.parametrize("change", ["moved", "fenced"])
+def test_a_record_whose_response_is_late_is_stored_once_and_delivered(change):
+    async def scenario(nodes):
+        victim, *others = followers(nodes)
+        await nodes.create("t", [victim, *others])
+        async with AsyncExitStack() as stack:
+            senders = [
+                await stack.enter_async_context(sending(nodes, others[0], config))
+                for config in PRODUCERS.values()
+            ]
+            nodes.world.network.cut(nodes[victim].name, "client")
+            deliveries = [await send(each, n) for n, each in enumerate(senders, 1)]
+            await asyncio.sleep(0.5)
+            if change == "moved":
+                await reassign(nodes, others[0], ("t", 0), others)
+            async with nodes.silent(victim) if change == "fenced" else nullcontext():
+                assert await ends_within(5, deliveries[0])
+                await asyncio.sleep(3)
+            nodes.world.network.heal()
+            await asyncio.gather(*deliveries)
+        assert sorted(filter(None, (await nodes.read("t"))[0])) == [1, 2, 3, 4, 5]
+
+    Nodes().run(scenario)
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+def test_a_record_for_a_frozen_leader_is_stored_once_when_that_wakes_up_replaced(acks):
+    async def scenario(nodes):
+        victim, *others = followers(nodes)
+        await nodes.create("t", [victim, *others])
+        config = ProducerConfig(acks=acks, enable_idempotence=False)
+        async with sending(nodes, others[0], config) as sender:
+            await asyncio.sleep(0.5)
+            async with nodes.silent(victim):
+                delivery = await send(sender, 1)
+                await asyncio.sleep(6)
+            await delivery
         assert await nodes.read("t") == {0: [0, 1]}
 
     Nodes().run(scenario)

@@ -14,19 +14,27 @@ SILENT = "tests/client/test_silent_brokers.py::test_"
 
 BUGS = (
     Bug(
-        "records without sequences are given up at a live leader",
-        "The leader stores them once from the old connection, and once from the new.",
+        "records without sequences are given up at a former leader",
+        "It has stored them, and the new leader stores them again.",
         "client/watchdog.py",
-        "awaited.is_repeatable or all(moved)",
-        "True",
-        (SILENT + "records_without_sequence_numbers_stay_with_a_broker_that_still_leads_some",),
+        "return has_records or not",
+        "return not",
+        (SILENT + "a_record_whose_response_is_late_is_stored_once_and_delivered",),
+    ),
+    Bug(
+        "known nodes race a slow bootstrap address",
+        "A new client sends its login and its records to the former cluster.",
+        "client/cluster.py",
+        "len(failures) >= len(own) and not refused",
+        "not refused",
+        ("tests/client/test_known_nodes.py",),
     ),
     Bug(
         "a change is given up at a silent broker",
         "The broker wakes up, and deletes a topic that was created again.",
         "client/watchdog.py",
-        "if has_change or not",
-        "if not",
+        "has_records or not _CHANGES.isdisjoint(keys)",
+        "has_records",
         (SILENT + "a_change_does_not_return_while_a_silent_broker_may_still_carry_it_out",),
     ),
     Bug(
