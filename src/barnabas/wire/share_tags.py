@@ -16,9 +16,11 @@ from typing import Final, NamedTuple
 from barnabas.wire.private_tags import encode_tag, find_tag
 
 #: On a ShareFetch request, with no payload: the client is a worker, and will run suspects alone. In
-#: the response, the payload is `QUEUE_FACTS`.
+#: the response, the payload is `QUEUE_FACTS`. A worker also puts it on ShareGroupHeartbeat, and gets
+#: it back if every broker gives workers their defaults (`server/share/settings.py`).
 WORKER: Final = 16_102
-#: The group's delivery limit, and whether its dead-letter records contain the original record.
+#: The group's delivery limit, and whether it keeps a record that reaches it: in the queue, or as a
+#: dead-letter record that contains the original.
 QUEUE_FACTS: Final = Struct(">h?")
 #: On `AcquiredRecords`, this tag says that the record is a suspect. On an `AcknowledgementBatch`
 #: that renews the record, it says that the record is now running alone. If the worker is then lost,
@@ -54,6 +56,9 @@ HELD_BACK: Final = 16_109
 #: if they fail now, as a list of `OFFSET_RANGE` (first and last offset).
 LAST_ATTEMPTS: Final = 16_110
 OFFSET_RANGE: Final = Struct(">qq")
+#: On an AlterShareGroupOffsets request, with no payload. Only partitions without a start offset get
+#: one, and the group may have members.
+ONLY_NEW: Final = 16_111
 #: The prefix of the consumer groups whose offsets record which dead-letter records have been
 #: re-driven (sent again). Barnabas keeps these offsets as long as their topic exists. If they
 #: expired, old dead-letter records would be sent again.

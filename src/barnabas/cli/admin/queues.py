@@ -22,7 +22,6 @@ from barnabas.client.admin.queues import (
 )
 from barnabas.client.admin.share_groups import ShareOffsets
 from barnabas.client.cluster import Cluster
-from barnabas.operations.apply.queues import warnings_of
 from barnabas.operations.exits import Exit, Failure
 
 _ADVICE: Final = {
@@ -69,7 +68,7 @@ def create(topic: str, group: str | None, bootstrap: str, **options: Any) -> Non
     """Create a queue that loses no job, or add what an existing queue lacks.
 
     The group starts at the beginning of TOPIC and waits between attempts. Jobs that it gives up are
-    written to the dead letter topic. A new TOPIC keeps jobs for 30 days, and a new dead letter
+    written to the dead letter topic. A new TOPIC keeps finished jobs for 30 days, and a new dead letter
     topic keeps them for ever.
 
     An existing group keeps its progress, and also its settings unless you give others. If the group
@@ -91,7 +90,7 @@ def create(topic: str, group: str | None, bootstrap: str, **options: Any) -> Non
     plan = with_cluster(bootstrap, work)
     for name in plan.existing:
         note(f"{name} exists, and keeps its partitions, replicas and retention.")
-    for text in warnings_of(plan):
+    for text in plan.warnings:
         note(f"warning: {text}")
     queue = plan.result
     note(

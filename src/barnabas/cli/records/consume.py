@@ -24,6 +24,7 @@ from barnabas.operations.exits import Exit, Failure
 from barnabas.wording import counted
 
 _NOT_WITH_SHARE_GROUP = "--share-group does not go with --from, --until, --partition, --read-committed or --group options."
+_ISOLATION: Mapping[bool | None, str] = {True: "read_committed", False: "read_uncommitted"}
 _SHARE_GROUP_HINT = (
     "The group decides what is delivered: see `barnabas groups reset-offsets`, and the group "
     "configs share.auto.offset.reset and share.isolation.level."
@@ -52,7 +53,7 @@ _SHARE_GROUP_HINT = (
     "start",
     metavar="WHERE",
     help="beginning, end, OFFSET, -N (the last N of each partition), -1h (also ms s m d w), a time "
-    "(ISO 8601) or @MILLISECONDS. Default: beginning; with --follow: end.",
+    "(ISO 8601) or @MILLISECONDS. Default: beginning; with --follow and no group: end.",
 )
 @click.option(
     "--until", metavar="WHERE", help="Stop before this position; takes what --from takes."
@@ -100,7 +101,11 @@ _SHARE_GROUP_HINT = (
     metavar="TEXT",
     help="raw: print TEXT for a null key or value.",
 )
-@click.option("--read-committed", is_flag=True, help="Leave out open and aborted transactions.")
+@click.option(
+    "--read-committed/--read-uncommitted",
+    default=None,
+    help="Stop at the first open transaction and leave out aborted ones (the default), or print their records too.",
+)
 @click.option(
     "-g",
     "--group",
@@ -137,7 +142,7 @@ def command(
     key_separator: bytes | None,
     delimiter: bytes | None,
     null: bytes,
-    read_committed: bool,
+    read_committed: bool | None,
     group: str | None,
     group_instance_id: str | None,
     group_protocol: str | None,
@@ -160,7 +165,7 @@ def command(
     shows_keys = key_separator is not None or (output or form) == "json" or "%k" in form
     formats = key_format or (guess if shows_keys else None), value_format or guess
     options = {
-        "isolation.level": "read_committed" if read_committed else None,
+        "isolation.level": _ISOLATION.get(read_committed),
         "group.id": group,
         "group.instance.id": group_instance_id,
         "group.protocol": group_protocol,
@@ -200,7 +205,7 @@ def _default_start(settings: Mapping[str, object], follow: bool) -> str:
     reset = str(settings.get("auto.offset.reset", "none"))
     if reset in ("earliest", "latest"):
         return reset
-    return "end" if follow else "beginning"
+    return "end" if follow and "group.id" not in settings else "beginning"
 
 
 def _guesses(form: str, delimiter: bytes | None) -> str | None:

@@ -22,18 +22,19 @@ from barnabas.client.consumer.ranges import pinned
 from barnabas.client.consumer.records import Batch
 from barnabas.client.consumer.running import RebalanceListener
 from barnabas.client.consumer.subscription_state import CommitRefused
+from barnabas.client.errors import ClientError
 from barnabas.client.positions import Anchor, Start, TimeRange, clamp
 from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.operations.exits import Exit, Failure
 from barnabas.records.record import Record
+from barnabas.wire.errors import KafkaError
 from barnabas.wire.partitions import TopicPartition
 
 Offsets = dict[TopicPartition, int]
-SETTINGS: Mapping[str, object] = {
-    "isolation.level": "read_uncommitted",
-    "auto.commit.interval.ms": 1_000,
-}
+SETTINGS: Mapping[str, object] = {"auto.commit.interval.ms": 1_000}
 POLL_MS = 200
+NEW_PARTITIONS_MS = 2_000
+"""How often --follow looks for partitions that were added."""
 UNASSIGNED_MS = 6_000
 """How long a group member without partitions waits for some before it may exit.
 
@@ -184,9 +185,21 @@ def print_partitions(job: ReadJob) -> None:
         title, busy = f"from {job.title}", sys.stdout.isatty()
         with ProgressBar(title, total, monotonic_ms, as_bytes=False, hidden=busy) as bar:
             printer = Printer(consumer, job, names, ends)
+            looked_ms = monotonic_ms()
             while wanted and job.count != job.limit and not printer.at_ends():
                 bar.advance(printer.turn())
+                if not ends and monotonic_ms() - looked_ms >= NEW_PARTITIONS_MS:
+                    _read_added(consumer, job, names)
+                    looked_ms = monotonic_ms()
     job.took_ms = monotonic_ms() - begun
+
+
+def _read_added(consumer: Consumer, job: ReadJob, names: list[TopicPartition]) -> None:
+    """Read the partitions that `names` lacks from their beginning, and add them to it."""
+    with suppress(ClientError, KafkaError, Failure):
+        if added := [name for name in job.partitions(consumer) if name not in names]:
+            consumer.assign({**dict.fromkeys(names), **consumer.beginning_offsets(*added)})
+            names += added
 
 
 def print_as_member(job: ReadJob) -> None:

@@ -51,7 +51,4 @@ def print_queue(
                 is_assigned, deadline_ms = True, monotonic_ms() + IDLE_MS
     writer.finish()
     if not count:
-        note(
-            "No record was available. A new share group starts at the end of its topics; "
-            "`barnabas groups reset-offsets` moves it."
-        )
+        note("No record was available.")

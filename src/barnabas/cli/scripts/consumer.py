@@ -30,6 +30,8 @@ _FLAGS: Final = f"""{CONNECTION} topic=NAME include=REGEX whitelist=REGEX group=
     formatter-property=NAME=VALUE key-deserializer=CLASS value-deserializer=CLASS"""
 _PIPE_CHECK_MS: Final = 500
 _RESET: Final = "auto.offset.reset"
+KAFKA_DEFAULTS: Final = {_RESET: "latest", "isolation.level": "read_uncommitted"}
+"""The defaults of Kafka's consumer that differ from ours."""
 _TERMINATING: Final = "ERROR Error processing message, terminating consumer process: "
 
 
@@ -58,7 +60,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _settings(flags: Flags, where: Target) -> dict[str, object]:
-    defaults: dict[str, object] = {"client.id": "console-consumer", _RESET: "latest"}
+    defaults: dict[str, object] = {"client.id": "console-consumer", **KAFKA_DEFAULTS}
     options: dict[str, object] = {}
     groups = {name for name in (flags.get("group"), where.given.get("group.id")) if name}
     if len(groups) > 1:

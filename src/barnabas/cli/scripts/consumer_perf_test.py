@@ -4,7 +4,7 @@ from datetime import datetime
 from typing import Any, Final, NamedTuple
 
 from barnabas.cli.scripts.connecting import Target, pause, run, target, when_up
-from barnabas.cli.scripts.consumer import subscription
+from barnabas.cli.scripts.consumer import KAFKA_DEFAULTS, subscription
 from barnabas.cli.scripts.flags import CONNECTION, Flags
 from barnabas.cli.scripts.output import say, warn
 from barnabas.client.consumer.api import Consumer
@@ -68,7 +68,8 @@ async def _measure(flags: Flags, where: Target, most: int) -> None:
     options: dict[str, object] = {"group.id": f"perf-consumer-{HostRandom().below(100_000)}"}
     options |= {name: flags.get(flag) for flag, name in _SETTINGS.items() if flag in flags}
     options["auto.offset.reset"] = "latest" if "from-latest" in flags else "earliest"
-    settings = where.settings("consumer", {"client.id": "perf-consumer-client"}, options)
+    defaults = {"client.id": "perf-consumer-client", **KAFKA_DEFAULTS}
+    settings = where.settings("consumer", defaults, options)
     if "hide-header" not in flags:
         first = "time, threadId" if "show-detailed-stats" in flags else "start.time, end.time"
         say(f"{first}, {_TITLES}")

@@ -25,7 +25,6 @@ from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.groups import SHARE
 from barnabas.client.admin.new_topics import wait_for_leaders
 from barnabas.client.admin.offsets import OffsetSpec
-from barnabas.client.admin.positions import Offsets, available_offsets, committed_offsets
 from barnabas.client.admin.recent_topics import PROPAGATION_MS, RecentTopic
 from barnabas.client.admin.topic_pages import TopicDescription
 from barnabas.client.admin.topics import NewTopic
@@ -33,7 +32,8 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.errors import ClientError
 from barnabas.telemetry import get_logger
 from barnabas.wire.errors import ErrorCode
-from barnabas.wording import counted
+from barnabas.wire.private_tags import encode_tag
+from barnabas.wire.share_tags import ONLY_NEW
 
 DEAD_LETTERS: Final = "errors.deadletterqueue.topic.name"
 BY_TOPIC: Final = "barnabas.share.dead.letter.topics"
@@ -112,10 +112,6 @@ class QueuePlan(NamedTuple):
     """The configs that have to be set."""
     is_new: bool
     """Whether the queue appends itself to `BY_TOPIC`."""
-    sets_start: bool
-    """Whether the group is to be placed at the beginning of the topic."""
-    passed: Offsets
-    """The first offsets of the partitions in which the group may have skipped jobs."""
     warnings: list[str]
 
 
@@ -140,7 +136,7 @@ class Queues(BasicAdmin):
         An existing group keeps its progress, and also its settings unless you give others.
 
         Args:
-            topic: The topic of jobs. A new one keeps them for 30 days.
+            topic: The topic of jobs. A new one keeps finished jobs for 30 days.
             group: The workers' share group. By default it has the topic's name.
             partitions: The partitions of a new topic. By default the node decides.
             replication_factor: The replicas of new topics. By default the node decides.
@@ -165,11 +161,6 @@ class Queues(BasicAdmin):
             await run_queue_plan(self, self._calls().cluster, plan)
         for text in plan.warnings:
             _log.warning("%s", text)
-        if plan.passed:
-            advice = f"admin.alter_share_group_offsets({wanted.group!r}, {plan.passed!r})"
-            _log.warning(
-                "To run them, and finished jobs again, stop the workers and call %s", advice
-            )
         return plan.result
 
 
@@ -213,14 +204,6 @@ async def plan_queue(admin: BasicAdmin, queue: NewQueue) -> QueuePlan:
         warnings.append(
             "Apache Kafka has no delays, and its dead letters lack a job's headers and error."
         )
-    passed: Offsets = {}
-    if group and RESET not in own and entries[RESET].value == "latest":
-        count, passed = await _before_position(admin, queue)
-        if count:
-            warnings.append(
-                f"The group {queue.group} started at the end of {queue.topic}, so it skipped any "
-                f"jobs that were sent before its first worker: at most {counted(count, 'job')}."
-            )
     is_further = BY_TOPIC in configs and queue.topic not in _by_topic(own)
     return QueuePlan(
         QueueDescription(queue.topic, queue.group, int(configs[ATTEMPTS]), letters),
@@ -229,8 +212,6 @@ async def plan_queue(admin: BasicAdmin, queue: NewQueue) -> QueuePlan:
         configs,
         {each: values for each, values in changes.items() if values},
         is_further or (DELAY in configs and DEAD_LETTERS not in own),
-        (group is None or not group.members) and configs[RESET] == "earliest",
-        passed,
         warnings,
     )
 
@@ -255,7 +236,7 @@ async def run_queue_plan(admin: BasicAdmin, cluster: Cluster, plan: QueuePlan) -
     values = await _wait_for_dead_letters(admin, cluster, queue)
     await admin.create_topics(jobs, if_not_exists=True)
     await wait_for_leaders(cluster, [queue.topic])
-    if plan.sets_start:
+    if plan.configs[RESET] == "earliest":
         await _set_start(admin, cluster, queue)
     if plan.is_new:
         general = values[DEAD_LETTERS] or next(iter(_by_topic(values).values()))
@@ -275,15 +256,16 @@ async def run_queue_plan(admin: BasicAdmin, cluster: Cluster, plan: QueuePlan) -
 
 
 async def _set_start(admin: BasicAdmin, cluster: Cluster, queue: QueueDescription) -> None:
-    """Give the group start offsets, so that it shows a lag even before a worker has joined."""
+    """Give the group start offsets, so that it shows a lag even before a worker reads the topic."""
     known = (await admin.list_share_group_offsets([queue.group]))[queue.group]
-    if all(topic != queue.topic for topic, _ in known):
-        names = [(queue.topic, n) for n in cluster.metadata.topics[queue.topic].partitions]
+    names = [(queue.topic, n) for n in cluster.metadata.topics[queue.topic].partitions]
+    if names := [name for name in names if name not in known or known[name].start_offset is None]:
         firsts = await admin.list_offsets(dict.fromkeys(names, OffsetSpec.EARLIEST))
+        starts = {name: firsts[name].offset for name in names}
         try:
-            await admin.alter_share_group_offsets(queue.group, {n: firsts[n].offset for n in names})
+            await admin._set_share_offsets(queue.group, starts, None, encode_tag(ONLY_NEW))
         except AdminError as error:
-            # A worker that has joined meanwhile starts at the beginning by the group's config.
+            # Apache Kafka refuses if the group has members. They start at the beginning anyway.
             if any(getattr(e, "code", None) is not _RUNNING for e in error.failures.values()):
                 raise
 
@@ -291,18 +273,6 @@ async def _set_start(admin: BasicAdmin, cluster: Cluster, queue: QueueDescriptio
 async def _topics_of(admin: BasicAdmin, group: str) -> set[str]:
     offsets = await partial_results(admin.list_share_group_offsets([group]))
     return {topic for topic, _ in offsets.get(group, ())}
-
-
-async def _before_position(admin: BasicAdmin, queue: NewQueue) -> tuple[int, Offsets]:
-    """Count the jobs before the group's position, and return their partitions' first offsets.
-
-    Brokers don't record where a group started, so these jobs may also have been finished.
-    """
-    starts = await committed_offsets(admin, queue.group, share=True)
-    names = [name for name in starts if name[0] == queue.topic]
-    firsts = await available_offsets(admin, names, OffsetSpec.EARLIEST, None)
-    passed = {name: first for name, first in firsts.items() if first < starts[name]}
-    return sum(starts[name] - first for name, first in passed.items()), passed
 
 
 async def _wait_for_dead_letters(
@@ -370,6 +340,7 @@ async def _group_configs(
     group = ConfigResource(ResourceType.GROUP, queue.group)
     defaults = {
         RESET: "earliest",
+        "share.isolation.level": "read_committed",
         ATTEMPTS: "10",
         DELAY: "1000",
         DEAD_LETTERS: f"dlq.{queue.topic}",

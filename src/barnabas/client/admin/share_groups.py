@@ -157,7 +157,15 @@ class ShareGroups(GroupOffsets):
         Example:
             await admin.alter_share_group_offsets("workers", {("jobs", 0): 0})
         """
+        await self._set_share_offsets(group_id, offsets, timeout_ms)
 
+    async def _set_share_offsets(
+        self,
+        group_id: str,
+        offsets: Mapping[TopicPartition, int],
+        timeout_ms: int | None,
+        tags: bytes = b"",
+    ) -> None:
         async def ask(
             attempt: Attempt, left: list[TopicPartition]
         ) -> dict[TopicPartition, Failure | None]:
@@ -168,6 +176,7 @@ class ShareGroups(GroupOffsets):
                 for name, own in by_topic(left).items()
             ]
             request = AlterShareGroupOffsetsRequest(group_id, topics)
+            request.unknown_tags = tags
             response = await attempt.ask(request, AlterShareGroupOffsetsResponse)
             check(response.error_code, response.error_message)
             return {

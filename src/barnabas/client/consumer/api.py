@@ -77,7 +77,7 @@ class Consumer(ConsumerBase[K, V]):
         ValueError: A setting is unknown or invalid.
 
     Example:
-        settings = {"bootstrap.servers": "localhost:9092", "auto.offset.reset": "earliest"}
+        settings = {"bootstrap.servers": "localhost:9092"}
         async with Consumer("orders", settings, group_id="billing") as consumer:
             async for event in consumer:
                 print(event.key, event.value)
@@ -467,7 +467,6 @@ class Consumer(ConsumerBase[K, V]):
         running.reader.finish()
         self._registered.reads()
         running.monitor.failure = None
-        running.engine.skipped.report()
         running.engine.raise_errors()
 
     async def _wait(self, running: ConsumerRuntime, timeout_ms: int | None) -> None:

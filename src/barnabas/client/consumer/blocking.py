@@ -78,7 +78,7 @@ class Consumer(ConsumerBase[K, V]):
         CannotConnect: No bootstrap server responded, or authentication failed.
 
     Example:
-        settings = {"bootstrap.servers": "localhost:9092", "auto.offset.reset": "earliest"}
+        settings = {"bootstrap.servers": "localhost:9092"}
         with Consumer("orders", settings, group_id="billing") as consumer:
             for event in consumer:
                 print(event.key, event.value)
@@ -245,7 +245,6 @@ class Consumer(ConsumerBase[K, V]):
     ) -> list[Event[K, V]]:
         """As `barnabas.Consumer.get_many`. Only this thread's earlier events count as processed."""
         limit, running = self._limit(max_records, min_records), self._core()
-        running.engine.skipped.report()
         events = self._reading.next(
             partial(running.reader.take, limit), timeout_ms, False, ceil(min(min_records, limit))
         )
@@ -258,7 +257,6 @@ class Consumer(ConsumerBase[K, V]):
         """As `barnabas.Consumer.get_batch`."""
         self._before_batches()
         limit, running = record_limit(max_records), self._core()
-        running.engine.skipped.report()
         batch = self._reading.next(
             partial(running.reader.take_batch, limit, bool(merge)), timeout_ms
         )

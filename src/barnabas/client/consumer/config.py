@@ -37,11 +37,13 @@ class ConsumerConfig:
     """
     enable_auto_commit: bool = True
     auto_commit_interval_ms: int = 5_000
-    auto_offset_reset: str = "latest"
+    auto_offset_reset: str = "earliest"
+    """Kafka's default is `latest`. For a consumer without a group, see `offset_reset.Tail`."""
     allow_auto_create_topics: bool = True
     exclude_internal_topics: bool = True
     """Whether a pattern leaves out internal topics."""
-    isolation_level: str = "read_uncommitted"
+    isolation_level: str = "read_committed"
+    """Kafka's default is `read_uncommitted`."""
     client_rack: str = ""
     fetch_min_bytes: int = 1
     fetch_max_wait_ms: int = 500

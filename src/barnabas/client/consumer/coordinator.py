@@ -42,14 +42,13 @@ from barnabas.wire.partitions import TopicPartition
 
 Response = TypeVar("Response", bound=Message)
 _GROUP = 0
-TOPIC_RESOURCE = 2
 GROUP_RESOURCE = 32
 _BY_NAME = 9
 """The highest OffsetCommit and OffsetFetch version that has topic names. Later ones use ids."""
 
 
 async def read_configs(cluster: Cluster, resource_type: int, name: str) -> dict[str, str]:
-    """Return a group's or a topic's configs, or none if they cannot be read."""
+    """Return a resource's configs, or none if they cannot be read."""
     request = DescribeConfigsRequest([DescribeConfigsResource(resource_type, name, None)])
     try:
         response = await cluster.ask(request, DescribeConfigsResponse, timeout_ms=5_000)

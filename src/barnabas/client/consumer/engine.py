@@ -40,9 +40,14 @@ from barnabas.client.consumer.commits import OffsetCommitter
 from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.coordinator import Coordinator
 from barnabas.client.consumer.member import Core, Member
-from barnabas.client.consumer.offset_reset import EndsAtSubscription, NoOffset, next_starts, starts
+from barnabas.client.consumer.offset_reset import (
+    EndsAtSubscription,
+    NoOffset,
+    Tail,
+    next_starts,
+    starts,
+)
 from barnabas.client.consumer.prefetch import Prefetch
-from barnabas.client.consumer.skipped import SkippedRecords
 from barnabas.client.consumer.subscription_state import (
     UNKNOWN,
     AssignedPartition,
@@ -80,8 +85,8 @@ Matcher: TypeAlias = Callable[[str], bool]
 class Engine:
     """The state and the background work of one consumer.
 
-    `on_change` is called whenever `ready`, `errors` or the assignment changes. `starts_by_default`
-    says that the application gave no `auto.offset.reset`, so that skipped records get a warning.
+    `on_change` is called whenever `ready`, `errors` or the assignment changes. `tails` selects the
+    start offsets of `offset_reset.Tail`.
     """
 
     def __init__(
@@ -94,7 +99,7 @@ class Engine:
         on_change: Callable[[], None],
         listener: Listener,
         subscriptions: SubscriptionState | None = None,
-        starts_by_default: bool = False,
+        tails: bool = False,
     ) -> None:
         self.config = config
         self.subscriptions = subscriptions or SubscriptionState()
@@ -116,7 +121,8 @@ class Engine:
         self._on_change = on_change
         self._listener = listener
         self.topics: frozenset[str] = frozenset()
-        self._latest = EndsAtSubscription(self.cluster, config, starts_by_default)
+        self._latest = EndsAtSubscription(self.cluster, config)
+        self._tail = Tail(self.cluster, config) if tails else None
         self._ends_of: object = None
         self._unread: dict[TopicPartition, int] = {}
         """The partitions that `is_at_end` needs this member to hold (see `until_end`)."""
@@ -154,8 +160,6 @@ class Engine:
                 assigned.finish()
         try:
             await self._leave(stay=self.config.group_instance_id is not None)
-            commits = self._commits is not None and self.config.enable_auto_commit
-            await self.skipped.finish(commits=commits)
         finally:
             await self.abandon()
 
@@ -174,7 +178,7 @@ class Engine:
         """Disconnect without committing or leaving. The group waits for the session to time out."""
         if self._timer is not None:
             self._timer.cancel()
-        await cancel_all(self._tasks | self.skipped.lookups)
+        await cancel_all(self._tasks)
         if self._member is not None:
             await self._member.close()
         await self._fetcher.close()
@@ -270,13 +274,14 @@ class Engine:
         wanted = frozenset(names)
         for topic in sorted({topic for topic, _ in wanted}):
             state = await self.cluster.topic(topic)
+            if self._tail is not None:
+                self._tail.reads(topic, len(state.partitions))
             for name in sorted(wanted):
                 if name[0] == topic and name[1] not in state.partitions:
                     what = f"{topic} has partitions 0 to {len(state.partitions) - 1}, not {name[1]}"
                     raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, what)
         removed = frozenset(self.subscriptions.held) - wanted
         self.closing(removed)
-        self.skipped.reassigned(removed)
         if removed:
             await self._release(removed, wait_for_records=False)
         assignment = self.subscriptions.begin(wanted - frozenset(self.subscriptions.held))
@@ -484,11 +489,6 @@ class Engine:
 
     # -- positions --
 
-    @property
-    def skipped(self) -> SkippedRecords:
-        """The records before a start that nobody chose. Every read calls its `report`."""
-        return self._latest.skipped
-
     async def _begin(self, assignment: list[AssignedPartition]) -> None:
         """Look up the start offsets, and start fetching."""
         committed: Mapping[TopicPartition, OffsetAndMetadata] = {}
@@ -505,12 +505,13 @@ class Engine:
             if assigned.name not in committed and assigned.token is not None
         ]
         found = self._latest.take(each.name for each in rest) if assignment and self._member else {}
+        if self._tail is not None:
+            found = await self._tail.ends(each.name for each in rest)
         if names := [assigned.name for assigned in rest if assigned.name not in found]:
             found |= await starts(self.cluster, self.config, names)
         auto_commits = self._group_managed and self.config.enable_auto_commit
         if rest and auto_commits and self.config.auto_offset_reset == "latest":
             await self.commits.commit_starts(rest, found)
-        self.skipped.start_at({a.name: found[a.name] for a in rest if a.position == UNKNOWN})
         for assigned in assignment:
             if assigned.token is None:
                 continue
@@ -555,7 +556,6 @@ class Engine:
     async def seek(self, offsets: Mapping[TopicPartition, int]) -> None:
         """Continue at these offsets. Raises `ValueError` for a partition that is not assigned."""
         assignment = [(self.assigned_partition(name), offset) for name, offset in offsets.items()]
-        self.skipped.chosen(offsets)
         for assigned, offset in assignment:
             if offset < 0:
                 raise ValueError(f"offset {offset} of {assigned.name[0]}-{assigned.name[1]}")
@@ -614,7 +614,7 @@ class Engine:
         """Reset out-of-range positions according to auto.offset.reset."""
         core, names = self._fetcher.core, self.subscriptions.past(self._fetcher.core.out_of_range)
         try:
-            found = await next_starts(self.cluster, self.config, names)
+            found = await next_starts(self.cluster, self.config, names, self._tail is not None)
             for name, offset in found.items():
                 assigned = self.subscriptions.held.get(name)
                 if assigned is not None and name in core.out_of_range:

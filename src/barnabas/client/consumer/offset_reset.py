@@ -6,7 +6,6 @@ from typing import Final
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.config import ConsumerConfig
-from barnabas.client.consumer.skipped import SkippedRecords
 from barnabas.client.errors import ClientError
 from barnabas.client.fetching.core import Lost
 from barnabas.client.fetching.offsets import EARLIEST, LATEST, list_offsets
@@ -31,13 +30,11 @@ class EndsAtSubscription:
 
     Joining a group takes seconds on a real cluster, and no time on the test broker. A program
     should read the same records on both. So the ends are looked up before `subscribe` returns, and
-    the first assignment starts at them. `skipped` warns of the records before, if `latest` applies
-    `by_default`.
+    the first assignment starts at them.
     """
 
-    def __init__(self, cluster: Cluster, config: ConsumerConfig, by_default: bool) -> None:
+    def __init__(self, cluster: Cluster, config: ConsumerConfig) -> None:
         self._cluster, self._config = cluster, config
-        self.skipped = SkippedRecords(cluster, config.group_id, by_default)
         self._ends: dict[TopicPartition, int] = {}
         self._new_topics: set[str] = set()
         self._until_ms = 0
@@ -69,6 +66,28 @@ class EndsAtSubscription:
         return {name: offset for name, offset in found.items() if is_valid and offset >= 0}
 
 
+class Tail:
+    """Where a consumer starts that has neither a group nor an `auto.offset.reset`.
+
+    It starts at the end, and skips nothing that is written afterwards. So it reads a partition from
+    the beginning if that was added after it first read the topic, and goes on with the oldest
+    record if retention has overtaken it.
+    """
+
+    def __init__(self, cluster: Cluster, config: ConsumerConfig) -> None:
+        self._cluster, self._config = cluster, config
+        self._partitions: dict[str, int] = {}
+
+    async def ends(self, names: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the end offsets of those partitions that their topics had at the first read."""
+        old = [name for name in names if name[1] < self._partitions[name[0]]]
+        return await _offsets(self._cluster, self._config, old, LATEST) if old else {}
+
+    def reads(self, topic: str, partitions: int) -> None:
+        """Note a topic's number of partitions when some of them are assigned."""
+        self._partitions.setdefault(topic, partitions)
+
+
 async def starts(
     cluster: Cluster,
     config: ConsumerConfig,
@@ -92,13 +111,14 @@ async def starts(
 
 
 async def next_starts(
-    cluster: Cluster, config: ConsumerConfig, lost: Mapping[TopicPartition, Lost]
+    cluster: Cluster, config: ConsumerConfig, lost: Mapping[TopicPartition, Lost], tails: bool
 ) -> dict[TopicPartition, int]:
     """Return the offsets at which partitions with an invalid position continue.
 
     If a leader election truncated records that were already read, reading continues at the
     truncation point, as in Java's consumer (KIP-320). A recreated topic is read from its start. In
-    other cases, and with `auto.offset.reset=none`, `starts` decides.
+    other cases, and with `auto.offset.reset=none`, `starts` decides. But a consumer that
+    `tails` (see `Tail`) goes to the end if its position is beyond it.
     """
     cut = {name: each.cut_to for name, each in lost.items() if each.cut_to >= 0}
     if config.auto_offset_reset == "none":
@@ -119,6 +139,8 @@ async def next_starts(
         )
     rest = [name for name in lost if name not in cut]
     found = await starts(cluster, config, rest) if rest else {}
+    if beyond := [name for name in rest if tails and lost[name].position > found[name]]:
+        found |= await _offsets(cluster, config, beyond, LATEST)
     for name, offset in found.items():
         _log.warning(
             "%s-%d has no offset %d: going on at %d, as auto.offset.reset says",

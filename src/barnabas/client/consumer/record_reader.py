@@ -228,6 +228,8 @@ class RecordReader:
                 end = min(end, start + limit)
             if self._give_up_to(piece, end):
                 self._counters.taken += end - start
+                offset = piece.records.offset
+                piece.assigned.input.read(offset(start), offset(end - 1) + 1)
                 topic, partition = piece.assigned.name
                 return Batch(topic, partition, piece.time_type, piece.records.part(start, end))
         return None
@@ -254,7 +256,9 @@ class RecordReader:
                 if not self._give_up_to(piece, end):
                     continue
                 if self._decode is None:
+                    first = len(events)
                     events.extend(piece.events(end))
+                    piece.assigned.input.read(events[first][2], events[-1][2] + 1)
                 else:
                     self._decoded(piece, end, self._decode, events)
             except Exception:
@@ -277,6 +281,7 @@ class RecordReader:
             except Exception:
                 piece.assigned.take_back(piece.token, event.offset)
                 raise
+            piece.assigned.input.read(event.offset, event.offset + 1)
 
     def has_next(self) -> bool:
         """Whether a record is ready. Raises `ClientError` for damaged data."""
@@ -317,4 +322,6 @@ class RecordReader:
         if self._decode is not None:
             events = map(self._decode, events)
         count, after = piece.count - piece.start, piece.unpacked.position_after
-        return piece.assigned.iterate(piece.token, events, piece.start, count, after)
+        return piece.assigned.iterate(
+            piece.token, events, piece.start, count, after, piece.records.offset
+        )

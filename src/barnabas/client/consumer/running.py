@@ -77,8 +77,8 @@ class ConsumerSettings(NamedTuple):
     client: ClientConfig
     config: ConsumerConfig
     decoder: Decoder | None = None
-    starts_by_default: bool = False
-    """Whether `auto.offset.reset` was left out."""
+    tails: bool = False
+    """Whether `group.id` and `auto.offset.reset` were both left out (`offset_reset.Tail`)."""
 
 
 class ConsumerRuntime:
@@ -150,7 +150,6 @@ class ConsumerRuntime:
             raise RuntimeError(
                 "this consumer reads nothing: give it topics, or call subscribe() or assign()"
             )
-        self.engine.skipped.report()
 
     def ours(self) -> ConsumerRuntime:
         """Return self. Raises `ClientError` in a forked process, which must not use it."""
@@ -176,8 +175,8 @@ class ConsumerRuntime:
             setup.config,
             on_change=on_change,
             listener=listener,
-            subscriptions=SubscriptionState(self._lock, self._counters),
-            starts_by_default=setup.starts_by_default,
+            subscriptions=SubscriptionState(self._lock, self._counters, setup.config.group_id),
+            tails=setup.tails,
         )
         try:
             await engine.open()

@@ -83,9 +83,9 @@ def consumer_settings(
         if given.get(name) and consumer.get("group_protocol", "classic") != protocol:
             warn_once(f"{name} has no effect without group.protocol={protocol}")
     decoder = Decoder(key, value) if key or value else None
-    by_default = "auto_offset_reset" not in consumer
+    tails = "auto_offset_reset" not in consumer and consumer.get("group_id") is None
     return ConsumerSettings(
-        addresses, ClientConfig(**client), ConsumerConfig(**consumer), decoder, by_default
+        addresses, ClientConfig(**client), ConsumerConfig(**consumer), decoder, tails
     )
 
 

@@ -32,6 +32,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import Final, TypeAlias, TypeVar
 
+from barnabas.client.aborted_input import Input
 from barnabas.client.consumer.position_cursor import PositionCursor
 from barnabas.client.counters import ConsumerCounters
 from barnabas.client.errors import CommitRefused as CommitRefused
@@ -50,11 +51,16 @@ class AssignedPartition:
     """The state of one assigned partition. Each offset names the next record, not the last one."""
 
     def __init__(
-        self, name: TopicPartition, lock: Exclusive, counters: ConsumerCounters | None = None
+        self,
+        name: TopicPartition,
+        lock: Exclusive,
+        counters: ConsumerCounters | None = None,
+        group_id: str | None = None,
     ) -> None:
         self._lock = lock
         self._counters = counters or ConsumerCounters()
         self.name = name
+        self.input = Input(name, group_id)
         self.token: object | None = object()
         """Only batches fetched under this token are delivered. It is None once delivery has ended.
         """
@@ -109,6 +115,7 @@ class AssignedPartition:
         """
         if self._cursor is not None:
             self._cursor.shut()
+            self.input.end_iteration()
             self._read_cursor()
             cursor, self._cursor = self._cursor, None
             self._counters.cursors.discard(cursor)
@@ -174,11 +181,13 @@ class AssignedPartition:
         first: int,
         count: int,
         after: Callable[[int], int],
+        offset_of: Callable[[int], int] | None = None,
     ) -> Iterator[T]:
         """Return an iterator over `events` that advances the position one event at a time.
 
-        The other arguments are those of `PositionCursor`. Requesting an event marks the previous one
-        as processed, and `finish` marks the last. Any other change to the partition ends the iterator.
+        `offset_of` returns the offset of the record with a given number. The other arguments are
+        those of `PositionCursor`. Requesting an event marks the previous one as processed, and
+        `finish` marks the last. Any other change to the partition ends the iterator.
         """
         with self._lock:
             if self.token is not token or self.paused:
@@ -186,6 +195,11 @@ class AssignedPartition:
             self._stop_cursor()
             cursor = self._cursor = PositionCursor(self._position, first, count, after)
             self._counters.cursors.add(cursor)
+            if offset_of is not None:
+                self.input.begin_iteration(
+                    offset_of(first),
+                    lambda: offset_of(first + n - 1) + 1 if (n := cursor.passed()) > 0 else -1,
+                )
         return cursor.admit(events)
 
     def take_back(self, token: object, offset: int) -> None:
@@ -260,6 +274,8 @@ class AssignedPartition:
             self._read_cursor()
             offset, progress = self._processed if processed_only else self._position, self.progress
             held = [each for each in (*self._holds.values(), self.abandoned) if each is not None]
+        if processed_only and self.input.is_blocked:
+            return None
         if held:
             offset, progress = min(offset, *held), None
         if progress is not None and progress.offset >= offset:
@@ -274,8 +290,12 @@ class SubscriptionState:
     """The assigned partitions of one consumer. Pass a `lock` if several threads use them."""
 
     def __init__(
-        self, lock: Exclusive | None = None, counters: ConsumerCounters | None = None
+        self,
+        lock: Exclusive | None = None,
+        counters: ConsumerCounters | None = None,
+        group_id: str | None = None,
     ) -> None:
+        self._group_id = group_id
         self.counters = counters or ConsumerCounters()
         self._lock = nullcontext() if lock is None else lock
         self.held: dict[TopicPartition, AssignedPartition] = {}
@@ -293,7 +313,10 @@ class SubscriptionState:
 
     def begin(self, names: Iterable[TopicPartition]) -> list[AssignedPartition]:
         """Add these partitions, and return their states."""
-        made = [AssignedPartition(name, self._lock, self.counters) for name in sorted(names)]
+        made = [
+            AssignedPartition(name, self._lock, self.counters, self._group_id)
+            for name in sorted(names)
+        ]
         self.held.update({assigned.name: assigned for assigned in made})
         return made
 
@@ -315,7 +338,7 @@ class SubscriptionState:
             if assigned is None:
                 continue
             assigned.close()
-            assigned.gone = True
+            assigned.gone, assigned.input.group_id = True, None
             if assigned.busy:
                 self._late[name] = assigned
 
@@ -369,4 +392,5 @@ class SubscriptionState:
             assigned = self.find(name)
             if assigned is not None:
                 assigned.committed = position.offset
+                assigned.input.committed = max(assigned.input.committed, position.offset)
                 assigned.saved = position

@@ -441,6 +441,8 @@ class Producer(ProducerBase[K, V]):
         Raises:
             KafkaError: For example ILLEGAL_GENERATION or FENCED_MEMBER_EPOCH. Abort the
                 transaction.
+            ClientError: The offsets would skip records that a consumer in this process returned
+                before an abort, and that were neither retried nor read again. Abort the transaction.
 
         Example:
             offsets = {("orders", 0): 1}

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeVar
 
+from barnabas.client.aborted_input import TransactionInputs
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
@@ -91,6 +92,7 @@ class Transactions:
         self._state = state
         self._quiesce = quiesce
         self._drop = drop
+        self._inputs = TransactionInputs(self._id)
         self._coordinators: dict[tuple[int, str], int] = {}
         self._asked: list[tuple[int, str]] = []
         """The keys of the calls that are waiting for a coordinator."""
@@ -110,6 +112,7 @@ class Transactions:
         """
         self._state.require(TransactionPhase.NEW)
         await self._identify(-1, -1)
+        self._inputs.take_over()
         self._state.ready()
 
     async def begin(self) -> None:
@@ -191,7 +194,13 @@ class Transactions:
         """Commit a group's offsets with the transaction. Raises `KafkaError`, `ClientError`."""
         self._state.require(TransactionPhase.OPEN)
         topics: dict[str, list[TxnOffsetCommitRequestPartition]] = {}
-        for (topic, partition), at in sorted(checked_offsets(offsets).items()):
+        checked = checked_offsets(offsets)
+        try:
+            self._inputs.send(group.group_id, {name: at.offset for name, at in checked.items()})
+        except ClientError as error:
+            self._state.failed(error)
+            raise
+        for (topic, partition), at in sorted(checked.items()):
             part = TxnOffsetCommitRequestPartition(
                 partition, at.offset, at.leader_epoch, at.metadata
             )
@@ -280,6 +289,7 @@ class Transactions:
             # Dropped batches leave gaps in the sequences; the next epoch restarts them (KIP-360).
             await self._identify(*identity)
         too_late = state.committed and not committed
+        self._inputs.end(committed=committed or too_late)
         state.ready()
         if too_late:
             raise AlreadyCommitted("it is too late to abort the transaction: it has been committed")

@@ -48,10 +48,11 @@ from barnabas.client.counters import ShareCounters
 from barnabas.client.errors import AuthenticationFailed, ClientError, broker_error, is_denial
 from barnabas.client.health import Outages
 from barnabas.client.processing.reporting import log_given_up
+from barnabas.client.share.group_defaults import GroupFacts, prepare_group
 from barnabas.client.share.held_back import ALONE, HeldBackLog
 from barnabas.client.share.holdings import Holdings, Lease, pop_many
 from barnabas.client.share.membership import Membership
-from barnabas.client.share.plain_brokers import GroupFacts, LocalDelays, describe_group
+from barnabas.client.share.plain_brokers import LocalDelays
 from barnabas.client.share.records import (
     RELEASE,
     LastAttempt,
@@ -59,7 +60,6 @@ from barnabas.client.share.records import (
     Unpacker,
     with_last_attempts,
 )
-from barnabas.client.share.retention import RetentionCheck
 from barnabas.client.share.session import Ranges, Session
 from barnabas.client.share.settings import ShareSettings
 from barnabas.client.share.sources import Sources
@@ -76,10 +76,10 @@ from barnabas.client.timeout import within
 from barnabas.ports import Ports, Timer
 from barnabas.telemetry import get_logger
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.messages.share_fetch_response import PartitionData, ShareFetchResponse
+from barnabas.wire.messages.share_fetch_response import PartitionData
 from barnabas.wire.partitions import TopicIdPartition
 from barnabas.wire.private_tags import find_tag
-from barnabas.wire.share_tags import HELD_BACK, QUEUE_FACTS, SUSPECT, WORKER, find_numbers
+from barnabas.wire.share_tags import HELD_BACK, SUSPECT, WORKER
 
 _log = get_logger("barnabas.client")
 HOLDING_WAIT_MS: Final = 100
@@ -156,17 +156,14 @@ class ShareEngine:
         self._holdings = Holdings()
         self._suspects = Suspects(self._holdings)
         self._held_back = HeldBackLog(self.clock, setup.config.group_id)
-        self._retention = RetentionCheck(self._cluster, self._spawn)
-        self._delays = LocalDelays(
-            ports, self._holdings, self._run_again, self.acknowledge, self._retention
-        )
+        self._delays = LocalDelays(ports, self._holdings, self._run_again, self.acknowledge)
         self._deferred: list[ShareEvent] = []
         """Records that arrived while a suspect waited or ran, and are offered when it has ended.
 
         They come from a broker such as Apache Kafka, where handing them back would count as an
         attempt.
         """
-        self._facts: GroupFacts | None = None
+        self._facts = GroupFacts()
         self._unpacker = Unpacker(setup.config.max_inflated_batch_bytes)
         self._sessions: dict[int, Session] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -227,6 +224,15 @@ class ShareEngine:
                 return False
         return self.sources.is_complete and not self.ready and not self._suspects.is_active
 
+    def check_attempts(self) -> None:
+        """Raise `ClientError` if stopping now leaves a waiting job at most one attempt."""
+        if self._facts.is_in_danger(self._delays.deliveries()):
+            raise ClientError(
+                f"share group {self._config.group_id!r} has jobs that keep waiting, and this broker "
+                "counts each stop as an attempt and then drops them. Give the group dead letters "
+                "with `barnabas queues create`, or allow that by setting share.delivery.count.limit"
+            )
+
     def progress(self) -> int | None:
         """Return when the application last took records, or None while it waits for some."""
         return None if self.waiting and self._offered_ms <= self._taken_ms else self._taken_ms
@@ -271,6 +277,12 @@ class ShareEngine:
         self, event: ShareEvent[Any, Any], verdict: Verdict, cause: BaseException | None = None
     ) -> None:
         """Queue an acknowledgement. If it gives the job up, that is logged with `cause`."""
+        if (kept := self._facts.instead_of(verdict, event)) is not verdict:
+            verdict = kept
+            if event.is_last_attempt:  # `process` reports only the earlier attempts
+                _log.warning("%s-%d at offset %d failed again", *event[:3], exc_info=cause)
+            if not self.processing:
+                self.keep(event)
         if verdict.gives_up(event):
             log_given_up(_log, event, self._config.group_id, cause)
         self.decided.append(_Decision(event, verdict))
@@ -304,6 +316,8 @@ class ShareEngine:
                 elif state.error and not state.error.retriable:
                     raise broker_error(state.error, f"topic {name!r}", "Read")
             await self._membership.join()
+            if not self._membership.has_defaults:
+                self._facts = await prepare_group(self._cluster, self._config.group_id)
         except BaseException:
             await self._disconnect()
             raise
@@ -332,8 +346,6 @@ class ShareEngine:
         `error` is the exception that is ending the application's work, if there is one.
         """
         self.closing = True
-        if self._membership.skipped.is_certain and self._sessions:
-            self._membership.skipped.report()
         try:
             await self.end_processing()
             with suppress(TimeoutError):
@@ -458,8 +470,6 @@ class ShareEngine:
                 continue
             for event, verdict in cast("Iterable[_Decision]", same):
                 lease = holdings.lease_of(event)
-                if verdict.postponed_ms and not self.closing:
-                    self._retention.postponed(event, self.clock.wall_ms() + verdict.postponed_ms)
                 if (
                     lease is None
                     or lease.session.extended
@@ -698,10 +708,6 @@ class ShareEngine:
         response: Any,
         failure: Exception | None,
     ) -> None:
-        again = partial(self._fetched, session, wait_ms, ranges, began_ms, is_empty, response)
-        if failure is None and self._facts is None and not response.error_code:
-            self._spawn(self._learn_facts(response)).add_done_callback(lambda _: again(None))
-            return
         problems: list[Exception] = []
         try:
             if failure is not None:
@@ -760,21 +766,9 @@ class ShareEngine:
             session.empty_ms = None
             return
         session.empty_ms = (session.empty_ms or (began_ms,))[0], began_ms
-        if self._membership.skipped.pending and self.was_empty_after(-1):
-            self._membership.skipped.report()
         for demand in list(self.waiting.values()):
             if demand.until_empty:
                 demand.wake()
-
-    async def _learn_facts(self, response: ShareFetchResponse) -> None:
-        group_id = self._config.group_id
-        if told := find_numbers(response.unknown_tags, WORKER, QUEUE_FACTS):
-            facts = GroupFacts(told[0], bool(told[1]))
-        else:
-            facts = await describe_group(self._cluster, group_id)
-        if self._facts is None:
-            facts.warn_of_drops(group_id, self._setup.topics[0])
-        self._facts = facts
 
     def _report(self, node: int, problems: list[Exception]) -> None:
         """Report the errors of a failed fetch.
@@ -825,9 +819,7 @@ class ShareEngine:
         if not events:
             return
         self._counters.acquired += len(events)
-        if self._membership.skipped.pending:
-            self._membership.skipped.received((topic, part.partition_index), events[0].offset)
-        limit = (self._facts or GroupFacts()).delivery_limit
+        limit = self._facts.delivery_limit
         if part.unknown_tags:
             events = with_last_attempts(events, part.unknown_tags)
         elif not session.extended and any(r.delivery_count >= limit for r in part.acquired_records):

@@ -10,7 +10,6 @@ from typing import Final
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
-from barnabas.client.consumer.skipped import SkippedJobs
 from barnabas.client.errors import AuthenticationFailed, ClientError, broker_error
 from barnabas.client.metadata import COORDINATOR_MOVED
 from barnabas.client.share.settings import ShareSettings
@@ -20,6 +19,8 @@ from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from barnabas.wire.messages.share_group_heartbeat_response import ShareGroupHeartbeatResponse
+from barnabas.wire.private_tags import encode_tag, find_tag
+from barnabas.wire.share_tags import WORKER
 
 _log = get_logger("barnabas.client")
 JOIN: Final = 0
@@ -44,7 +45,8 @@ class Membership:
         self._setup = setup
         self._changed = changed
         self._coordinator = Coordinator(cluster, setup.config.group_id)
-        self.skipped = SkippedJobs(cluster, setup.config.group_id)
+        self.has_defaults = False
+        """Whether the brokers themselves give a worker its defaults (see `group_defaults`)."""
         self.member_id = uuids.to_text(cluster.ports.random.bytes(16))
         self.epoch = JOIN
         self._interval_ms = self._pause_ms = FIRST_PAUSE_MS
@@ -52,14 +54,10 @@ class Membership:
         """The assigned partitions, as (topic id, partition number)."""
 
     async def join(self) -> None:
-        """Send the first heartbeat, and see what the group may skip.
-
-        Raises `KafkaError`, `ClientError`.
-        """
+        """Send the first heartbeat. Raises `KafkaError`, `ClientError`."""
         if not (await self._cluster.any_connection()).supports(ShareGroupHeartbeatRequest):
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, UNSUPPORTED)
         await self._cluster.retrying(self._heartbeat)
-        await self.skipped.look_up(self._setup.topics)
 
     async def run(self) -> None:
         """Send heartbeats until cancelled. Raises the first error that is not retriable."""
@@ -102,6 +100,7 @@ class Membership:
         request = ShareGroupHeartbeatRequest(
             config.group_id, self.member_id, epoch, config.client_rack or None, self._setup.topics
         )
+        request.unknown_tags = encode_tag(WORKER) if epoch == JOIN else b""
         connection = self._coordinator.connection or await self._coordinator.find()
         return await connection.request(request, ShareGroupHeartbeatResponse)
 
@@ -117,6 +116,7 @@ class Membership:
             reason = UNSUPPORTED if unsupported else response.error_message
             what = f"share group {self._coordinator.group_id!r}"
             raise broker_error(response.error_code, f"{what}: {reason}" if reason else what)
+        self.has_defaults |= find_tag(response.unknown_tags, WORKER) is not None
         before = self.epoch, self.assignment
         self.epoch = response.member_epoch
         self._interval_ms = max(response.heartbeat_interval_ms, FIRST_PAUSE_MS)

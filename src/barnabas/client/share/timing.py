@@ -21,7 +21,7 @@ SLACK_MS: Final = 20
 def due(when: datetime | timedelta) -> dict[str, bytes]:
     """Return the headers for a job that no `ShareConsumer` starts before `when`.
 
-    The topic's `retention.ms` must keep the job until then. If it does not, the worker warns.
+    A queue keeps the job until then. Any other topic needs a `retention.ms` that does.
 
     Args:
         when: A time, which is local if it has no zone, or a delay from the record's timestamp.

@@ -90,7 +90,7 @@ def make_plan(spec: Spec, state: State, *, prune: bool) -> Plan:
             _configs(plan, spec, resource, state, prune)
     for queue, lacks in state.queues.items():
         plan.lines += queues.differences(lacks)
-        plan.notes += queues.warnings_of(lacks)
+        plan.notes += lacks.warnings
         if queue.topic not in spec.topics and (problem := queues.other_size(queue, lacks)):
             plan.problems.append(spec.located(queue.topic, problem))
     _users(plan, spec, state, prune and "users" in spec.sections)

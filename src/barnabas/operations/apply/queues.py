@@ -1,7 +1,6 @@
 """Describes what a queue lacks in the words of a plan, and keeps `--prune` away from queues."""
 
 from collections.abc import Iterable, Iterator
-from shlex import quote
 
 from barnabas.client.admin.configs import ConfigResource, ResourceType
 from barnabas.client.admin.queues import BY_TOPIC, JOBS_TOPIC, LETTERS_TOPIC, NewQueue, QueuePlan
@@ -29,16 +28,6 @@ def other_size(queue: NewQueue, plan: QueuePlan) -> str | None:
         f"{queue.topic} exists with `partitions: {count}` and `replication_factor: {factor}`. "
         "To change its size, give that under `topics` instead."
     )
-
-
-def warnings_of(plan: QueuePlan) -> list[str]:
-    """A plan's warnings, and the command that runs skipped jobs."""
-    if not plan.passed:
-        return plan.warnings
-    group, topic = quote(plan.result.group), plan.result.topic
-    command = f"barnabas groups reset-offsets {group} --topic {topic} --to beginning --execute"
-    advice = f"To run them, and finished jobs again, stop the workers and run: {command}"
-    return [*plan.warnings[:-1], f"{plan.warnings[-1]} {advice}"]
 
 
 def own_configs(plans: Iterable[QueuePlan]) -> dict[ConfigResource, set[str]]:

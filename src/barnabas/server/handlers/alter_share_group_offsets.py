@@ -18,6 +18,8 @@ from barnabas.wire.messages.alter_share_group_offsets_response import (
     AlterShareGroupOffsetsResponsePartition,
     AlterShareGroupOffsetsResponseTopic,
 )
+from barnabas.wire.private_tags import find_tag
+from barnabas.wire.share_tags import ONLY_NEW
 from barnabas.wire.uuids import ZERO
 
 if TYPE_CHECKING:
@@ -62,6 +64,8 @@ async def _alter(
                 starts[topic.id, part.partition_index] = part.start_offset
                 result = pending.setdefault((topic.id, part.partition_index), result)
             topics[-1].partitions.append(result)
-    for name, done in (await broker.shares.offsets.reset(message.group_id, starts)).items():
+    only_new = find_tag(message.unknown_tags, ONLY_NEW) is not None
+    results = await broker.shares.offsets.reset(message.group_id, starts, only_new=only_new)
+    for name, done in results.items():
         pending[name].error_code, pending[name].error_message = done.error_code, done.error_message
     return topics

@@ -94,6 +94,7 @@ async def handle(
     )
     if _is_worker(message):
         keeps_records = bool(settings.dead_letter_topic) and settings.copy_record
+        keeps_records |= settings.for_workers().retries_for_ever
         facts = QUEUE_FACTS.pack(settings.delivery_limit, keeps_records)
         response.unknown_tags = encode_tag(WORKER, facts)
     return response

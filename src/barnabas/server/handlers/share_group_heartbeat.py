@@ -7,6 +7,7 @@ FENCED_MEMBER_EPOCH, GROUP_MAX_SIZE_REACHED, and coordinator errors such as NOT_
 
 from typing import TYPE_CHECKING
 
+from barnabas.placement.nodes import release_of
 from barnabas.security.operations import Operation
 from barnabas.server.coordinators.groups.share.heartbeat import check_request, heartbeat
 from barnabas.server.handlers.common.groups import context_of, log_member
@@ -14,6 +15,8 @@ from barnabas.server.handlers.common.share_groups import check_group
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from barnabas.wire.messages.share_group_heartbeat_response import ShareGroupHeartbeatResponse
+from barnabas.wire.private_tags import encode_tag, find_tag
+from barnabas.wire.share_tags import WORKER
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -39,4 +42,12 @@ async def handle(
     except KafkaError as error:
         return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
     offsets.initialize_soon(message.group_id)
+    if find_tag(message.unknown_tags, WORKER) is not None and _all_know_workers(broker):
+        response.unknown_tags = encode_tag(WORKER)
     return response
+
+
+def _all_know_workers(broker: Broker) -> bool:
+    """Whether every broker gives workers their defaults, as Barnabas does since 0.8."""
+    releases = (release_of(each.incarnation_id) for each in broker.image.cluster.brokers.values())
+    return all(each and tuple(map(int, each.split("."))) >= (0, 8) for each in releases)

@@ -442,11 +442,15 @@ class ShareLeader:
             return self.hosted.last_stable_offset
         return self.hosted.replica.high_watermark
 
+    def _settings(self) -> DeliverySettings:
+        settings = self._parts.settings(self.key.group_id).for_topic(self.hosted.topic)
+        return settings.for_workers() if self.has_workers else settings
+
     def _current(self) -> SharePartition | None:
         """The partition, updated with the group's current settings. None while loading or closed."""
         if self.error or self.partition is None:
             return None
-        settings = self._parts.settings(self.key.group_id).for_topic(self.hosted.topic)
+        settings = self._settings()
         if self._parts.counters.weight > IN_FLIGHT_MAX:
             settings = settings._replace(max_locks=CROWDED_LOCKS, max_runs=4 * CROWDED_LOCKS)
         self.partition.settings, self.partition.has_workers = settings, self.has_workers
@@ -535,7 +539,7 @@ class ShareLeader:
                 await self._rewind_if_diverged(stored_epoch)
         result = await self._call_while_loading(READ, read_request.PartitionData(index, epoch))
         self._state_epoch = result.state_epoch
-        settings, start = self._parts.settings(self.key.group_id), result.start_offset
+        settings, start = self._settings(), result.start_offset
         ranges = from_batches(result.state_batches)
         if start == NO_OFFSET:
             # Store the start before any delivery, or the next leader might choose a later one.

@@ -143,14 +143,24 @@ class ShareOffsets:
         self._failures.note_about(group_id[:255], topic_name, name[1], error.name, advice)
 
     async def reset(
-        self, group_id: str, starts: Mapping[TopicIdPartition, int]
+        self, group_id: str, starts: Mapping[TopicIdPartition, int], *, only_new: bool = False
     ) -> dict[TopicIdPartition, initialize_response.PartitionResult]:
-        """Set the start offsets of an empty group, and discard those partitions' delivery state."""
-        wanted = _by_topic(starts)
+        """Set the start offsets of an empty group, and discard those partitions' delivery state.
+
+        With `only_new`, partitions that have a start offset keep it, and the group may have members.
+        """
         async with self._exclusive(group_id):
+            if only_new:
+                known = await self.summaries(group_id, starts)
+                if code := max((each.error_code for each in known.values()), default=0):
+                    raise KafkaError(error_code(code))
+                starts = {n: at for n, at in starts.items() if known[n].start_offset == NO_OFFSET}
+            wanted = _by_topic(starts)
             epoch = await self.decide(
                 group_id,
-                lambda state, effects, _: partitions.begin_reset(state, group_id, wanted, effects),
+                lambda state, effects, _: partitions.begin_reset(
+                    state, group_id, wanted, effects, only_new=only_new
+                ),
             )
             return await self._initialize(group_id, epoch, starts)
 

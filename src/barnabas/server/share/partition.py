@@ -16,7 +16,8 @@ ACKNOWLEDGED or ARCHIVED is *finished*, and is never delivered again.
   ACQUIRED  | the member reports a gap at its offset            | ARCHIVED
   ARCHIVING | its dead-letter record is committed               | ARCHIVED
 
-A group without a dead-letter topic skips ARCHIVING.
+A group without a dead-letter topic skips ARCHIVING. With `retries_for_ever`, a last attempt is
+excused instead, and the record waits for the longest delay.
 
 **Locks.** An acquired record is locked for one member (`Run.owner`) until `Run.until_ms`, and only
 that member may acknowledge it. The delivery is *lost* if the lock expires or the member's session
@@ -237,7 +238,7 @@ class SharePartition:
         return [
             Acquired(max(run.first, each.first), min(run.last, each.last), each.deliveries)
             for each in acquired
-            if each.deliveries >= limit
+            if each.deliveries >= limit and not self.settings.retries_for_ever
             for run in self.runs.overlapping(each.first, each.last)
             if run.attempts >= limit
         ]
@@ -453,7 +454,7 @@ class SharePartition:
                 run.crashes = 0
             self._postpone(run, delay_ms, now)
         elif run.attempts >= self.settings.delivery_limit:
-            self._give_up(run, "failed", now, error)
+            self._exhausted(run, "failed", now, error)
         else:
             run.crashes = 0
             delay_ms = self.settings.delay_after(run.attempts, back_off=verdict == FAILED)
@@ -522,7 +523,7 @@ class SharePartition:
             run.crashes += not runs_alone(run)
         elif attempts >= self.settings.delivery_limit:
             run.excused = max(0, run.excused - run.crashes)
-            self._give_up(run, "crashed", now, WORKER_LOST if run.crashes else b"")
+            self._exhausted(run, "crashed", now, WORKER_LOST if run.crashes else b"")
             return
         self._release(run, self.settings.delay_after(attempts) if delayed else 0, now)
 
@@ -542,6 +543,15 @@ class SharePartition:
         self.runs.move(run, AVAILABLE, delay_ms and now.monotonic + delay_ms)
         run.due_ms, run.delay_bits = delay_ms and now.wall + delay_ms, delay_bits
         self._store(run)
+
+    def _exhausted(self, run: Run, cause: str, now: Now, error: bytes) -> None:
+        """End a run's last attempt, which has failed or was lost."""
+        if self.settings.retries_for_ever:
+            _excuse(run)
+            run.crashes = run.crashes if cause == "crashed" else 0
+            self._postpone(run, self.settings.max_delay_ms, now)
+        else:
+            self._give_up(run, cause, now, error)
 
     def _give_up(self, run: Run, cause: str, now: Now, error: bytes) -> None:
         """Stop delivering a run that was not accepted, and record the cause for the operator.

@@ -31,6 +31,10 @@ _BOUNDED: Final = {
         "group.share.max.partition.max.record.locks",
     ),
 }
+_RESET: Final = "share.auto.offset.reset"
+_ISOLATION: Final = "share.isolation.level"
+_LIMIT: Final = "share.delivery.count.limit"
+_WORKER_CONFIGS: Final = frozenset({_RESET, _ISOLATION, _LIMIT})
 
 
 class DeliverySettings(NamedTuple):
@@ -63,6 +67,24 @@ class DeliverySettings(NamedTuple):
     """
     dead_letter_topics: Mapping[str, str] = MappingProxyType({})
     """Overrides of `dead_letter_topic`, by the name of the topic that the records come from."""
+    retries_for_ever: bool = False
+    """Whether a record that fails at the delivery limit is postponed, instead of given up."""
+    unset: frozenset[str] = frozenset()
+    """Those of `_WORKER_CONFIGS` that nobody has set."""
+
+    def for_workers(self) -> DeliverySettings:
+        """A copy of these settings with the defaults for a partition that a worker reads.
+
+        A worker is Barnabas's own share consumer. It starts at the beginning, gets no aborted
+        record, and drops no failed one. Groups of other clients keep Kafka's defaults.
+        """
+        if not self.unset:
+            return self
+        return self._replace(
+            offset_reset="earliest" if _RESET in self.unset else self.offset_reset,
+            committed_only=self.committed_only or _ISOLATION in self.unset,
+            retries_for_ever=_LIMIT in self.unset and not self.dead_letter_topic,
+        )
 
     def for_topic(self, topic: str) -> DeliverySettings:
         """A copy of these settings in which `dead_letter_topic` is the one for records of `topic`."""
@@ -107,11 +129,11 @@ def delivery_settings(config: BrokerConfig, overrides: Mapping[str, str]) -> Del
     pairs = (each.partition(":") for each in cast("list[str]", value(own.DEAD_LETTER_TOPICS)))
     return DeliverySettings(
         lock_ms=bounded("share.record.lock.duration.ms"),
-        delivery_limit=bounded("share.delivery.count.limit"),
+        delivery_limit=bounded(_LIMIT),
         max_locks=bounded("share.partition.max.record.locks"),
         renewable=bool(value("share.renew.acknowledge.enable")),
-        committed_only=str(value("share.isolation.level")).lower() == "read_committed",
-        offset_reset=str(value("share.auto.offset.reset")),
+        committed_only=str(value(_ISOLATION)).lower() == "read_committed",
+        offset_reset=str(value(_RESET)),
         delay_ms=delay_ms,
         delay_multiplier=multiplier,
         max_delay_ms=cast(int, value(own.REDELIVERY_MAX_DELAY_MS)),
@@ -123,4 +145,7 @@ def delivery_settings(config: BrokerConfig, overrides: Mapping[str, str]) -> Del
         back_off_multiplier=multiplier
         if own.REDELIVERY_MULTIPLIER in overrides
         else BACK_OFF_MULTIPLIER,
+        unset=_WORKER_CONFIGS.difference(
+            overrides, [_LIMIT] if config.is_set(f"group.{_LIMIT}") else []
+        ),
     )

@@ -78,12 +78,20 @@ def write_initialized(
         records.write_partitions(effects, group_id, new)
 
 
-def begin_reset(state: GroupsState, group_id: str, wanted: Assignment, effects: Effects) -> int:
+def begin_reset(
+    state: GroupsState,
+    group_id: str,
+    wanted: Assignment,
+    effects: Effects,
+    *,
+    only_new: bool = False,
+) -> int:
     """Record the intent to reset an empty group's start offsets. The group is created if needed.
 
-    Returns the state epoch to send to the share coordinator, which is the new group epoch.
+    Returns the state epoch to send to the share coordinator, which is the new group epoch. With
+    `only_new`, the partitions have no start offsets yet, so the group may have members.
     """
-    group = _empty_group(state, group_id, create=True)
+    group = (find_group if only_new else _empty_group)(state, group_id, create=True)
     records.write_epoch(effects, group_id, group.epoch + 1, group.metadata_hash)
     write_initializing(state, group, wanted, effects)
     return group.epoch + 1
