@@ -2,8 +2,8 @@
 
 They are the *kernels* (`barnabas.records.kernels`), the *data path* (`barnabas.server.datapath`)
 and some modules of `barnabas.client`. All are ordinary Python. A compiled function gives the same
-results, only faster, so the sources can always run in its place. Only the meaning of
-`barnabas.validation=auto` depends on the form. See "Compiled code" in docs/internals.md.
+results, only faster, so the sources can always run in its place. See "Compiled code" in
+docs/internals.md.
 
 A build is a folder named after a digest, in the package's `_native/` or in the user's cache.
 `launch/compiling/` puts it there. The digest covers the package's sources, the modules in

@@ -55,6 +55,7 @@ from barnabas.backup.offsets_log import CONSUMER_OFFSETS, apply, read_commits
 from barnabas.backup.partition_copy import PartitionCopy, Run
 from barnabas.backup.repository import Inventory, Repository
 from barnabas.backup.retention import losses
+from barnabas.backup.secret_topics import has_connect_secrets, in_memory, with_sealed
 from barnabas.backup.selection import SHARE_STATE, Selection, ends_in_order, offset_topics
 from barnabas.backup.source import ClusterChanged, PartitionReader, Unreadable, all_of
 from barnabas.client.admin.api import Admin
@@ -68,6 +69,7 @@ from barnabas.records.stored_segment import DamagedObject
 from barnabas.wire import uuids
 from barnabas.wire.lineage import LINEAGE_TOPIC, Lineage
 from barnabas.wire.partitions import TopicPartition
+from barnabas.wire.secret_topics import is_webhooks
 
 ATTEMPTS: Final = 12
 """The failed attempts after which a run leaves out the topics at fault, or gives up."""
@@ -103,7 +105,8 @@ class Options(NamedTuple):
         warn: Called with each warning, such as about records that only the previous backup has.
         will_prune: Whether older backups will be deleted after this run.
         exclude: Shell patterns of the topics to leave out.
-        secrets_key: If given, the backup includes the logins, encrypted with this key.
+        secrets_key: If given, the backup includes the logins and the topics that have
+            passwords, encrypted with this key. Otherwise it leaves them out.
     """
 
     topics: Sequence[str] = ()
@@ -142,7 +145,7 @@ async def create_backup(cluster: Cluster, repository: Repository, options: Optio
     basis = await executor.run(
         lambda: find_basis(repository, cluster_id, copies, options.full, options.warn)
     )
-    run, last = _Backup(cluster, repository, options, basis), basis.last
+    run, last = _Backup(cluster, repository, options, basis, secrets is not None), basis.last
     if key is not None and last is not None and has_other_key(last, key):
         options.warn(f"The key of the logins has changed since backup {last.number}. Keep both.")
     # Brokers that run on copies of another cluster's disks each report a copy id. Keep the ids of
@@ -177,6 +180,8 @@ async def create_backup(cluster: Cluster, repository: Repository, options: Optio
             options.warn(
                 f"This backup is dated before backup {last.number}. Check this machine's clock."
             )
+    if key is not None and run.secret:
+        manifest = with_sealed(cluster, key, manifest, run.secret, run.secret_objects)
     try:
         await executor.run(lambda: repository.commit(manifest))
     except PermissionError as error:
@@ -278,7 +283,12 @@ class _Backup:
     """The state of one run. The partition copies are kept from one attempt to the next."""
 
     def __init__(
-        self, cluster: Cluster, repository: Repository, options: Options, basis: Basis
+        self,
+        cluster: Cluster,
+        repository: Repository,
+        options: Options,
+        basis: Basis,
+        with_logins: bool,
     ) -> None:
         self._cluster, self._clock, self._admin = cluster, cluster.ports.clock, Admin.over(cluster)
         self._source = PartitionReader(cluster)
@@ -296,6 +306,12 @@ class _Backup:
         )
         self._options, self._earlier = options, {} if options.full else dict(basis.intact)
         self._selection = Selection(options.topics, options.exclude, options.schemas_topic)
+        self._with_logins = with_logins
+        self.secret: set[str] = set()
+        """The topics that have passwords. Without a key they are left out."""
+        self.secret_objects: dict[str, bytes] = {}
+        self._in_memory: dict[str, PartitionCopy] = {}
+        """The copies of the secret topics, and of empty ones that could turn out to be secret."""
         self._ranks: dict[str, int] = {}
         self._progress_due, self._progress_saved = PROGRESS_BYTES, False
         self._copies: dict[TopicPartition, PartitionCopy] = {}
@@ -354,7 +370,7 @@ class _Backup:
 
     async def _service(self) -> Manifest:
         """Return a manifest with only the cluster-wide settings, which need no consistent cut."""
-        cluster, with_logins = self._cluster, self._options.secrets_key is not None
+        cluster, with_logins = self._cluster, self._with_logins
         acls, quotas, omissions = await settings.access_rules(self._admin, with_logins)
         configs = await settings.dynamic_configs(cluster, omissions)
         hidden = await hidden_topics(cluster, self._selection.has)
@@ -386,6 +402,7 @@ class _Backup:
             (Lineage(), {}) if LINEAGE_TOPIC in self.failures else await settings.restores(admin)
         )
         configs = await settings.topic_settings(admin, await self._follow_topics(), pauses)
+        await self._set_secrets_apart(configs)
         shapes = await self._shapes()
         await self._catch_up(configs)
         stable = await source.offsets(self._offsets_log, stable=True)
@@ -402,6 +419,8 @@ class _Backup:
         if self._coordinator_epochs() != coordinators:
             raise ClusterChanged("a group coordinator moved")
         pieces = await self._copy_tails(first, last)
+        if any(copy.end for name, copy in self._in_memory.items() if name not in self.secret):
+            raise ClusterChanged("a compacted topic got its first records")
         transactional = any(copy.transactional for copy in self._copies.values())
         if transactional or any(window.committing for window in windows):
             pieces += await self._read_offsets_log(positions, stable, first, last)
@@ -428,6 +447,36 @@ class _Backup:
             omissions=(*self._omissions(), *omissions),
         )
 
+    async def _set_secrets_apart(self, configs: dict[str, settings.TopicSettings]) -> None:
+        """Find the topics with passwords. Copy them into memory, or drop them from `configs`."""
+        source, copies, has_key = self._source, self._copies, self._options.secrets_key is not None
+        names = [
+            (topic, 0)
+            for topic, each in configs.items()
+            if (topic, 0) in copies
+            and (topic, 1) not in copies
+            and ("compact" in each.configs.get("cleanup.policy", "") or is_webhooks(topic))
+        ]
+        starts, ends = await source.offsets(names, EARLIEST), await source.offsets(names)
+        before, self._in_memory = self._in_memory, {}
+        memory = in_memory(self._run.repository, self.secret_objects)
+        for name in names:
+            topic, offsets = name[0], range(starts[name], ends[name])
+            if is_webhooks(topic) or await has_connect_secrets(source, topic, offsets):
+                self.secret.add(topic)
+            is_in_memory = before.get(topic) is copies[name]
+            if topic in self.secret and not has_key:
+                if topic in self._options.topics:
+                    raise BackupError(f"{topic} has passwords, so it needs --secrets-key-file.")
+                del copies[name], configs[topic]
+            elif topic in self.secret or not (ends[name] or copies[name].end):
+                if not is_in_memory:
+                    run = self._run._replace(repository=memory, durable={})
+                    copies[name] = PartitionCopy(run, name, None)
+                self._in_memory[topic] = copies[name]
+            elif is_in_memory:
+                copies[name] = PartitionCopy(self._run, name, None)
+
     def _coordinator_epochs(self) -> list[int]:
         return [self._cluster.metadata.leader_epoch(*name) for name in self._offsets_log]
 
@@ -436,6 +485,11 @@ class _Backup:
             yield f"This backup has only the topics that match {', '.join(self._options.topics)}."
         if self._options.exclude:
             yield f"This backup lacks the topics that match {', '.join(self._options.exclude)}."
+        if self.secret and self._options.secrets_key is None:
+            yield (
+                f"These topics have passwords, and are left out: {', '.join(sorted(self.secret))}. "
+                "--secrets-key-file takes them, encrypted."
+            )
         if self._options.schemas_topic not in {
             *self._source.topic_ids,
             *self.failures,
@@ -460,6 +514,7 @@ class _Backup:
             for topic in metadata.topics
             if (name := topic.name or "") not in self.failures
             and (name == CONSUMER_OFFSETS or self._selection.has(name))
+            and (name not in self.secret or self._options.secrets_key is not None)
         }
 
     @staticmethod
@@ -470,7 +525,7 @@ class _Backup:
         """Give each selected partition a `PartitionCopy`, and return the names of the topics."""
         shapes, known_ids = await self._shapes(), self._source.topic_ids
         topics = shapes.keys() - {CONSUMER_OFFSETS}
-        named = {*topics, *self.failures}
+        named = {*topics, *self.failures, *self.secret}
         for pattern in self._options.topics:
             if not any(fnmatchcase(name, pattern) for name in named):
                 if self._run.number == 1 or not topics:

@@ -184,7 +184,7 @@ class Configs(NamedTuple):
 
 
 class Sealed(msgspec.Struct, frozen=True):
-    """Encrypted logins."""
+    """Encrypted logins or topics."""
 
     salt: bytes
     nonce: bytes
@@ -257,6 +257,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     security: Security | None = None
     """How the cluster was secured. Backups of earlier releases have None."""
     secrets: Sealed | None = None
+    sealed_topics: Sealed | None = None
+    """The topics that have secrets, with their batches (see `secret_topics.py`)."""
     departures: tuple[Departure, ...] = ()
     failures: dict[str, str] = {}
     """The reason for each topic that could not be read. A backup with any failures is *partial*."""

@@ -1,4 +1,4 @@
-"""The logins in a backup. They are stored only encrypted: AES-256-GCM, with a key from scrypt."""
+"""The secrets in a backup. They are stored only encrypted: AES-256-GCM, with a key from scrypt."""
 
 from typing import Final
 
@@ -21,8 +21,11 @@ from barnabas.wire.private_tags import encode_tag, find_tag
 _WITHOUT_KEY_HINT: Final = "Without --secrets-key-file a backup takes everything else."
 
 
-async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed:
-    """Fetch the cluster's logins and encrypt them. Raises `BackupError` and the client's errors."""
+async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed | None:
+    """Fetch the cluster's logins and encrypt them. Raises `BackupError` and the client's errors.
+
+    Returns None for Apache Kafka, which does not give out logins.
+    """
     request = DescribeUserScramCredentialsRequest()
     request.unknown_tags = encode_tag(LOGINS)
     response = await cluster.retrying(
@@ -30,23 +33,32 @@ async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed:
     )
     if response.error_code:
         raise BackupError(f"Cannot take the logins: {response.error_message} {_WITHOUT_KEY_HINT}")
-    if (logins := find_tag(response.unknown_tags, LOGINS)) is None:
-        raise BackupError(
-            f"Apache Kafka and older releases do not give out logins. {_WITHOUT_KEY_HINT}"
-        )
+    logins = find_tag(response.unknown_tags, LOGINS)
+    return None if logins is None else seal(cluster, key, logins)
+
+
+def seal(cluster: Cluster, key: bytes, text: bytes) -> Sealed:
+    """Encrypt `text` for a backup of this cluster."""
     salt, nonce = cluster.ports.random.bytes(16), cluster.ports.random.bytes(12)
     owner = (cluster.metadata.cluster_id or "").encode()
-    return Sealed(salt, nonce, _cipher(key, salt).encrypt(nonce, logins, owner))
+    return Sealed(salt, nonce, _cipher(key, salt).encrypt(nonce, text, owner))
 
 
 def opened_logins(manifest: Manifest, key: bytes) -> Logins:
-    """Decrypt the logins of a backup. Raises `BackupError` if it has none, or the key is wrong."""
-    if (sealed := manifest.secrets) is None:
+    """Decrypt the logins of a backup. Raises `BackupError` if it has no secrets, or another key."""
+    if manifest.secrets is None and manifest.sealed_topics is not None:
+        return Logins()
+    return opened(manifest, manifest.secrets, key, Logins)
+
+
+def opened[T](manifest: Manifest, sealed: Sealed | None, key: bytes, kind: type[T]) -> T:
+    """Decrypt a part of a backup. Raises `BackupError` if it is missing, or the key is wrong."""
+    if sealed is None:
         raise BackupError(f"Backup {manifest.number} has no secrets. Leave out --secrets-key-file.")
     try:
         cipher = _cipher(key, sealed.salt)
         text = cipher.decrypt(sealed.nonce, sealed.ciphertext, manifest.cluster_id.encode())
-        return msgspec.json.decode(text, type=Logins)
+        return msgspec.json.decode(text, type=kind)
     except InvalidTag, ValueError:
         raise BackupError(
             f"Backup {manifest.number} was taken with another key. If that key is lost, give "

@@ -43,6 +43,9 @@ async def ensure_topic(
     """
     if factor is None:
         factor = min(3, await _count_nodes(admin, name))
+        if factor == 2:  # a third node may be stopped, and only the controller knows
+            with suppress(UnusableTopic):
+                return await ensure_topic(admin, name, partitions, 3, configs)
     try:
         await admin.create_topics([NewTopic(name, partitions, factor, configs)])
     except AdminError as error:

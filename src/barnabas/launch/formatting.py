@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 
 from barnabas.host import new_event_loop, open_ports
+from barnabas.launch.secure import closed_files
 from barnabas.operations.exits import Exit, Failure
 from barnabas.server.config.broker import BrokerConfig
 from barnabas.server.log.directory import BadDirectory
@@ -25,7 +26,7 @@ def format_directories(
     on_formatted: Callable[[Formatted], None] = lambda _: None,
 ) -> str:
     """Format a node's directories on this machine; returns the cluster id. Raises `Failure`."""
-    with asyncio.Runner(loop_factory=new_event_loop) as runner:
+    with closed_files(config), asyncio.Runner(loop_factory=new_event_loop) as runner:
         ports = open_ports(runner.get_loop())
         try:
             return format_node(

@@ -64,6 +64,7 @@ def run_node(
     from barnabas.host.net.network import machine_name
     from barnabas.host.system.dump import dump_on_signal
     from barnabas.host.system.limits import max_file_bytes, max_memory_bytes, share_open_files
+    from barnabas.launch.secure import closed_files
     from barnabas.server.node import Node
 
     async def main(stop: asyncio.Event) -> None:
@@ -96,7 +97,8 @@ def run_node(
             finally:
                 ports.close()
 
-    run(main)
+    with closed_files(config):
+        run(main)
 
 
 def _described(node: Node, ports: Ports) -> Iterable[tuple[str, Mapping[str, object]]]:

@@ -8,9 +8,11 @@ which must not contain unknown folders.
 import os
 import re
 from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from barnabas.host.files.private import closed_to_others
 from barnabas.host.files.private import write_private as write_private
 from barnabas.operations.exits import Exit, Failure
 from barnabas.operations.properties_file import load_properties
@@ -103,6 +105,17 @@ def secured(properties: Mapping[str, str], folder: Path) -> dict[str, str]:
     }
     _warn_of_replaced(properties, result, folder)
     return result
+
+
+def closed_files(config: BrokerConfig) -> AbstractContextManager[None]:
+    """Close a secured node's files, old and new, to other accounts, which could read past the ACLs.
+
+    Directories that exist stay open themselves, because clients read `ca.pem` from there.
+    """
+    if all(each.protocol == "PLAINTEXT" for each in config.broker_listeners or config.listeners):
+        return nullcontext()
+    folders = map(Path, {*config.log_dirs, config.metadata_log_dir})
+    return closed_to_others(p for each in folders for p in each.glob("*") if p.name != "ca.pem")
 
 
 def _check_unsecured(config: BrokerConfig, folder: Path) -> None:

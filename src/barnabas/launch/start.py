@@ -21,7 +21,7 @@ from barnabas.launch.running import (
 from barnabas.launch.secure import is_secured, secured, write_admin_file
 from barnabas.operations.exits import Exit, Failure
 from barnabas.properties import split_paths
-from barnabas.server.config.own import BROKERS, METRICS_LISTENER, VALIDATION
+from barnabas.server.config.own import BROKERS, METRICS_LISTENER
 from barnabas.telemetry import get_logger
 
 if TYPE_CHECKING:
@@ -57,16 +57,12 @@ class Start(NamedTuple):
     """Gets the brokers when all are ready, and the admin's client settings if the node is secured."""
     cluster_id: str | None = None
     after_start: AfterStart | None = None
-    full_checks: bool = False
-    """Treat `barnabas.validation=auto` as `full`, even if the kernels are not compiled."""
     relay_build: Callable[[str], None] | None = None
     """If given, `barnabas compile` runs while the node serves, and this gets its lines."""
 
 
 def run_until_stopped(properties: dict[str, str], start: Start) -> None:
     """Run a node until a signal stops it. Raises `Failure`."""
-    if start.full_checks and properties.get(VALIDATION, "auto") == "auto":
-        properties = properties | {VALIDATION: "full"}
     folder = _first_directory(properties)
     if start.secure or is_secured(folder):
         properties = secured(properties, folder)

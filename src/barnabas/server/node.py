@@ -360,7 +360,7 @@ class Node:
         ports, config, home = self._ports, self.config, self._opened.metadata
         scheduler = Scheduler(ports.clock, asyncio.get_running_loop().call_soon)
         manager = self._make_manager(scheduler)
-        full = config.checks_every_record(ports.machine.compiled_kernels)
+        full = config.checks_every_record
         replica_manager = self._replica_manager = ReplicaManager(config, manager, validate_all=full)
         replica_manager.max_file_bytes = self._max_file_bytes
         await self._ownership.check()
@@ -642,6 +642,7 @@ class Node:
 
     def _controller_settings(self, replica_manager: ReplicaManager) -> ControllerSettings:
         config, disk = self.config, self._ports.disk
+        factor = "default.replication.factor"
         other_case = f"{self._opened.metadata.path}/{LOCK.upper()}"
         return ControllerSettings(
             config.node_id,
@@ -650,7 +651,7 @@ class Node:
             self._ports.random.below,
             lambda: self._ports.random.bytes(16),
             num_partitions=config.get_int("num.partitions"),
-            default_replication_factor=config.get_int("default.replication.factor"),
+            default_replication_factor=config.get_int(factor) if config.is_set(factor) else None,
             delete_topic_enable=config.get_bool("delete.topic.enable"),
             file_names=FileNames(disk.exists(other_case), disk.reserved_names),
         )

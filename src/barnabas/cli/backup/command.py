@@ -118,7 +118,8 @@ def _listener(
     help="Leave out this topic or pattern. Repeatable.",
 )
 @key_option(
-    "Also back up the logins and the CA, encrypted with the key in this file. Needs a super user."
+    "Also back up the logins, the CA, webhooks and Connect's configs, encrypted with the key in "
+    "this file. Needs a super user."
 )
 @click.option(
     "--schemas-topic",
@@ -423,7 +424,7 @@ def _summary(manifest: Manifest) -> dict[str, object]:
         "topics": [topic.name for topic in manifest.topics],
         "groups": sorted({offset.group for offset in manifest.offsets}),
         "share_groups": sorted({each.group for each in manifest.shares}),
-        "secrets": manifest.secrets is not None,
+        "secrets": bool(manifest.secrets or manifest.sealed_topics),
         "partial": bool(manifest.failures),
         "failures": manifest.failures,
         "omissions": list(manifest.omissions),

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,6 +15,8 @@ from barnabas.operations.exits import Exit, Failure
 from barnabas.records.stored_segment import DamagedObject
 from barnabas.server.metadata.controller.topic_names import check_topic_name
 from barnabas.wording import counted
+
+_SEALED: Final = "A topic with passwords needs --secrets-key-file. "
 
 
 def selected(
@@ -37,7 +40,7 @@ def selected(
             raise Failure(
                 f"Backup {manifest.number} has no topic {pattern!r}.",
                 Exit.NOT_FOUND,
-                _where_to_find(repository, pattern),
+                _SEALED * bool(manifest.sealed_topics) + _where_to_find(repository, pattern),
             )
     schemas = manifest.schemas_topic if with_schemas else ""
     is_chosen = Selection(patterns, exclude, schemas).has

@@ -15,6 +15,7 @@ from barnabas.backup.manifest import BackupError, Manifest, time_text
 from barnabas.backup.pauses import entries_of
 from barnabas.backup.repository import Repository
 from barnabas.backup.restored_log import Gap
+from barnabas.backup.secret_topics import unsealed
 from barnabas.backup.settings import security_of
 from barnabas.backup.topic_restore import OnGap, TopicPlan, check_plan, restore_topic, write_entries
 from barnabas.backup.topic_service import TopicService
@@ -95,8 +96,8 @@ class _Running(NamedTuple):
     metavar="SCRAM-SHA-256=[name=NAME,password=PASSWORD]",
     help="Create a SCRAM user in the new cluster. Repeatable.",
 )
-@key_option("The file with the key that decrypts the backup's logins.")
-@click.option("--without-secrets", is_flag=True, help="Leave out the backup's logins.")
+@key_option("The file with the key that decrypts the backup's secrets.")
+@click.option("--without-secrets", is_flag=True, help="Leave out the backup's encrypted parts.")
 @click.option(
     "--secure/--no-secure",
     default=None,
@@ -170,7 +171,7 @@ def restore(
     offline = data is not None or config is not None
     if offline and (new_name is not None or renumber or with_settings):
         raise Failure("--as, --renumber and --with-settings are for a running cluster.", Exit.USAGE)
-    if not offline and (len(topics) != 1 or any(new) or secure):
+    if not offline and (len(topics) != 1 or any(new._replace(secrets_key=None)) or secure):
         raise Failure(
             "Give --data or --config to build a node, or one --topic for a running cluster.",
             Exit.USAGE,
@@ -179,6 +180,8 @@ def restore(
     repository = open_repository(location, store_options, store_wait)
     with plain_errors(), closing(new_event_loop()) as loop, closing(open_ports(loop)) as ports:
         manifest = choose(repository, number, at, ports.clock.wall_ms())
+        if secrets_key is not None and manifest.sealed_topics and not without_secrets:
+            repository, manifest = unsealed(repository, manifest, secrets_key)
         manifest = selected(repository, manifest, topics, exclude, with_schemas=offline)
         for line in described(repository, manifest):
             note(line)

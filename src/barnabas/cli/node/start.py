@@ -21,7 +21,6 @@ from barnabas.launch.node_file import node_file
 from barnabas.launch.running import Started
 from barnabas.launch.start import Start, log, run_until_stopped
 from barnabas.operations.addresses import DEFAULT_PORT
-from barnabas.records import kernels
 from barnabas.server.config.own import BROKERS
 from barnabas.server.datapath import COMPILED, WHY_PLAIN
 from barnabas.wire.addresses import format_address
@@ -169,7 +168,6 @@ def command(
     spec = spec_to_apply()
     beside = companions(relay)._replace(applied=spec)
     start = Start(log_format, log_level, secure, spec, beside, announce)
-    start = start._replace(full_checks=wants_build and not kernels.COMPILED)
     if compiles:
         start = start._replace(relay_build=log.info if log_format == "json" else relay)
     if from_env:
@@ -199,7 +197,7 @@ def program_name(called: str) -> str:
 
 
 def _checks(config: BrokerConfig) -> str:
-    if config.checks_every_record(kernels.COMPILED):
+    if config.checks_every_record:
         return "every produced record"
     return "batch headers only; barnabas.validation=full checks every record"
 
@@ -243,7 +241,7 @@ def _screen(
             "node_id": config.node_id,
             "ack_mode": config.ack_mode,
             "kernels": "compiled" if COMPILED else "plain",
-            "validation": "full" if config.checks_every_record(kernels.COMPILED) else "header",
+            "validation": "full" if config.checks_every_record else "header",
         }
         if node.monitor_address is not None:
             facts["metrics"] = format_address(*node.monitor_address)

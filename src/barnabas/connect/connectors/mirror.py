@@ -26,6 +26,9 @@ topics, the task fails with instructions in these cases:
 A topic that is restored from a backup also gets a new id. `wire/lineage.py` decides whether the
 restored topic still covers the stored position. If it does, copying continues.
 
+Secrets. The webhooks and Connect's configs are copied only if `topics` has their topic's exact name.
+The latter topic is known by its records, so its copy is created, and ends before the first secret.
+
 Offset syncs. A record has different offsets in the two clusters, so the task publishes pairs of
 matching offsets, called syncs. `mirror_checkpoints.py` uses them to translate the offsets of
 consumer groups. A sync is measured between two polls. It pairs the last offset read from the source
@@ -45,7 +48,6 @@ from typing import Final
 
 from barnabas import admin
 from barnabas.client.lineage import locate_blocking
-from barnabas.connect import forms
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Polled
 from barnabas.connect.connectors.mirror_config import (
@@ -64,6 +66,7 @@ from barnabas.connect.schema import Schema
 from barnabas.sync import Admin, Consumer, Producer
 from barnabas.wire import events, lineage
 from barnabas.wire.partitions import TopicPartition
+from barnabas.wire.secret_topics import is_connect_secret, is_webhooks
 from barnabas.wire.uuids import to_text
 
 SYNC_SECONDS: Final = 1.0
@@ -138,12 +141,6 @@ class MirrorSource(MirrorConnector):
         self._copied_config = matcher([".*"], self.config["config.properties.exclude"])
         settings = {"auto.offset.reset": "earliest"}
         settings |= self.settings_of("source", "consumer") | {"enable.auto.commit": "false"}
-        if forms.Mirror(self.config).copies_aborted_records and "isolation.level" not in settings:
-            settings["isolation.level"] = "read_uncommitted"
-            self.context.log.warning(
-                "as in MirrorMaker, records of aborted transactions are copied too; to leave them "
-                "out, set source.consumer.isolation.level=read_committed"
-            )
         settings.setdefault("isolation.level", "read_committed")
         self._from_latest = settings["auto.offset.reset"] == "latest"
         # If retention has deleted the next record, continue at the oldest one that is left.
@@ -155,6 +152,8 @@ class MirrorSource(MirrorConnector):
         self._copy_ids: dict[str, str] = {}
         """The ids of the copies, by the name of the source's topic."""
         self._leftovers: set[tuple[str, str]] = set()
+        self._withheld: set[str] = set()
+        """The topics that are left out because they have secrets."""
         self._last_read: dict[TopicPartition, int] = {}
         self._unfetched: set[TopicPartition] = set()
         """The partitions that have not been fetched since they were assigned.
@@ -205,6 +204,10 @@ class MirrorSource(MirrorConnector):
         fetched = self._consumer.get_batch(timeout_ms=200) if self._last_read else None
         if fetched is None:
             self.context.unfinished = any(self._consumer.lag(n) != 0 for n in self._last_read)
+            return None
+        if self._has_secrets(fetched.topic, fetched.keys, fetched.values):
+            self._withhold(fetched.topic)
+            self._refresh()
             return None
         name = fetched.topic, fetched.partition
         # The consumer has moved backwards, so the topic may have been created again.
@@ -377,7 +380,27 @@ class MirrorSource(MirrorConnector):
         policy = self.policy
         heartbeats = self.config["heartbeats.replication.enabled"] and policy.is_heartbeats(topic)
         wanted = heartbeats or self._wanted(topic)
-        return wanted and not policy.is_internal(topic) and not policy.is_cycle(topic)
+        wanted = wanted and not policy.is_internal(topic) and not policy.is_cycle(topic)
+        if wanted and is_webhooks(topic) and not self._is_named(topic):
+            self._withhold(topic)
+        return wanted and topic not in self._withheld
+
+    def _is_named(self, topic: str) -> bool:
+        return topic in (each.replace("\\", "") for each in self.config["topics"])
+
+    def _has_secrets(
+        self, topic: str, keys: Iterable[bytes | None], values: Iterable[bytes | None]
+    ) -> bool:
+        if self._topics.get(topic) != 1 or not any(map(is_connect_secret, keys, values)):
+            return False
+        policy = self._source.describe_configs([_resource(topic)])[_resource(topic)]
+        return "compact" in str(policy["cleanup.policy"].value) and not self._is_named(topic)
+
+    def _withhold(self, topic: str) -> None:
+        if topic not in self._withheld:
+            self._withheld.add(topic)
+            text = "%s has passwords, and is not copied; to copy it, add its exact name to topics"
+            self.context.log.warning(text, topic)
 
     def _refresh(self) -> None:
         """Find the topics to copy, create or extend their copies, and update the assignment."""

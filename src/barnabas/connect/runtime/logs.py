@@ -7,13 +7,14 @@ import asyncio
 import json
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
 from barnabas.client.compacted_topic import Apply, CompactedTopic, Entry, UnusableTopic
 from barnabas.connect.errors import ConnectError
 from barnabas.connect.runtime import java_offsets
-from barnabas.host.files.calls import replace, sync_data, sync_directory
+from barnabas.host.files.calls import open_descriptor, replace, sync_data, sync_directory
 from barnabas.host.files.locks import folder_locked
 from barnabas.telemetry import get_logger
 
@@ -127,9 +128,13 @@ class FileLog:
             }
             with suppress(FileNotFoundError):
                 if (old := self._path.read_bytes()).startswith(java_offsets.MAGIC):
+                    self._java_copy.touch(0o600)
                     self._java_copy.write_bytes(old)
             fresh = self._path.with_name(self._path.name + ".tmp")
-            with fresh.open("w", encoding="utf-8") as file:
+            fresh.unlink(missing_ok=True)
+            with open(
+                fresh, "x", encoding="utf-8", opener=partial(open_descriptor, mode=0o600)
+            ) as file:
                 json.dump({k: v for k, v in stored.items() if v is not None}, file, indent=1)
                 file.flush()
                 sync_data(file.fileno())

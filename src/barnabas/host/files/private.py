@@ -1,6 +1,9 @@
-"""Writes the files that hold passwords and keys."""
+"""Keeps the files that hold passwords and keys from other accounts."""
 
 import os
+import stat
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -16,3 +19,22 @@ def write_private(path: Path, text: str, mode: int = 0o600) -> None:
         file.flush()
         sync_data(file.fileno())
     replace(new, path)
+
+
+@contextmanager
+def closed_to_others(paths: Iterable[Path] = ()) -> Iterator[None]:
+    """Keep `paths`, and all that this process creates during the block, from other accounts.
+
+    A umask or a mode that shuts others out already is somebody's choice, perhaps for a group, and
+    stays. So does a path that this account may not change. On Windows this has no effect.
+    """
+    if (before := os.umask(0o077)) & stat.S_IROTH:
+        os.umask(before)
+    try:
+        for path in paths:
+            with suppress(OSError):
+                if not path.is_symlink() and (mode := path.stat().st_mode) & stat.S_IRWXO:
+                    path.chmod(stat.S_IMODE(mode) & ~0o077)
+        yield
+    finally:
+        os.umask(before)

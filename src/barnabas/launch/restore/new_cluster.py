@@ -16,11 +16,12 @@ from barnabas.backup.manifest import Manifest, time_text
 from barnabas.backup.repository import Repository
 from barnabas.backup.topic_restore import OnGap
 from barnabas.backup.topic_service import LINEAGE_ACL, may_be_open
+from barnabas.host.files.private import closed_to_others
 from barnabas.launch.node_config import DEFAULT_DATA, DEFAULT_HOST, StartOptions, node_properties
 from barnabas.launch.node_file import node_file
 from barnabas.launch.restore.node_restore import NodePlan, need_empty, restore_nodes
 from barnabas.launch.restore.restored_configs import config_records, pause_of, topic_configs
-from barnabas.launch.secure import ADMIN_FILE, write_admin_file, write_private
+from barnabas.launch.secure import ADMIN_FILE, closed_files, write_admin_file, write_private
 from barnabas.operations.addresses import DEFAULT_BOOTSTRAP, DEFAULT_PORT
 from barnabas.operations.exits import Exit, Failure
 from barnabas.operations.progress import Progress
@@ -103,11 +104,14 @@ def build(
             write_private(folder / name, logins.files[name], 0o644 if name == "ca.pem" else 0o600)
         # This also creates the CA and the passwords, if the backup has none.
         write_admin_file(folder, DEFAULT_BOOTSTRAP)
+        (folder / "ca.pem").chmod(0o644)
 
     if secure:
         plan = plan._replace(before_format=write_files)
+        folder.mkdir(parents=True, exist_ok=True)  # it stays open, for the sake of ca.pem
+    closed = closed_to_others() if secure else closed_files(plan.config)
     total = manifest.size if len(plan.brokers) == 1 else None
-    with choices.progress.counting("Restoring", total, as_bytes=True) as advance:
+    with closed, choices.progress.counting("Restoring", total, as_bytes=True) as advance:
         plans = [plan._replace(config=each) for each in configs]
         cluster_id = restore_nodes(ports, repository, manifest, plans, advance)
     note(
@@ -160,9 +164,9 @@ def _logins(manifest: Manifest, new: NewCluster) -> Logins:
         from barnabas.backup.secrets import opened_logins  # cryptography is slow to import
 
         return opened_logins(manifest, new.secrets_key)
-    if manifest.secrets is not None and not new.without_secrets:
+    if (manifest.secrets or manifest.sealed_topics) and not new.without_secrets:
         raise Failure(
-            f"Backup {manifest.number} has encrypted logins.",
+            f"Backup {manifest.number} has encrypted {'logins' if manifest.secrets else 'topics'}.",
             Exit.USAGE,
             "Give their key with --secrets-key-file, or leave them out with --without-secrets.",
         )

@@ -19,8 +19,9 @@ from barnabas.operations.apply.webhooks import Webhook
 from barnabas.operations.exits import Failure
 from barnabas.operations.ownership import read_records
 from barnabas.wire.errors import ErrorCode
+from barnabas.wire.secret_topics import WEBHOOKS
 
-TOPIC: Final = "_webhooks"
+TOPIC: Final = WEBHOOKS
 
 
 async def stored_webhooks(cluster: Cluster) -> dict[str, Webhook]:

@@ -43,6 +43,7 @@ def judge_placement(seen: ClusterFacts) -> Iterator[Finding]:
         )
     if nodes.count(racks) > 1:
         yield from _fragile(seen, replicas, nodes.count(layout.racks.keys() - layout.closed))
+        yield from _few_copies(seen, replicas, nodes.count(layout.racks.keys() - layout.closed))
     if len(set(layout.racks.values())) > 1:
         yield from _racks(layout)
     configs = {b: {each.name: each.value for each in some} for b, some in seen.configs.items()}
@@ -81,6 +82,28 @@ def _fragile(seen: ClusterFacts, replicas: Assignment, nodes: int) -> Iterator[F
             fix = f"They need {wanted} replicas, and as many {seen.nodes.unit}s, or a lower min.insync.replicas."
         yield warning(
             "partitions", f"{len(topics)} topics {_FRAGILE[cost]}: {_named(topics)}.", fix
+        )
+
+
+def _few_copies(seen: ClusterFacts, replicas: Assignment, nodes: int) -> Iterator[Finding]:
+    """Find the replicated topics that acknowledge with one copy, though the cluster allows more."""
+    factors = {
+        topic.name: min(len(replicas[topic.name, each.partition]) for each in topic.partitions)
+        for topic in seen.topics
+        if nodes >= USUAL_FACTOR and topic.partitions and seen.min_isr.get(topic.name) == 1
+    }
+    if two := [name for name, factor in factors.items() if factor == 2]:
+        fix = rebalance_command(
+            two[:NAMED_TOPICS], f"--replication-factor {USUAL_FACTOR} --execute"
+        )
+        yield note(
+            "partitions", f"{len(two)} topics have two replicas: {_named(two)}. For three: {fix}"
+        )
+    if more := [name for name, factor in factors.items() if factor > 2]:
+        yield note(
+            "partitions",
+            f"{len(more)} topics have min.insync.replicas=1, so one disk may hold the only copy of "
+            f"an acknowledged record: {_named(more)}.",
         )
 
 

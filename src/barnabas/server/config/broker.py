@@ -318,13 +318,9 @@ class BrokerConfig:
         return self.get_str(own.ACK_MODE)
 
     @property
-    def validation(self) -> str:
-        """`barnabas.validation`: "auto", "header" or "full"."""
-        return self.get_str(own.VALIDATION)
-
-    def checks_every_record(self, compiled_kernels: bool) -> bool:
-        """Whether every produced record is validated. "auto" does so only with compiled kernels."""
-        return self.validation == "full" or (self.validation == "auto" and compiled_kernels)
+    def checks_every_record(self) -> bool:
+        """Whether every produced record is validated, as `barnabas.validation` says."""
+        return self.get_str(own.VALIDATION) != "header"
 
     @property
     def metrics_listener(self) -> tuple[str, int] | None:

@@ -73,6 +73,15 @@ def describe_topic(
     return [_topic_entry(config, overrides, name) for name in _select(shown, overrides, names)]
 
 
+def with_defaults(entries: Iterable[Entry], defaults: Mapping[str, str]) -> Iterator[Entry]:
+    """Yield `entries`, with the values in `defaults` for those that are not set."""
+    for each in entries:
+        if each.source is ConfigSource.DEFAULT and (value := defaults.get(each.name)):
+            yield each._replace(value=value, synonyms=(Synonym(each.name, value, each.source),))
+        else:
+            yield each
+
+
 def _topic_entry(config: BrokerConfig, overrides: Mapping[str, str], name: str) -> Entry:
     key = topics.key_of(name)
     value = None if key is None else _topic_value(config, overrides, key)

@@ -54,9 +54,11 @@ from barnabas.server.metadata.features import (
     REPORTS_LOG_ENDS,
     SHARES_CONFIGS,
     SHORT_HEARTBEATS,
+    LevelRange,
     supported_features,
 )
 from barnabas.server.metadata.node_configs import withheld
+from barnabas.server.metadata.replica_defaults import announced
 from barnabas.server.metadata.tags import (
     DISKS,
     HANDOVER,
@@ -185,13 +187,17 @@ class Lifecycle:
             self._incarnation_id,
             False,
             [controller_messages.Listener(*endpoint) for endpoint in endpoints],
-            [controller_messages.Feature(n, r.min, r.max) for n, r in supported_features().items()],
+            [controller_messages.Feature(n, *levels) for n, levels in self._features().items()],
         )
         response = await self._channel.send(
             request, ControllerRegistrationResponse, timeout_ms=None
         )
         if response.error_code:
             log.warning("the controller could not register: %s", _name(response.error_code))
+
+    def _features(self) -> dict[str, LevelRange]:
+        own = announced(self._node.config.static)
+        return supported_features() | {name: LevelRange(0, most) for name, most in own.items()}
 
     async def register_broker(
         self,
@@ -212,9 +218,7 @@ class Lifecycle:
         Raises `KafkaError`, with an explanation for the operator, if the controller refuses.
         """
         node = self._node
-        features = [
-            broker_messages.Feature(n, r.min, r.max) for n, r in supported_features().items()
-        ]
+        features = [broker_messages.Feature(n, *levels) for n, levels in self._features().items()]
         features.append(broker_messages.Feature(REPORTS_LOG_ENDS, 0, 1))
         if has_short_heartbeats(node.config):
             features.append(broker_messages.Feature(SHORT_HEARTBEATS, 0, 1))

@@ -32,9 +32,6 @@ Compiled code must keep these rules (docs/internals.md, "Compiled code", lists t
 The same sources also run uncompiled. This plain form is used if no build matches the sources (as
 after any edit, until `make kernels`), if `records/kernels/` runs uncompiled, or if
 BARNABAS_KERNELS=plain is set. `native.py` makes the choice when this package is imported.
-
-One default depends on the form. With uncompiled kernels, `barnabas.validation=auto` means `header`,
-so a node accepts some batches with malformed records that it would otherwise refuse.
 """
 
 from typing import Final

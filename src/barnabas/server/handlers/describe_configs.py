@@ -31,6 +31,7 @@ from barnabas.server.metadata.image.configs import (
     GROUP,
     TOPIC,
 )
+from barnabas.server.metadata.replica_defaults import broker_defaults, topic_defaults
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.limits import SLICE
 from barnabas.wire.messages.describe_configs_request import (
@@ -168,12 +169,16 @@ def _entries(broker: Broker, resource: DescribeConfigsResource) -> Iterable[desc
             check_topic_name(name)
             if name not in broker.image.topics.by_name:
                 raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-            return describe.describe_topic(broker.config, configs.of(TOPIC, name), keys)
+            entries = describe.describe_topic(broker.config, configs.of(TOPIC, name), keys)
+            partitions = broker.image.topics.by_name[name].partitions.values()
+            return describe.with_defaults(entries, topic_defaults(broker.image, name, partitions))
         case kind if kind == BROKER:
             if not name:
                 return describe.describe_cluster(broker.config, keys)
             check_node_id(broker, name)
-            return describe.describe_broker(broker.config, keys)
+            return describe.with_defaults(
+                describe.describe_broker(broker.config, keys), broker_defaults(broker.image)
+            )
         case kind if kind == BROKER_LOGGER:
             check_node_id(broker, name)
             return describe.describe_loggers(log_levels.levels(), keys)

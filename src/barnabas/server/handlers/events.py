@@ -143,7 +143,7 @@ async def _checked_batch(
         batch.refusal = await broker.schemas.refusal(hosted, view, version)
     appending = broker.appending
     if not (batch.refusal or check_on_loop(appending, hosted, batch, version, now_ms, True, False)):
-        await check_off_loop(appending, hosted, batch, version, now_ms, request.connection)
+        await check_off_loop(appending, hosted, batch, now_ms, request.connection)
     if batch.refusal and batch.refusal.error is ErrorCode.MESSAGE_TOO_LARGE:
         text = (
             f"The append has {len(data)} bytes, and max.message.bytes is {hosted.rules.max_bytes}."

@@ -140,7 +140,7 @@ async def _append_slowly(
         if batch.refusal is None and not appending.append(
             hosted, batch, version, acks, now_ms, True
         ):
-            await check_off_loop(appending, hosted, batch, version, now_ms, request.connection)
+            await check_off_loop(appending, hosted, batch, now_ms, request.connection)
             if error := hosted.error():
                 batch.refusal = Appended(error)
             elif not appending.refuses_for_replicas(hosted, batch, acks):

@@ -36,6 +36,10 @@ CLEAN_RESTART = "barnabas.clean.restart"
 NODE_PREFIX = "barnabas.node."
 #: An extra broker announces this if it takes all its node's dynamic configs (`node_configs.py`).
 SHARES_CONFIGS = "barnabas.shares.configs"
+#: Brokers and controllers announce that they know the rules of `replica_defaults.py`.
+REPLICA_DEFAULTS = "barnabas.replica.defaults"
+#: They announce this, followed by a config of those rules, with their file's value as its level.
+FILE_SETS = "barnabas.file."
 #: The controller finalises this while extra brokers are registered. No node announces it.
 EXTRA_BROKERS = "barnabas.extra.brokers"
 

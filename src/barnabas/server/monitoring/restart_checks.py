@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from barnabas.placement.availability import Cost, cost_of_stop
 from barnabas.placement.replicas import original_replicas
 from barnabas.server.metadata.controller.decision import MIN_INSYNC_REPLICAS
-from barnabas.server.metadata.image.configs import TOPIC
+from barnabas.server.metadata.replica_defaults import min_isr_of
 from barnabas.server.monitoring.health import Check, Stage, readiness
 from barnabas.server.monitoring.roll_call import Roll, roll_call
 
@@ -67,10 +67,10 @@ def judge_stop(image: MetadataImage, own: int, roll: Roll, default_min_isr: int)
     up = {each.id for each in image.cluster.brokers.values() if each.active} - roll.silent - here
     costs: dict[tuple[Cost, bool], dict[str, None]] = {}
     for topic in image.topics.by_id.values():
-        least = int(image.configs.of(TOPIC, topic.name).get(MIN_INSYNC_REPLICAS, default_min_isr))
         for each in topic.partitions.values():
             settled = set(original_replicas(each))
             if not here.isdisjoint((*each.isr, *settled)):
+                least = min_isr_of(image, topic.name, each, default_min_isr)
                 left, factor = nodes.count(up.intersection(each.isr)), len(settled)
                 cost, avoidable = cost_of_stop(left, factor, least), left < factor - 1
                 if cost > Cost.LAST_COPY and each.adding_replicas:

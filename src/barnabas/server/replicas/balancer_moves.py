@@ -43,8 +43,8 @@ class BalancerMoves:
         """Whether a move is adding this broker's replica of a partition."""
         return key in self._moves and self._moves[key].target == self._node_id
 
-    def adjust(self, hosted: HostedPartition, partition: Partition) -> None:
-        """Set a partition's throttles and minimum ISR, from its configs and its move if it has one.
+    def adjust(self, hosted: HostedPartition, partition: Partition, least: int) -> None:
+        """Set a partition's throttles, and its minimum ISR to `least`, as far as its move allows.
 
         Only the balancer's own throttle applies to its moves. Kafka's throttles count new writes
         too, so one that a tool has left behind could keep a move from ever ending.
@@ -54,7 +54,7 @@ class BalancerMoves:
         receives = is_listed(config.follower_throttled_replicas, hosted.index, self._node_id)
         hosted.leader_throttled = sends and key not in self._moves
         hosted.follower_throttled = receives or self.adds(key)
-        least, adding = config.min_insync_replicas, partition.adding_replicas
+        adding = partition.adding_replicas
         # The minimum is capped at the number of replicas. If the new one counted, a topic with one
         # replica and a minimum of two would refuse writes for the whole move. Leaving it out is safe
         # only if the move ends as it joins the ISR. Otherwise it could drop into the ELR, and stay

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import read_header
 from barnabas.records.validate import WalkResult, check_produce, framing_error, walk
-from barnabas.server.datapath.replicas.partition import HostedPartition, produce_rules
+from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.replicas.append import Appended
 from barnabas.wire.errors import ErrorCode
 
@@ -21,12 +21,8 @@ if TYPE_CHECKING:
 #: The largest batch that plain Python may walk on the event loop.
 WALK_INLINE_BYTES: Final = 16 * 1024
 TOO_LARGE_TO_CHECK: Final = (
-    "The batch is too large to check (%s), and the topic's settings, the batch's timestamps or "
-    "barnabas.validation=full require a check. Send smaller batches."
-)
-STORED_UNCHECKED: Final = (
-    "a batch for %s-%d is too large to check, so only its header was checked; have its producer "
-    "send smaller batches, or set barnabas.validation=full to refuse them"
+    "The batch is too large to check (%s). Send smaller batches; max.message.bytes raises the "
+    "limit on decompressed bytes."
 )
 #: The largest decompressed size that is validated. A larger `max.message.bytes` raises this limit.
 INFLATED_BYTES: Final = 11 * 1024 * 1024
@@ -37,8 +33,7 @@ INFLATED_LITTLE_BYTES: Final = 256 * 1024
 #: invalid. It delays that client's next large batch by seconds.
 INVALID_BATCH_PENALTY_NS: Final = 150_000_000
 #: The most records that are validated in one batch; walking a record takes about a microsecond. A
-#: batch with more gets MESSAGE_TOO_LARGE, which makes producers split it, unless `_header_suffices`
-#: accepts it.
+#: batch with more gets MESSAGE_TOO_LARGE, which makes producers split it.
 WALK_RECORDS: Final = 262_144
 
 
@@ -72,9 +67,8 @@ def check_on_loop(
     if not must_walk:
         return True
     if header.records_count > WALK_RECORDS:
-        if not _header_suffices(appending, hosted, view, now_ms, version):
-            why = TOO_LARGE_TO_CHECK % f"more than {WALK_RECORDS} records"
-            batch.refusal = Appended(ErrorCode.MESSAGE_TOO_LARGE, message=why)
+        why = TOO_LARGE_TO_CHECK % f"more than {WALK_RECORDS} records"
+        batch.refusal = Appended(ErrorCode.MESSAGE_TOO_LARGE, message=why)
         return True
     if header.size > WALK_INLINE_BYTES or header.codec or rules.codec > 0:
         return False
@@ -90,7 +84,6 @@ async def check_off_loop(
     appending: Appending,
     hosted: HostedPartition,
     batch: ProducedBatch,
-    version: int,
     now_ms: int,
     connection: Connection,
 ) -> None:
@@ -117,8 +110,6 @@ async def check_off_loop(
         if walked.error_code:
             appending.cpu_throttle.charge(connection, INVALID_BATCH_PENALTY_NS)
         if walked.error_code == ErrorCode.MESSAGE_TOO_LARGE and walked.message:
-            if _header_suffices(appending, hosted, view, now_ms, version):
-                return
             walked = walked._replace(message=TOO_LARGE_TO_CHECK % walked.message)
     _take(batch, walked)
 
@@ -133,24 +124,6 @@ def _take(batch: ProducedBatch, walked: WalkResult) -> None:
         )
     elif walked.replacement is not None:
         batch.replace(walked.replacement)
-
-
-def _header_suffices(
-    appending: Appending, hosted: HostedPartition, batch: memoryview, now_ms: int, version: int
-) -> bool:
-    """Whether a batch that is too large to walk may be stored after a check of its header alone.
-
-    That is allowed, with a warning in the log, if the only reason for the walk is
-    `barnabas.validation=auto`. It is not if a topic setting or a timestamp requires the walk.
-    """
-    if appending.node.config.validation == "full":
-        return False
-    rules = produce_rules(hosted.log.config, validate_all=False)
-    code, _, must_walk = check_produce(batch, rules, now_ms, version)
-    if code or must_walk:
-        return False
-    appending.unchecked_log.note_about(hosted.topic, hosted.index)
-    return True
 
 
 def _unreadable(error: ErrorCode, batch: memoryview) -> Appended:

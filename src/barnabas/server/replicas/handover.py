@@ -183,7 +183,7 @@ class Handover:
             if (
                 own.volume.full
                 and replica.is_leader
-                and len(replica.isr) > own.config.min_insync_replicas
+                and len(replica.isr) > hosted.min_insync_replicas
                 and not hosted.topic.startswith("__")  # internal topics may use the disk reserve
                 and self._no_space.get(hosted, -1) < own.end_offset
             ):

@@ -74,7 +74,7 @@ class ProgressLog:
             if not missing:
                 continue  # all replicas are back in the ISR
             self._below.add(hosted)
-            text = BELOW % (hosted.config.min_insync_replicas, name_brokers(missing))
+            text = BELOW % (hosted.min_insync_replicas, name_brokers(missing))
             self._manager.digest.add(logging.WARNING, text, (hosted.topic, hosted.index))
         if not self._ticks % REFILL_TICKS:
             self._measure_refill()

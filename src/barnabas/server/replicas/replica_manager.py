@@ -65,6 +65,7 @@ from barnabas.server.metadata.image.partition import (
     directory_reserved,
 )
 from barnabas.server.metadata.node_configs import configured, shares_all
+from barnabas.server.metadata.replica_defaults import lacks_min_isr, unset_min_isr
 from barnabas.server.replicas.balancer_moves import BalancerMoves
 from barnabas.server.replicas.digest import Digest, name_partitions
 from barnabas.server.replicas.directory_assignments import made_late, may_be_in_offline_directory
@@ -216,9 +217,10 @@ class ReplicaManager:
         """Apply a newly committed image: reconfigure, remove and create partitions, and set roles."""
         self._image = new
         self.balancer_moves.follow(new)
-        sharing_changed = shares_all(self.config, old) != shares_all(self.config, new)
-        if sharing_changed or delta.configs is not None:
-            self._reconfigure(delta, sharing_changed)
+        all_changed = shares_all(self.config, old) != shares_all(self.config, new)
+        all_changed |= lacks_min_isr(old) != lacks_min_isr(new)
+        if all_changed or delta.configs is not None:
+            self._reconfigure(delta, all_changed)
         if delta.topics is None:
             return
         recorded = set(delta.topics.removed)
@@ -425,10 +427,10 @@ class ReplicaManager:
         home = preferred if preferred and preferred.offline is None else self._assigned(partition)
         return home or self.balancer_moves.directory(replica.key, partition, self._manager)
 
-    def _reconfigure(self, delta: MetadataDelta, sharing_changed: bool) -> None:
+    def _reconfigure(self, delta: MetadataDelta, all_changed: bool) -> None:
         self._log_configs.clear()
         changed = {} if delta.configs is None else delta.configs.changed
-        if sharing_changed or any(kind == BROKER for kind, _ in changed):
+        if all_changed or any(kind == BROKER for kind, _ in changed):
             try:
                 self.config = configured(self.config, self._image)
             except ConfigError as error:
@@ -682,7 +684,9 @@ class ReplicaManager:
         if leader == replica.node_id:
             hosted.log.integrity.confirm()
         isr, proposed = replica.isr, replica.proposed_isr
-        self.balancer_moves.adjust(hosted, partition)
+        unset = lacks_min_isr(self._image, hosted.topic)
+        least = unset_min_isr(partition) if unset else hosted.config.min_insync_replicas
+        self.balancer_moves.adjust(hosted, partition, least)
         hosted.lead(
             leader,
             partition.leader_epoch,

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
     from barnabas.server.datapath.network.connection import Connection
     from barnabas.server.internode import Connector
+    from barnabas.server.metadata.image import MetadataImage
 
 log = get_logger("barnabas.server")
 
@@ -66,6 +67,8 @@ class ListenerSecurity:
         )
         #: Connections that have not logged in yet, oldest first.
         self.pending: dict[Session, None] = {}
+        #: Connections that have logged in with a PLAIN or SCRAM user's password.
+        self.with_password: dict[Session, None] = {}
         #: The earliest expiry in the current certificate chain, in ms since the epoch. None without
         #: TLS.
         self.expires_ms: int | None = None
@@ -94,7 +97,23 @@ class ListenerSecurity:
         except SecurityConfigError as error:
             raise ConfigError(f"Listener {self.name}: {error}") from None
         await self._read_logins()
+        node.metadata.subscribe(self._published)
         node.spawn(self._keep_fresh())
+
+    def _published(self, old: MetadataImage, new: MetadataImage, _delta: object) -> None:
+        before, now = old.scram.credentials, new.scram.credentials
+        if before is not now and not before.keys() <= now.keys():
+            self._close_deleted()
+
+    def _close_deleted(self) -> None:
+        for session in list(self.with_password):
+            session.close_if_deleted()
+
+    def has_user(self, mechanism: str, user: str) -> bool:
+        """Whether a user exists. A SCRAM user does while it has a credential of any mechanism."""
+        if mechanism == PLAIN:
+            return user in self._passwords
+        return any(self._credential(each.number, user) for each in MECHANISMS.values())
 
     async def _read_tls(self) -> None:
         """Switch to the key and trust stores on disk, if they have changed.
@@ -155,6 +174,7 @@ class ListenerSecurity:
         # Never replace the mechanisms with an empty list, which would let connections in without a
         # SASL login.
         self.mechanisms = mechanisms or self.mechanisms
+        self._close_deleted()
 
     def close(self) -> None:
         """Stop the background refresh, because the listener is closed."""

@@ -21,6 +21,9 @@ A login has a lifetime if `connections.max.reauth.ms` is set or its token expire
 connection stays open, so that its client can still re-authenticate. It must use the same mechanism
 and user as before.
 
+A login with a password ends when its user is deleted, which closes the connection. A changed
+password ends none, so that programs can be given the new one in their own time.
+
 A peer that has not logged in must not be able to tie up the node. So until the first login, the
 size and number of its frames are limited, and so are the time that it may take and the number of
 such connections. A failed login is reported only after a delay, which slows down password guessing.
@@ -80,8 +83,9 @@ class Session:
             oldest._connection.fail(f"more than {MAX_PENDING} connections are logging in")
 
     def end(self) -> None:
-        """Cancel the login timeout or the expiry timer, and stop counting the login as pending."""
+        """Cancel the login timeout or the expiry timer, and make the listener forget the login."""
         self._security.pending.pop(self, None)
+        self._security.with_password.pop(self, None)
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
@@ -185,11 +189,22 @@ class Session:
             left_ms = min(max(1, exchange.expires_ms - self._clock.wall_ms()), 1 << 40)
             lifetime_ms = min(lifetime_ms or left_ms, left_ms)
         by_token = isinstance(exchange, ScramServer) and exchange.token is not None
+        with_password = self._mechanism != OAUTHBEARER and not by_token
+        if with_password and not self._security.has_user(self._mechanism, exchange.user):
+            raise LoginFailed("the user was deleted during the login")
         self._admit(exchange.user, by_token=by_token)
+        if with_password:
+            self._security.with_password[self] = None
         self._expires = lifetime_ms > 0
         if self._expires:
             self._timer = self._clock.call_later(lifetime_ms, self._connection.restrict)
         return answer, lifetime_ms
+
+    def close_if_deleted(self) -> None:
+        """Close the connection if the user of its login with a password no longer exists."""
+        if not self._security.has_user(self._mechanism, user := self._connection.principal.name):
+            self.end()
+            self._connection.fail(f"the user {user!r} was deleted")
 
     def fail_later(self, reason: str | None, response: bytearray | None = None) -> None:
         """Fail the login, and close the connection after a delay that slows down guessing.

@@ -19,13 +19,8 @@ from barnabas.server.datapath.replicas.partition import HostedPartition
 from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
 from barnabas.server.log.errors import StorageError
 from barnabas.server.replicas.append import NO_LEASE, Appended, judge_sequence
-from barnabas.server.replicas.batch_checks import (
-    INFLATED_LITTLE_BYTES,
-    STORED_UNCHECKED,
-    check_on_loop,
-)
+from barnabas.server.replicas.batch_checks import INFLATED_LITTLE_BYTES, check_on_loop
 from barnabas.server.replicas.refused_batches import RefusedBatches
-from barnabas.server.requests.limit_log import LimitLog
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
@@ -60,7 +55,6 @@ class Appending:
         self.executor = node.executor
         self.cpu_throttle = cpu_throttle
         self.refused_batches = RefusedBatches()
-        self.unchecked_log = LimitLog(node.clock, STORED_UNCHECKED)
         #: Ensures that only one batch at a time is decompressed into a large amount of memory.
         self.large_batch = asyncio.Lock()
         #: Whether records are checked on the event loop. The loops in `records/kernels/` are too

@@ -8,12 +8,14 @@ from barnabas.server.metadata.controller.placement import (
     default_directory,
     is_cordoned,
     place_on_nodes,
+    stopped_brokers,
     usable_brokers,
 )
 from barnabas.server.metadata.controller.store_rules import check_fit
 from barnabas.server.metadata.image import ClusterImage, MetadataImage, Partition
 from barnabas.server.metadata.image.partition import RECOVERED
 from barnabas.server.metadata.record_types import PartitionRecord
+from barnabas.server.metadata.replica_defaults import unset_factor
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 
@@ -85,6 +87,16 @@ def check_replicas(cluster: ClusterImage, number: int, replicas: Sequence[int]) 
         )
 
 
+def default_factor(image: MetadataImage, settings: ControllerSettings) -> int:
+    """The replication factor of a topic that is created without one."""
+    if settings.default_replication_factor is not None:
+        return settings.default_replication_factor
+    cluster = image.cluster
+    brokers = [each.id for each in (*usable_brokers(cluster), *stopped_brokers(cluster))]
+    usable = [each for each in brokers if not is_cordoned(image, each)]
+    return unset_factor(cluster, cluster.nodes.count(usable))
+
+
 def placed_partitions(
     image: MetadataImage,
     settings: ControllerSettings,
@@ -94,10 +106,14 @@ def placed_partitions(
 ) -> Iterator[Partition]:
     """Place `count` partitions on usable brokers, but not on those that are `unfit` for a store.
 
-    Raises KafkaError INVALID_REPLICATION_FACTOR.
+    Stopped brokers get replicas only if there are too few others, as in a rolling restart of three
+    nodes. Raises KafkaError INVALID_REPLICATION_FACTOR.
     """
+    nodes = image.cluster.nodes
     usable = [each for each in usable_brokers(image.cluster) if not is_cordoned(image, each.id)]
-    brokers, nodes = [each for each in usable if each.id not in unfit], image.cluster.nodes
+    if nodes.count([each.id for each in usable]) < replication_factor:
+        usable += (b for b in stopped_brokers(image.cluster) if not is_cordoned(image, b.id))
+    brokers = [each for each in usable if each.id not in unfit]
     if unfit and nodes.count([each.id for each in brokers]) < replication_factor:
         check_fit(unfit, (each.id for each in usable), ErrorCode.INVALID_REPLICATION_FACTOR)
     for replicas in place_on_nodes(

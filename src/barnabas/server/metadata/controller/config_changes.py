@@ -13,6 +13,7 @@ from barnabas.server.metadata.features import MV_CORDONED_LOG_DIRS
 from barnabas.server.metadata.image import MetadataImage
 from barnabas.server.metadata.image.configs import BROKER, BROKER_LOGGER, TOPIC, ConfigResource
 from barnabas.server.metadata.record_types import ClearElrRecord, ConfigRecord
+from barnabas.server.metadata.replica_defaults import may_lack_min_isr
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 
@@ -164,7 +165,7 @@ class ConfigEditor:
                     ErrorCode.INVALID_CONFIG,
                     f"{name} cannot be set for one broker while eligible leader replicas are on.",
                 )
-            if value is None:
+            if value is None and not may_lack_min_isr(self.image.cluster):
                 raise KafkaError(
                     ErrorCode.INVALID_CONFIG,
                     f"The cluster's {name} cannot be removed while eligible leader replicas "

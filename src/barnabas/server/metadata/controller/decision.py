@@ -95,7 +95,7 @@ class ControllerSettings(NamedTuple):
     random_below: Callable[[int], int]
     new_uuid: Callable[[], bytes]
     num_partitions: int = 1
-    default_replication_factor: int = 1
+    default_replication_factor: int | None = None
     delete_topic_enable: bool = True
     file_names: FileNames = FileNames()
     holds_unclean: Callable[[MetadataImage], bool] = lambda _: False

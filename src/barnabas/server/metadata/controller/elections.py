@@ -99,7 +99,7 @@ class _Elections:
         self._settings = settings
         self._kind = kind
         self._longest = longest
-        self._min_isr: dict[bytes, int] = {}
+        self._min_isr: dict[bytes, int | None] = {}
 
     def hold_named(self, name: str, number: int) -> PartitionResult:
         """Hold the election of a partition given by topic name, or report that it is unknown."""
@@ -122,14 +122,12 @@ class _Elections:
                 ErrorCode.ELECTION_NOT_NEEDED,
                 "The partition has the leader that this election would give it.",
             )
-        min_isr = self._min_isr.get(topic.id)
-        if min_isr is None:
-            min_isr = effective_min_isr(self._image, self._settings, topic)
-            self._min_isr[topic.id] = min_isr
+        if topic.id not in self._min_isr:
+            self._min_isr[topic.id] = effective_min_isr(self._image, self._settings, topic)
         change = begin_change(
             self._image,
             partition,
-            min_isr=min_isr,
+            min_isr=self._min_isr[topic.id],
             election=Election.PREFERRED if preferred else Election.UNCLEAN,
         )
         if change.compared and not preferred and self._longest is not None:

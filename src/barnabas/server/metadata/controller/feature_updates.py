@@ -25,6 +25,7 @@ from barnabas.server.metadata.features import (
 from barnabas.server.metadata.image import MetadataImage
 from barnabas.server.metadata.image.configs import BROKER, TOPIC
 from barnabas.server.metadata.record_types import ConfigRecord, FeatureLevelRecord, NoOpRecord
+from barnabas.server.metadata.replica_defaults import may_lack_min_isr
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.kraft_version_record import KRaftVersionRecord
@@ -167,7 +168,7 @@ def _one_min_isr(image: MetadataImage, settings: ControllerSettings) -> Iterator
 
     Eligible leader replicas need all brokers to agree on that value (KIP-966).
     """
-    if MIN_INSYNC_REPLICAS not in image.configs.of(BROKER, ""):
+    if not (MIN_INSYNC_REPLICAS in image.configs.of(BROKER, "") or may_lack_min_isr(image.cluster)):
         value = settings.schema.default(TOPIC, MIN_INSYNC_REPLICAS)
         yield ConfigRecord(
             resource_type=BROKER, resource_name="", name=MIN_INSYNC_REPLICAS, value=value

@@ -56,7 +56,7 @@ class _Changes:
         return [self._apply(topic, min_isr, each) for each in proposals.partitions]
 
     def _apply(
-        self, topic: Topic, min_isr: int, proposal: requests.PartitionData
+        self, topic: Topic, min_isr: int | None, proposal: requests.PartitionData
     ) -> responses.PartitionData:
         index = proposal.partition_index
         partition = topic.partitions.get(index)

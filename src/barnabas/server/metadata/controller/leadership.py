@@ -14,10 +14,18 @@ from barnabas.server.metadata.controller.partition_change import Election, Parti
 from barnabas.server.metadata.controller.placement import default_directory
 from barnabas.server.metadata.image import MetadataImage, Partition, Topic
 from barnabas.server.metadata.image.partition import NO_LEADER
+from barnabas.server.metadata.replica_defaults import lacks_min_isr, unset_min_isr
 
 
-def effective_min_isr(image: MetadataImage, settings: ControllerSettings, topic: Topic) -> int:
-    """A topic's min.insync.replicas, capped at the number of replicas of its partition 0."""
+def effective_min_isr(
+    image: MetadataImage, settings: ControllerSettings, topic: Topic
+) -> int | None:
+    """A topic's min.insync.replicas, capped at the number of replicas of its partition 0.
+
+    None means that nobody has set it, so that each partition's replicas decide.
+    """
+    if lacks_min_isr(image, topic.name):
+        return None
     first = topic.partitions.get(0)
     replicas = len(first.replicas) if first is not None else 1
     return min(int(topic_value(image, settings, topic.name, MIN_INSYNC_REPLICAS) or 1), replicas)
@@ -39,7 +47,7 @@ def begin_change(
     image: MetadataImage,
     partition: Partition,
     *,
-    min_isr: int,
+    min_isr: int | None,
     election: Election = Election.ONLINE,
     added: int = NO_LEADER,
     gone: Sequence[int] = (),
@@ -57,7 +65,7 @@ def begin_change(
         acceptable=partial(_acceptable, image, partition, added, gone),
         default_directory=partial(default_directory, image.cluster),
         metadata_version=image.features.version,
-        min_isr=min_isr,
+        min_isr=unset_min_isr(partition) if min_isr is None else min_isr,
         nodes=image.cluster.nodes,
         elr_enabled=image.features.elr_enabled,
         election=election,

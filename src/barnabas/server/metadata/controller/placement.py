@@ -45,6 +45,15 @@ def usable_brokers(cluster: ClusterImage) -> list[UsableBroker]:
     ]
 
 
+def stopped_brokers(cluster: ClusterImage) -> list[UsableBroker]:
+    """The brokers that would be usable but for a controlled shutdown. They count as fenced."""
+    return [
+        UsableBroker(b.id, b.rack, True)
+        for b in sorted(cluster.brokers.values())
+        if b.in_controlled_shutdown and _has_uncordoned_directory(b)
+    ]
+
+
 def is_cordoned(image: MetadataImage, broker_id: int) -> bool:
     """Whether the dynamic configs cordon all of a broker's directories.
 

@@ -20,6 +20,7 @@ from barnabas.server.metadata.features import (
     MV_DIRECTORY_ASSIGNMENT,
 )
 from barnabas.server.metadata.image import BrokerRegistration, MetadataImage
+from barnabas.server.metadata.image.cluster import ControllerRegistration
 from barnabas.server.metadata.image.configs import BROKER
 from barnabas.server.metadata.image.partition import directory_reserved
 from barnabas.server.metadata.record_types import (
@@ -33,6 +34,7 @@ from barnabas.server.metadata.records.register_controller_record import (
     ControllerEndpoint,
     ControllerFeature,
 )
+from barnabas.server.metadata.replica_defaults import min_isr_records
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.broker_registration_request import BrokerRegistrationRequest
@@ -101,7 +103,8 @@ def register_broker(
             records += replace_incarnation(
                 image, settings, request.broker_id, clean=clean, directories=request.log_dirs
             )
-    records.append(record)
+    brokers = {**image.cluster.brokers, record.broker_id: BrokerRegistration.from_record(record)}
+    records += [*min_isr_records(image, image.cluster._replace(brokers=brokers)), record]
     response = BrokerRegistrationResponse(broker_epoch=record.broker_epoch)
     # The registration is the last record. If a failover interrupts the partition changes before it,
     # the broker registers again and they are repeated.
@@ -117,6 +120,8 @@ def unregister(
             ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered."
         )
     records, nodes = unregister_broker(image, settings, broker_id), image.cluster.nodes
+    others = {n: each for n, each in image.cluster.brokers.items() if n != broker_id}
+    records += min_isr_records(image, image.cluster._replace(brokers=others))
     if broker_id in nodes:
         from barnabas.server.metadata.balancer.ledger import ledger_of
 
@@ -193,7 +198,10 @@ def register_controller(
             for f in request.features
         ],
     )
-    return Decision((record,), ControllerRegistrationResponse(error_message=None))
+    added = {record.controller_id: ControllerRegistration.from_record(record)}
+    after = image.cluster._replace(controllers={**image.cluster.controllers, **added})
+    records = [*min_isr_records(image, after), record]
+    return Decision(records, ControllerRegistrationResponse(error_message=None))
 
 
 def unregister_controller(
@@ -213,7 +221,9 @@ def unregister_controller(
         raise KafkaError(
             ErrorCode.CONTROLLER_ID_NOT_REGISTERED, f"Controller {controller_id} is not registered."
         )
-    return Decision([UnregisterControllerRecord(controller_id)], None)
+    others = {n: each for n, each in image.cluster.controllers.items() if n != controller_id}
+    records = min_isr_records(image, image.cluster._replace(controllers=others))
+    return Decision([UnregisterControllerRecord(controller_id), *records], None)
 
 
 def _check_directories(image: MetadataImage, request: BrokerRegistrationRequest) -> None:

@@ -5,7 +5,9 @@ from itertools import chain
 from typing import Final
 
 from barnabas.placement.steps import STEP, Steps, collect, finish
+from barnabas.server.config.describe import ConfigSource
 from barnabas.server.metadata.controller.assignments import (
+    default_factor,
     manual_partition,
     partition_records,
     pin_topics,
@@ -29,6 +31,7 @@ from barnabas.server.metadata.controller.topic_names import (
 from barnabas.server.metadata.image import MetadataImage, Partition
 from barnabas.server.metadata.image.configs import BROKER, TOPIC
 from barnabas.server.metadata.record_types import TopicRecord
+from barnabas.server.metadata.replica_defaults import MIN_ISR, topic_defaults
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
@@ -143,7 +146,7 @@ def _create(
         error_message=None,
         num_partitions=len(partitions),
         replication_factor=len(partitions[0].replicas),
-        configs=_effective_configs(image, settings, configs),
+        configs=_effective_configs(image, settings, configs, partitions[0]),
     )
     return result, records
 
@@ -159,10 +162,14 @@ def _configs(topic: CreatableTopic) -> dict[str, str]:
 
 
 def _effective_configs(
-    image: MetadataImage, settings: ControllerSettings, configs: dict[str, str]
+    image: MetadataImage, settings: ControllerSettings, configs: dict[str, str], first: Partition
 ) -> list[CreatableTopicConfigs]:
     node = image.configs.of(BROKER, str(settings.node_id))
-    return settings.schema.topic_entries(configs, node, image.configs.of(BROKER, ""))
+    entries = settings.schema.topic_entries(configs, node, image.configs.of(BROKER, ""))
+    if MIN_ISR in configs or not (least := topic_defaults(image, "", [first]).get(MIN_ISR)):
+        return entries
+    default = CreatableTopicConfigs(MIN_ISR, least, False, ConfigSource.DEFAULT, False)
+    return [default if each.name == MIN_ISR else each for each in entries]
 
 
 def _partitions(
@@ -183,7 +190,7 @@ def _partitions(
     count = settings.num_partitions if topic.num_partitions == -1 else topic.num_partitions
     factor = topic.replication_factor
     if factor == -1:
-        factor = settings.default_replication_factor
+        factor = default_factor(image, settings)
     try:
         return (yield from collect(placed_partitions(image, settings, count, factor, unfit)))
     except KafkaError as error:

@@ -9,15 +9,13 @@ from barnabas.server.context import NodeContext
 from barnabas.server.controller.controller import Controller
 from barnabas.server.controller.topics import offline_replicas
 from barnabas.server.metadata.image import MetadataImage
-from barnabas.server.metadata.image.configs import TOPIC
 from barnabas.server.metadata.image.partition import NO_LEADER
+from barnabas.server.metadata.replica_defaults import MIN_ISR, min_isr_of
 from barnabas.server.metadata_store.kraft.metadata_log import MetadataLog
 from barnabas.server.metadata_store.store import MetadataStore
 from barnabas.server.replicas.partition_table import Partitions
 from barnabas.wire.balancer import BalancerStatus
 from barnabas.wire.partitions import TopicPartition
-
-MIN_ISR = "min.insync.replicas"
 
 
 def _raft(metadata: MetadataLog) -> Iterator[str]:
@@ -153,7 +151,6 @@ def replicas(
     default_least = node.config.get_int(MIN_ISR)
     own = leading = under = offline = at_min = below_min = moving = 0
     for topic in list(image.topics.by_id.values()):
-        least = int(image.configs.of(TOPIC, topic.name).get(MIN_ISR) or default_least)
         for index, partition in topic.partitions.items():
             yield ""
             if node_id not in partition.replicas:
@@ -168,6 +165,7 @@ def replicas(
             under += is_under_replicated(partition, partition.isr)
             hosted = opened.opened(topic.name, index) if partition.adding_replicas else None
             # This is the same rule as for acks=all.
+            least = min_isr_of(image, topic.name, partition, default_least)
             needed = min(hosted.min_insync_replicas if hosted else least, len(partition.replicas))
             at_min += in_sync == needed
             below_min += in_sync < needed
