@@ -9,7 +9,7 @@ only if the config itself sets `output.form=java`, which `is_lossy` detects. Tho
 the rows `_IF_LOSSY`, and each setting's `lossy_default`.
 
 A built-in plugin never asks which form it has. It asks its table for one behaviour, as in
-`forms.Mirror(config).copies_aborted_records`, so every difference is listed here. Readers depend
+`forms.SqlSink(config).topic_dots_qualify`, so every difference is listed here. Readers depend
 on these rows: changing one changes the output of running connectors.
 """
 
@@ -74,6 +74,7 @@ class _Table:
 
     java_defaults: ClassVar[Mapping[str, object]] = {}
     """The settings that have another default in the Java form."""
+    lossy_defaults: ClassVar[Mapping[str, object]] = {}
 
     def __init__(self, config: Mapping[str, Any]) -> None:
         self.form = JAVA if config.get(OUTPUT_FORM.name) == JAVA else BARNABAS
@@ -83,7 +84,11 @@ class _Table:
     def settings(cls, *own: Setting) -> tuple[Setting, ...]:
         """Return a plugin's `own` settings with their Java defaults, and `output.form`."""
         return OUTPUT_FORM, *(
-            replace(each, java_default=cls.java_defaults.get(each.name, each.java_default))
+            replace(
+                each,
+                java_default=cls.java_defaults.get(each.name, each.java_default),
+                lossy_default=cls.lossy_defaults.get(each.name, each.lossy_default),
+            )
             for each in own
             if each != OUTPUT_FORM
         )
@@ -172,7 +177,6 @@ class ObjectStore(_Table):
 class Mirror(_Table):
     """MirrorMaker's connectors."""
 
-    copies_aborted_records = _IF_LOSSY  # unless `isolation.level` is set
     bare_client_prefixes = _IN_JAVA  # `consumer.*` counts without `source.` before it
     allows_empty_separator = _IN_JAVA
 
@@ -180,6 +184,7 @@ class Mirror(_Table):
 class RegistryConverter(_Table):
     """The converters for Avro, Protobuf and JSON Schema. The defaults are Protobuf's."""
 
-    java_defaults: ClassVar = {"null.collections": "empty", "flatten.unions": False}
+    java_defaults: ClassVar = {"flatten.unions": False}
+    lossy_defaults: ClassVar = {"null.collections": "empty", "optional.for.nullables": False}
     confluent_schemas = _IN_JAVA  # see `AvroStyle`, `ProtobufStyle` and `json_schema.py`
     confluent_settings = _IN_JAVA  # follows `use.schema.id` and `decimal.format`
