@@ -784,6 +784,40 @@ tests:
         exp_samples:
           - {labels: '{cluster="a",instance="n1"}', value: 1}
 
+  - name: a queue whose workers stop, and one whose workers keep up
+    interval: 1m
+    input_series:
+      - series: 'kafka_log_log_logendoffset{job="barnabas-node",cluster="a",instance="n1",topic="t",partition="0"}'
+        values: 50+10x130
+      - series: 'barnabas_queue_finished_offsets{job="barnabas-node",cluster="a",instance="n1",group="stops",topic="t",partition="0"}'
+        values: 0+10x59 600x70
+      - series: 'barnabas_queue_finished_offsets{job="barnabas-node",cluster="a",instance="n1",group="works",topic="t",partition="0"}'
+        values: 0+10x130
+    promql_expr_test:
+      - expr: count without (alertname, alertstate, severity, job) (ALERTS{alertname="BarnabasQueueGrowing",alertstate="firing"})
+        eval_time: 115m
+        exp_samples: []
+      - expr: count without (alertname, alertstate, severity, job) (ALERTS{alertname="BarnabasQueueGrowing",alertstate="firing"})
+        eval_time: 125m
+        exp_samples:
+          - {labels: '{cluster="a",group="stops",topic="t"}', value: 1}
+
+  - name: one old job holds a growing log
+    interval: 1m
+    input_series:
+      - series: 'barnabas_queue_held_bytes{job="barnabas-node",cluster="a",instance="n1",topic="t",partition="0"}'
+        values: 100x69 300x70
+      - series: 'barnabas_log_directory_usable_bytes{job="barnabas-node",cluster="a",instance="n1",logDirectory="/d"}'
+        values: 1000x140
+    promql_expr_test:
+      - expr: count without (alertname, alertstate, severity, job) (ALERTS{alertname="BarnabasQueueGrowing",alertstate="firing"})
+        eval_time: 125m
+        exp_samples: []
+      - expr: count without (alertname, alertstate, severity, job) (ALERTS{alertname="BarnabasQueueGrowing",alertstate="firing"})
+        eval_time: 135m
+        exp_samples:
+          - {labels: '{cluster="a",instance="n1",topic="t"}', value: 1}
+
   - name: the first job of a partition is given up
     interval: 1m
     input_series:

@@ -352,6 +352,28 @@ groups:
           summary: "Node {{ $labels.instance }} leaves {{ $value }} committed offsets out of its metrics."
           runbook_url: docs/alerts.md#barnabasconsumerlagunknown
 
+      - record: group_topic:barnabas_unfinished_jobs:sum
+        expr: |
+          sum by (cluster, group, topic) (
+            max by (cluster, topic, partition) (kafka_log_log_logendoffset{job="barnabas-node"})
+            - on (cluster, topic, partition) group_right
+            max by (cluster, group, topic, partition) (barnabas_queue_finished_offsets{job="barnabas-node"})
+          )
+
+      # Retention deletes no unfinished job. The second case is one old job that holds many finished ones.
+      - alert: BarnabasQueueGrowing
+        expr: |
+          group_topic:barnabas_unfinished_jobs:sum > group_topic:barnabas_unfinished_jobs:sum offset 30m
+          or sum by (cluster, instance, topic) (barnabas_queue_held_bytes{job="barnabas-node"})
+            > on (cluster, instance) group_left
+            0.25 * min by (cluster, instance) (barnabas_log_directory_usable_bytes{job="barnabas-node"})
+        for: 1h
+        keep_firing_for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The queue {{ $labels.topic }} only grows, and retention can't delete its unfinished jobs."
+          runbook_url: docs/alerts.md#barnabasqueuegrowing
+
       - alert: BarnabasJobGivenUp
         expr: barnabas_share_given_up_offset{job="barnabas-node"}
         labels: {severity: warning}

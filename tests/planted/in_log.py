@@ -9,6 +9,7 @@ FILES = "tests/server/log/test_log_files.py::"
 MANAGER = "tests/server/log/test_log_manager.py::"
 KEEP = "tests/server/log/test_log_maintenance.py::"
 RECOVERY = "tests/server/log/test_log_recovery.py::"
+SPARED = "tests/server/storage/test_retention_exceptions.py::"
 WINDOWS = "tests/server/log/test_index_windows.py::"
 WRITER = "tests/server/log/test_log_writer.py::"
 
@@ -345,9 +346,25 @@ BUGS = (
         "retention above the high watermark",
         "Retention deletes what consumers may not even see yet.",
         "server/log/retention.py",
-        "if high_watermark < end or last_and_empty or not rule(at, segment):",
+        "if high_watermark < _end_of(log, at) or last_and_empty or not rule(at, segment):",
         "if last_and_empty or not rule(at, segment):",
         (KEEP + "test_retention_stops_at_the_high_watermark",),
+    ),
+    Bug(
+        "followers don't learn of late records",
+        "A follower deletes an import at its next retention check.",
+        "server/datapath/replicas/following.py",
+        "hosted.log.late.adopt(fetched.late_records)",
+        "pass",
+        (SPARED + "test_histories",),
+    ),
+    Bug(
+        "the store's segments expire by timestamps alone",
+        "Retention deletes late records and unfinished jobs once they are only in the store.",
+        "server/tiers/retention.py",
+        "too_old = too_old and not is_spared(",
+        "too_old = too_old or not is_spared(",
+        (SPARED + "test_histories",),
     ),
     Bug(
         "retention fills the stack",

@@ -232,7 +232,7 @@ def test_retention_ms() -> None:
         "log.retention.ms",
         "600000",
         node=SOON,
-        topic={"internal.segment.bytes": "72"},
+        topic={"internal.segment.bytes": "72", "barnabas.strict.retention": "true"},
     )
     assert default <= 0
     assert changed == 1

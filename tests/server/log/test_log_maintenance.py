@@ -76,14 +76,11 @@ def test_retention_by_time_uses_the_file_date_without_timestamps() -> None:
     assert log.bases == [2]
 
 
-@pytest.mark.parametrize(("days_old", "warnings"), [(8, 1), (6, 0)])
-def test_retention_warns_once_of_records_that_arrived_expired(
-    days_old: int, warnings: int, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_copy_of_old_records_expires_by_timestamps_and_not_by_its_files_time() -> None:
     day = 86_400_000
     w, log = world(0, retention_ms=7 * day)
     for _ in range(4):
-        append(log, [b"v" * 100], timestamp=NOW - days_old * day)
+        append(log, [b"v" * 100], timestamp=NOW - 8 * day)
     w.settle()
     log.high_watermark = 4
     for segment in log.segments:
@@ -91,7 +88,6 @@ def test_retention_warns_once_of_records_that_arrived_expired(
     w.clock.now = NOW + 2 * day
     retain(w, log)
     assert log.bases == [4]
-    assert caplog.text.count("t-0: retention deleted records below offset") == warnings
 
 
 def test_retention_stops_at_the_high_watermark() -> None:

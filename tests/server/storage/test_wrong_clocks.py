@@ -34,7 +34,8 @@ def test_a_jump_ahead_deletes_nothing_until_it_has_lasted(caplog):
         assert (await s.fetch("t")).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
         assert await committed(s) == -1
 
-    calm(scenario, EAGER | {"barnabas.clock.jump.hold.ms": "60000"})
+    week = {"offsets.retention.minutes": "10080"}
+    calm(scenario, EAGER | week | {"barnabas.clock.jump.hold.ms": "60000"})
 
 
 def test_a_start_with_a_clock_far_ahead_deletes_nothing(caplog):

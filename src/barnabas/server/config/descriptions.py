@@ -204,7 +204,7 @@ BROKER: Final[Mapping[str, str]] = {
     "offset.metadata.max.bytes": "Maximum size of the metadata committed with an offset.",
     "offsets.commit.timeout.ms": "How long the group coordinator waits for a write, such as a commit, to be replicated.",
     "offsets.retention.check.interval.ms": "How often the node looks for expired offsets.",
-    "offsets.retention.minutes": "How long committed offsets are kept once no member uses them. If it is not set, they also last as long as their records.",
+    "offsets.retention.minutes": "How long unused offsets are kept. If unset, they also last as long as their records.",
     "offsets.topic.compression.codec": "The compression codec of __consumer_offsets, as Kafka's codec id.",
     "offsets.topic.num.partitions": "The partition count with which __consumer_offsets is created.",
     "offsets.topic.replication.factor": "The replication factor of __consumer_offsets; 1 in a single-node cluster.",
@@ -293,7 +293,7 @@ BROKER: Final[Mapping[str, str]] = {
 
 TOPIC: Final[Mapping[str, str]] = {
     "barnabas.ack.mode": "When acks=all is acknowledged for this topic. Defaults to the node's mode.",
-    "barnabas.strict.retention": "retention.ms deletes by timestamps alone, as in Kafka: also records that have just arrived, and a queue's unfinished jobs.",
+    "barnabas.strict.retention": "As in Kafka, retention.ms also deletes old records on arrival, and unfinished jobs.",
     "barnabas.events.partitions": "Makes the topic an event store with keys in this many partitions. It can never change.",
     "barnabas.value.schema.validation": "If set to payload, each value must decode with a schema of the topic's subject.",
     "cleanup.policy": BROKER["log.cleanup.policy"],

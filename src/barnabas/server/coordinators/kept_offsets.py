@@ -47,7 +47,7 @@ class KeptOffsets:
         self._memory, self._interval_ms = memory, interval_ms
         self._timer = self._node.clock.call_later(interval_ms, self._begin)
         #: Whether no review is running, and the last one left groups that could be evicted.
-        self._can_evict = False
+        self._can_evict = self._reviewing = False
 
     def check_memory(self) -> None:
         """Review at once if memory is short, and that would help."""
@@ -61,21 +61,22 @@ class KeptOffsets:
 
     def _begin(self) -> None:
         self.stop()
-        self._node.spawn(self._review())
+        self._timer = self._node.clock.call_later(self._interval_ms, self._begin)
+        if not self._reviewing:
+            self._reviewing = True
+            self._node.spawn(self._review())
 
     async def _review(self) -> None:
+        node, parts = self._node, self._parts
         try:
-            used_ms, sizes, partitions = await self._find_overdue()
-            parts = self._parts
-            starts = await log_offsets(
-                self._node, parts.logs.partitions, parts.peers, partitions, EARLIEST
-            )
-            released = Released(starts, self._evict(used_ms, sizes))
-            self._can_evict = len(released.groups) < len(used_ms)
-            for number in self._runtime.loaded():
-                self._runtime.act(number, lambda shard, now: shard.release_offsets(released, now))
+            used_ms, sizes, names = await self._find_overdue()
+            starts = await log_offsets(node, parts.logs.partitions, parts.peers, names, EARLIEST)
         finally:
-            self._timer = self._node.clock.call_later(self._interval_ms, self._begin)
+            self._reviewing = False
+        released = Released(starts, self._evict(used_ms, sizes))
+        self._can_evict = len(released.groups) < len(used_ms)
+        for number in self._runtime.loaded():
+            self._runtime.act(number, lambda shard, now: shard.release_offsets(released, now))
 
     async def _find_overdue(self) -> tuple[dict[str, int], dict[str, int], set[TopicIdPartition]]:
         """Return when each group last used its overdue offsets, their memory, and the partitions."""

@@ -8,6 +8,7 @@ from the store.
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -149,12 +150,16 @@ class TieredRetention:
         return log.bases[max(0, log.segment_index(max(log.tiered_start, copied)))]
 
     def _expire(self, remote: RemoteLog) -> None:
-        """Move the log start if this replica leads."""
+        """Move the log start if this replica leads. Raises `OSError`."""
         log, clock = remote.log, self._node.checked_clock
         if _is_available(remote) and log.tiered_start >= 0 and self._leads(remote):
-            finished = self._manager.logs.ask_queues(log, partial(self._expire, remote))
+            finished = self._manager.logs.ask_queues(log, partial(self._expire_again, remote))
             raise_log_start(log, deleted_until(remote))
             raise_log_start(log, expired_until(remote, clock.deletion_ms(), clock, finished))
+
+    def _expire_again(self, remote: RemoteLog) -> None:
+        with suppress(OSError):  # the next `apply` reports it
+            self._expire(remote)
 
     async def _save(self, remote: RemoteLog, state: TierState | None, removable: int) -> None:
         """Write the file `barnabas.tier`, or remove it if `state` is None.
