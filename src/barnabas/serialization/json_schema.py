@@ -11,6 +11,7 @@ from barnabas.serialization import json_drafts
 from barnabas.serialization.base import Context
 from barnabas.serialization.json_text import Loader, decimal, dumped, loaded
 from barnabas.serialization.library import library
+from barnabas.serialization.readers import bare
 from barnabas.serialization.registry.client import RegistryClient
 from barnabas.serialization.registry.described import RegistrySerde
 from barnabas.serialization.registry.schemas import JSON, Reference, Schema
@@ -111,10 +112,10 @@ class JsonSchema(RegistrySerde[_Parsed], Generic[T]):
     ) -> None:
         self._shape: Shape[T] | None = None if kind is None else shape_of(kind)
         self._fallback: JsonSchema[T] | None = None
-        if schema is None and kind is not None and hasattr(kind, "model_json_schema"):
+        if schema is None and kind is not None and hasattr(bare(kind), "model_json_schema"):
             from barnabas.serialization.model_schemas import schemas_of
 
-            schema, fallback = schemas_of(kind)
+            schema, fallback = schemas_of(bare(kind))
             registers = options.get("auto_register_schemas", True)
             if fallback and registers and not options.get("use_latest_version"):
                 self._fallback = JsonSchema(

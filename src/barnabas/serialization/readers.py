@@ -17,7 +17,9 @@ import uuid
 from collections import abc
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final
+from functools import partial
+from importlib import import_module
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -69,15 +71,24 @@ def bare(kind: Any) -> Any:
             kind = kind.__supertype__
         elif type(kind).__name__ == "TypeAliasType":
             kind = kind.__value__
+        elif type(alias := typing.get_origin(kind)).__name__ == "TypeAliasType":
+            given = dict(zip(cast(Any, alias).__type_params__, typing.get_args(kind), strict=False))
+            kind = bare(alias)
+            variables = tuple(given.get(each, Any) for each in getattr(kind, "__parameters__", ()))
+            kind = kind[variables] if variables else kind
         else:
             return kind
 
 
+def members_of(kind: Any) -> list[Any]:
+    """Return the bare members of a union and of the unions in it, or else the bare type alone."""
+    if typing.get_origin(kind := bare(kind)) not in UNIONS:
+        return [kind]
+    return [member for each in typing.get_args(kind) for member in members_of(each)]
+
+
 def _is_scalar(kind: Any) -> bool:
-    kind = bare(kind)
-    if typing.get_origin(kind) in UNIONS:
-        return all(map(_is_scalar, typing.get_args(kind)))
-    return kind in (str, int, float, bool, type(None), *_SCALARS)
+    return all(each in (str, int, float, bool, type(None), *_SCALARS) for each in members_of(kind))
 
 
 def untyped(plain: Any) -> Any:
@@ -119,6 +130,12 @@ class Readers:
 
         `bound` maps type variables to their types.
         """
+        if type(kind).__name__ == "TypeAliasType":
+            return self._class(kind, lambda alias: self.reader(alias.__value__))
+        if any(getattr(each, "discriminator", None) for each in getattr(kind, "__metadata__", ())):
+            self.plain_classes, self.has_times = False, True
+            validate = import_module("pydantic").TypeAdapter(kind).validate_python
+            return lambda plain: validate(self._for_pydantic(kind, plain), strict=False)
         kind, bound = bare(kind), bound or {}
         if isinstance(kind, typing.TypeVar):
             return self.reader(bound.get(kind, Any))
@@ -129,7 +146,7 @@ class Readers:
         if kind is Any or kind is object:
             return untyped
         if origin in UNIONS:
-            return self._union(kind, [bare(each) for each in inner])
+            return self._class(tuple(members_of(kind)), partial(self._union, kind))
         if origin is typing.Literal:
             return _choice(kind, inner)
         if origin is tuple and inner and inner[1:] != (...,):
@@ -144,7 +161,7 @@ class Readers:
                 _key(key, name): value(each) for name, each in _of(dict, plain, kind).items()
             }
         if is_record(kind) or typing.is_typeddict(kind) or hasattr(kind, "_field_defaults"):
-            return self._class(kind)
+            return self._class(kind, self._model if is_model(kind) else self._fields)
         return self._scalar(kind)
 
     def _scalar(self, kind: Any) -> Reader:
@@ -166,12 +183,12 @@ class Readers:
             "list, set, tuple, dict and unions of these"
         )
 
-    def _class(self, kind: Any) -> Reader:
+    def _class(self, kind: Any, build: Callable[[Any], Reader]) -> Reader:
         if kind not in self._classes:
-            # A class may have fields of its own type. They use this placeholder while the reader is
+            # A class, an alias or a union may contain itself. It uses this placeholder while the reader is
             # being built.
             self._classes[kind] = lambda plain: self._classes[kind](plain)
-            self._classes[kind] = self._model(kind) if is_model(kind) else self._fields(kind)
+            self._classes[kind] = build(kind)
         return self._classes[kind]
 
     def _fields(self, kind: Any) -> Reader:
@@ -250,7 +267,7 @@ class Readers:
         other = inner[-1] if inner else Any
         return {key: self._for_pydantic(hints.get(key, other), each) for key, each in plain.items()}
 
-    def _union(self, kind: Any, members: list[Any]) -> Reader:
+    def _union(self, kind: Any, members: Sequence[Any]) -> Reader:
         readers = {member: self.reader(member) for member in members}
         records = [member for member in members if is_record(member)]
         unchanged = {str, int, float, bool, type(None)} & readers.keys()

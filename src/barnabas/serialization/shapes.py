@@ -23,12 +23,13 @@ from barnabas.serialization.base import SerializationError
 from barnabas.serialization.cut_times import CutTimes
 from barnabas.serialization.json_text import dumped, encode, float_or_decimal, loaded_as_written
 from barnabas.serialization.readers import (
-    UNIONS,
     Named,
     Readers,
+    bare,
     field_names,
     is_model,
     is_record,
+    members_of,
 )
 
 T = TypeVar("T")
@@ -39,20 +40,21 @@ _TEXT_IN_JSON: Final = (
 
 
 def shape_of(kind: type[T], containers: bool = False) -> Shape[T]:
-    """Return the `Shape` of a dataclass, a pydantic 2 model, or a union of them.
+    """Return the `Shape` of a dataclass, a pydantic 2 model, or a union or an alias of them.
 
     With `containers`, scalars, `list[X]` and `dict[str, X]` are accepted too. Raises
     `TypeError` for any other type.
     """
-    if containers and (origin := typing.get_origin(kind)) in (list, set, frozenset, tuple, dict):
+    own = bare(kind)
+    if containers and (origin := typing.get_origin(own)) in (list, set, frozenset, tuple, dict):
         return Shape(kind, (origin,))
-    if containers and kind in (str, int, float, bool, *_TEXT_IN_JSON, datetime.datetime):
-        return Shape(kind, (float, int) if kind is float else (kind,))
-    members = typing.get_args(kind) if typing.get_origin(kind) in UNIONS else (kind,)
+    if containers and own in (str, int, float, bool, *_TEXT_IN_JSON, datetime.datetime):
+        return Shape(kind, (float, int) if own is float else (own,))
+    members = members_of(kind)
     if not all(map(is_record, members)):
         raise TypeError(f"{kind!r} is neither a dataclass nor a model of pydantic")
     classes = tuple(typing.get_origin(member) or member for member in members)
-    return _ModelShape(kind, classes) if is_model(kind) else Shape(kind, classes)
+    return _ModelShape(own, classes) if is_model(own) else Shape(kind, classes)
 
 
 class Shape(Generic[T]):
@@ -78,7 +80,7 @@ class Shape(Generic[T]):
         if readers.plain_classes:
             # Decode JSON directly with msgspec if possible. If msgspec does not support one of the
             # types, the functions from `readers.py` do all the decoding.
-            with suppress(TypeError, NameError):
+            with suppress(TypeError, NameError, RecursionError):
                 self._decode = msgspec.json.Decoder(kind, float_hook=float_or_decimal).decode
 
     def __reduce__(self) -> tuple[Any, ...]:
