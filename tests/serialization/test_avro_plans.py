@@ -129,8 +129,7 @@ def test_a_value_too_deep_for_the_stack_is_refused(schema):
     ("written", "wanted", "value"),
     [
         ("timestamp-millis", "timestamp-micros", avro_cases.NOON),
-        ("timestamp-micros", "timestamp-nanos", avro_cases.NOON),
-        ("date", "timestamp-millis", avro_cases.NOON.date()),
+        ("timestamp-micros", "timestamp-millis", avro_cases.NOON.replace(microsecond=1)),
         ("decimal", "decimal", Decimal("12.34")),
     ],
 )

@@ -8,25 +8,13 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 
 from barnabas.records.kernels.avro import Plan
-from barnabas.serialization.avro_plans import (
-    departs,
-    limits_plan,
-    reading_plan,
-    replaces_symbols,
-    writing_plan,
-)
+from barnabas.serialization.avro_plans import departs, limits_plan, reading_plan, writing_plan
 from barnabas.serialization.avro_schema import AvroSchema, fastavro, full_name, type_of
 from barnabas.serialization.avro_values import Checks, copied
 from barnabas.serialization.base import Context
 from barnabas.serialization.registry.client import RegistryClient
 from barnabas.serialization.registry.described import RegistrySerde
-from barnabas.serialization.registry.schemas import (
-    AVRO,
-    Reference,
-    RegistryError,
-    RegistryUnavailable,
-    Schema,
-)
+from barnabas.serialization.registry.schemas import AVRO, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
 from barnabas.serialization.shapes import Shape, shape_of
 from barnabas.serialization.wire import varint
@@ -46,8 +34,6 @@ class _Codec:
         """Whether the schema is plain `bytes`, whose length Confluent's serializers leave out."""
         self._check = Checks(schema).check(schema.root)
         self._reading: dict[AvroSchema | None, Plan | None] = {}
-        self.dropped = ""
-        """Names both versions, if the reader's is a later one that has dropped a symbol."""
 
     @cached_property
     def _writing(self) -> Plan | None:
@@ -76,10 +62,7 @@ class _Codec:
         if self.raw:
             content = varint(len(content)) + content
         if reader not in self._reading:
-            keeps = bool(self.dropped)
-            self._reading[reader] = reading_plan(
-                self.schema, reader, named=self._named, always=keeps, lenient=keeps
-            )
+            self._reading[reader] = reading_plan(self.schema, reader, named=self._named)
         if (plan := self._reading[reader]) is not None:
             try:
                 return plan.read(content if type(content) is bytes else bytes(content), 0)
@@ -116,7 +99,7 @@ class _Codec:
         if source.read(1):
             raise ValueError("extra bytes follow the record")
         if not self._named:
-            return copied(plain, False) if reader and reader.has_mutable_defaults else plain
+            return plain
         root = self.schema.root
         return copied((root, plain) if isinstance(root, str) else plain, True)
 
@@ -209,12 +192,7 @@ class Avro(RegistrySerde[_Codec], Generic[T]):
         """Decode `data` from the topic in `context`. May block, and raise `RegistryError`."""
         codec, content = self._read_with(data, context)
         plain: T = codec.read(content, self._reader or self._own())
-        try:
-            return plain if self._shape is None else self._shape.from_native(plain)
-        except ValueError as error:
-            if codec.dropped:
-                raise ValueError(f"{error}; {codec.dropped}") from None
-            raise
+        return plain if self._shape is None else self._shape.from_native(plain)
 
     def deserialize_waits(self, data: bytes, context: Context, /) -> bool:
         """Return whether `deserialize` would call the registry for this `data` and `context`."""
@@ -225,19 +203,6 @@ class Avro(RegistrySerde[_Codec], Generic[T]):
         if self._reader is None and self._schema is not None:
             self._reader = self._parse(self._schema).schema
         return self._reader
-
-    def _prepare(self, parsed: _Codec, schema: Schema, subject: str) -> None:
-        # An enum's default stays for the symbols that a later writer has added.
-        if not (self._schema and (own := self._own()) and replaces_symbols(parsed.schema, own)):
-            return
-        try:
-            old, new = (self._registry.lookup(subject, s).version for s in (schema, self._schema))
-        except RegistryUnavailable:
-            raise
-        except RegistryError:
-            return
-        if old < new:
-            parsed.dropped = f"version {new} of {subject} has dropped a symbol of version {old}"
 
     def _parse(self, schema: Schema) -> _Codec:
         used = self._registry.referenced(schema).values()

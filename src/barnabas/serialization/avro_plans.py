@@ -2,8 +2,9 @@
 
 A reader's schema is resolved as Java's library does it. A union's branch is the one of the same type
 or full name, and otherwise the first that can read the value. A value has the reader's logical type.
-The exceptions are where Java would change the value: another unit or scale, a decimal that meets text
-or plain bytes, and an integer that a float would round. Such a value stays as it was written.
+The exceptions are where Java would misread the stored bytes: another unit or scale, and a decimal
+that meets text or plain bytes. Such a value keeps its meaning. It takes the reader's type if that
+holds it exactly, so that the reader can write it again. Otherwise it stays as it was written.
 
 In all else a plan gives exactly what fastavro gives. Uncompiled, the kernel is slower than fastavro,
 so plans are then made only where fastavro would fail or differ.
@@ -11,6 +12,7 @@ so plans are then made only where fastavro would fail or differ.
 
 from collections.abc import Callable, Container
 from contextlib import suppress
+from decimal import Decimal
 from functools import partial
 from typing import Any, Final
 
@@ -39,16 +41,10 @@ _TYPES: Final[dict[str, tuple[int, type | None, int]]] = {
 }
 """For each type: its kind of plan, the class of a scalar's values, and its size if that is fixed."""
 _INNER: Final = {"array": "items", "map": "values"}
-
-
-def _real(number: int) -> float:
-    return real if (real := float(number)) == number else number
-
-
 _PROMOTIONS: Final[dict[tuple[str, str], Callable[[Any], object] | None]] = {
     ("int", "long"): None,
     ("float", "double"): None,
-    **{(whole, real): _real for whole in ("int", "long") for real in ("float", "double")},
+    **{(whole, real): float for whole in ("int", "long") for real in ("float", "double")},
     ("string", "bytes"): str.encode,
     ("bytes", "string"): bytes.decode,
 }
@@ -62,6 +58,11 @@ _TIMES: Final = {
     **{f"long-{kind}timestamp-micros": (_DAYS, 86_400_000_000) for kind in ("", "local-")},
 }
 """For each type of time: the days that Python's class can hold, and the units in a day."""
+_NANOS: Final[dict[str | None, int]] = {
+    "date 0": 86_400 * 10**9,
+    **{f"timestamp-{name} 0": 1000**n for n, name in enumerate(("nanos", "micros", "millis"))},
+}
+"""The nanoseconds in each `unit_of` that counts from 1970."""
 _NO_PLAN: Final = (RecursionError, TypeError, ValueError, OverflowError)
 
 
@@ -82,11 +83,10 @@ def reading_plan(
         fields: Only these fields of the top record are built. The others are checked.
         always: Make a plan even where fastavro would be faster.
         lenient: A value that its type's class cannot hold, such as the year 10000, stays as stored.
-            So does a symbol that the reader's enum would replace by its default.
     """
     if not always and reader is not None and reader.wrapped == schema.wrapped:
         reader = None
-    needed = always or (reader and (reader.has_branch_defaults or departs(schema, reader)))
+    needed = always or (reader and (reader.has_special_defaults or departs(schema, reader)))
     if not (kernels.COMPILED or needed):
         return None
     try:
@@ -104,19 +104,10 @@ def reading_plan(
 
 def departs(schema: AvroSchema, reader: AvroSchema) -> bool:
     """Whether fastavro would read some values differently, so that only a plan may read them."""
-    return _tried(schema, reader).departs and reader.wrapped != schema.wrapped
-
-
-def replaces_symbols(schema: AvroSchema, reader: AvroSchema) -> bool:
-    """Whether an enum of the reader has only its default for some symbol of the writer."""
-    return _tried(schema, reader).replaces_symbols
-
-
-def _tried(schema: AvroSchema, reader: AvroSchema) -> _Reading:
     reading = _Reading(schema, reader, named=False, lenient=False)
     with suppress(*_NO_PLAN):
         reading.root()
-    return reading
+    return reading.departs and reader.wrapped != schema.wrapped
 
 
 def branch_for(writer: AvroSchema, written: Any, reader: AvroSchema, wanted: Any) -> Any:
@@ -213,7 +204,6 @@ class _Reading:
         self._records: dict[tuple[str, str | None, str], Plan] = {}
         self.departs = False
         """Whether any plan built so far would return a different value than fastavro."""
-        self.replaces_symbols = False
 
     def root(self) -> Plan:
         return self.plan(self._writer.root, self._wanted, type_of(self._writer.root))
@@ -242,9 +232,7 @@ class _Reading:
             plan.parts = [self.plan(node[_INNER[kind]], wanted and wanted[_INNER[kind]])]
         elif kind == "enum" and wanted:
             known, default = set(wanted["symbols"]), wanted.get("default")
-            self.replaces_symbols |= bool(default) and not known.issuperset(plan.names)
-            if not (self._lenient and default):
-                plan.names = [each if each in known else default for each in plan.names]
+            plan.names = [each if each in known else default for each in plan.names]
         elif kind != "enum":
             self._add_logical(plan, node, wanted or node)
         return plan
@@ -291,13 +279,16 @@ class _Reading:
 
     def _add_logical(self, plan: Plan, written: Any, wanted: Any) -> None:
         units = unit_of(written), unit_of(wanted)
+        if units[0] != units[1] and units[0] in _NANOS and units[1] in _NANOS:
+            plan.convert = partial(_in_unit, written, wanted, *(_NANOS[each] for each in units))
+            self.departs = plan.convert_may_fail = True
+            return
         scaled = [isinstance(each, dict) and "scale" in each for each in (written, wanted)]
         is_decimal = scaled[1] or (scaled[0] and type_of(wanted) == "string")
         node = written if is_decimal or (all(units) and units[0] != units[1]) else wanted
         logical, promotion = _plan(node).logical, plan.convert
         promote = plan.convert = None if node is written else promotion
         self.departs |= logical != plan.logical or promote is not promotion
-        self.departs |= promote is _real and type_of(written) == "long"
         read = fastavro.read.LOGICAL_READERS.get(logical)
         if logical in _TIMES and _is_builtin(read):
             (first, end), count = _TIMES[logical]
@@ -309,12 +300,34 @@ class _Reading:
             is_plain = _is_builtin(read) and not promote
             plan.convert = partial(read, writer_schema=node) if is_plain else convert
             plan.convert_may_fail = node["logicalType"] != "decimal"
+        if is_decimal and type_of(written) == "string":
+            plan.convert = partial(_or_as_stored, _decimal)
+        elif is_decimal and type_of(wanted) == "string":
+            plan.convert = partial(_decimal_text, read, node)
         if plan.convert and (self._lenient or (logical == "string-uuid" and not plan.logical)):
             plan.convert = partial(_or_as_stored, plan.convert)
 
 
 def _converted(promote: Any, read: Any, node: Any, value: object) -> object:
     return read(promote(value) if promote else value, node, None)
+
+
+def _in_unit(written: Any, wanted: Any, nanos: int, wanted_nanos: int, number: int) -> object:
+    converted, rest = divmod(number * nanos, wanted_nanos)
+    node, number = (written, number) if rest else (wanted, converted)
+    if read := fastavro.read.LOGICAL_READERS.get(_plan(node).logical):
+        return read(number, node, None)
+    if rest:  # Python has no class for this time, and a bare number would count in the wrong unit.
+        raise ValueError("the time has nanoseconds; read it as timestamp-nanos")
+    return number
+
+
+def _decimal(text: str) -> object:
+    return number if (number := Decimal(text)).is_finite() else text
+
+
+def _decimal_text(read: Any, node: Any, stored: bytes) -> str:
+    return format(read(stored, node, None), "f")
 
 
 def _or_as_stored(convert: Callable[[Any], object], value: object) -> object:

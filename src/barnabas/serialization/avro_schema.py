@@ -3,7 +3,7 @@
 Registries hold schemas that fastavro's parser rejects, such as those with a default of the wrong
 type, a decimal without a precision, or a type that is defined twice. Here an invalid default is
 ignored, and an invalid logical type is read as its underlying type. Valid defaults are converted
-from JSON to values of their types, which fastavro does not do.
+from JSON to values of their types.
 """
 
 import json
@@ -53,9 +53,10 @@ class AvroSchema:
         """The definition of each named type, by full name. Elsewhere only that name is stored."""
         self.source = (*referenced, text)
         self.has_floats = False
-        self.has_mutable_defaults = False
-        self.has_branch_defaults = False
-        """Whether a default is a record in a union. Newer versions of fastavro misread those."""
+        self.has_special_defaults = False
+        """Whether a default is a record in a union or has a logical type. fastavro's versions
+        differ in how they read those.
+        """
         try:
             for each in self.source[:-1]:
                 self._normalized(json.loads(each), "")
@@ -140,16 +141,15 @@ class AvroSchema:
     def _restore(self, parsed: dict[str, Any]) -> None:
         """Add the defaults and symbols that `_inlined` left out to fastavro's parsed types.
 
-        Each converted default is also stored in `types`, under the key `value` of its field.
+        fastavro converts a default itself. Ours is in `types`, under the key `value` of its field.
         """
         for name in parsed.keys() & self.types.keys():
             ours, theirs = self.types[name], parsed[name]
             theirs.update({key: ours[key] for key in ("symbols", "default") if key in ours})
             for field, twin in zip(ours.get("fields", ()), theirs.get("fields", ()), strict=True):
                 with suppress(ValueError, KeyError, ArithmeticError):
-                    value = self._default(field["default"], field["type"])
-                    field["value"] = twin["default"] = value
-                    self.has_mutable_defaults |= isinstance(value, list | dict | tuple)
+                    field["value"] = self._default(field["default"], field["type"])
+                    twin["default"] = field["default"]
 
     def _default(self, given: Any, schema: Any) -> Any:
         """Convert a default from JSON to the value that fastavro would return for such data.
@@ -163,7 +163,7 @@ class AvroSchema:
                 with suppress(ValueError, KeyError):
                     value = self._default(given, branch)
                     is_record = type_of(self.resolved(branch)) in RECORDS
-                    self.has_branch_defaults |= is_record
+                    self.has_special_defaults |= is_record
                     return (branch, value) if is_record else value
         if type(given) not in _JSON_TYPES.get(kind, ()):
             raise ValueError(given)
@@ -181,6 +181,7 @@ class AvroSchema:
         if kind in ("bytes", "fixed"):
             given = given.encode("latin-1")
         if isinstance(schema, dict) and "logicalType" in schema:
+            self.has_special_defaults = True
             read = fastavro.read.LOGICAL_READERS[f"{kind}-{schema['logicalType']}"]
             return read(given, schema, None)
         return float(given) if kind in ("float", "double") else given

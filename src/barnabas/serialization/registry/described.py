@@ -56,9 +56,6 @@ class RegistrySerde(Generic[P]):
         """Parse a schema. This may call the registry to fetch the schemas that it refers to."""
         raise NotImplementedError
 
-    def _prepare(self, parsed: P, schema: Schema, subject: str) -> None:
-        """Called before the first record of a schema is read. This may call the registry."""
-
     def serialize_waits(self, _value: object, context: Context, /) -> bool:
         """Return whether `serialize` would call the registry for this `context`."""
         return self._writer.waits(context)
@@ -101,8 +98,7 @@ class RegistrySerde(Generic[P]):
                 # subject.
                 schema = self._registry.schema(found)
             schema.refuse_rules("READ")
-            self._prepare(parsed := self._checked(found, schema), schema, subject)
-            self._for_reading.keep((found, subject), parsed)
+            parsed = self._for_reading.keep((found, subject), self._checked(found, schema))
         return parsed, content
 
     def _checked(self, schema_id: int | str, schema: Schema) -> P:
