@@ -1,8 +1,9 @@
-"""`Protobuf` reads a legal change as Protobuf does, follows a move, and needs no registry."""
+"""`Protobuf` reads a legal change as Protobuf does, follows a move of Connect's, and needs no registry."""
 
 import socket
 import time
-from itertools import count
+from itertools import count, product
+from random import Random
 from unittest.mock import Mock
 
 import pytest
@@ -16,6 +17,7 @@ from barnabas.serialization import (
     RegistryUnavailable,
     Schema,
     header,
+    message_indexes,
 )
 from tests.compare.scenarios.schema_changes import LEGAL_PROTOBUF
 from tests.serialization.registry import unchecked_registry
@@ -37,31 +39,50 @@ def registry(url):
     return RegistryClient(url)
 
 
-def version(registry, fields, package=""):
-    """Register a version, and return its class and a function that encodes a record."""
-    text = f'syntax = "proto3"; {package} {IMPORTS} message R {{ {fields} }}'
+def version(registry, fields, package="package db.public.t;", name="Value"):
+    """Register a version, and return its class and a function that encodes a record.
+
+    By default it has the name that Connect gives to a captured table's rows.
+    """
+    text = f'syntax = "proto3"; {package} {IMPORTS} message {name} {{ {fields} }}'
     number = registry.register("t-value", Schema(text, "PROTOBUF"))
-    message = protobuf_file(registry, number).message_types_by_name["R"]
+    message = protobuf_file(registry, number).message_types_by_name[name]
     kind = message_factory.GetMessageClass(message)
     return kind, lambda **value: header(number) + b"\0" + kind(**value).SerializeToString()
 
 
-TAKEN_FOR_A_MOVE = (
-    "kept, and back as the same type, without a gap in the numbers",
-    "kept as the only field, and back as the same type",
-    "renamed, and its successor takes the name",
-)
-KNOWN_FAULT = pytest.mark.xfail(reason="a field that takes a renamed field's name gets its values")
+def by_hand(registry, fields):
+    return version(registry, fields, "package acme.shop.v1;")
 
 
-@pytest.mark.parametrize(
-    "name",
-    [pytest.param(n, marks=KNOWN_FAULT if n in TAKEN_FOR_A_MOVE else ()) for n in LEGAL_PROTOBUF],
-)
+def hand_written_history(random):
+    """Versions in which names pass freely between fields, while each number keeps its type."""
+    kinds = [random.choice(["int64", "string", "repeated string"]) for _ in range(5)]
+    for _ in range(3):
+        numbers = (
+            range(random.randint(2, 5)) if random.random() < 0.7 else random.sample(range(5), 3)
+        )
+        fields = list(zip(numbers, random.sample("abcde", 5), strict=False))
+        values = {"int64": lambda n: n + 1, "string": str, "repeated string": lambda n: [str(n)]}
+        text = " ".join(f"{kinds[n]} {name} = {n + 1};" for n, name in fields)
+        yield text, {name: values[kinds[n]](n) for n, name in fields}
+
+
+def test_every_version_reads_every_other_as_the_library_does(registry):
+    for seed in range(8):
+        versions = [(*by_hand(registry, t), v) for t, v in hand_written_history(Random(seed))]
+        for (_, encode, value), (kind, *_) in product(versions, repeat=2):
+            serde, data = Protobuf(registry, kind), encode(**value)
+            found = serde.deserialize(data, CONTEXT)
+            assert found == kind.FromString(data[6:])
+            assert serde.deserialize(serde.serialize(found, CONTEXT), CONTEXT) == found
+
+
+@pytest.mark.parametrize("name", LEGAL_PROTOBUF)
 @pytest.mark.parametrize("step", [1, -1], ids=["old records", "new records"])
 def test_a_legal_change_is_read_by_number(registry, name, step):
     (writer, value), (reader, _) = LEGAL_PROTOBUF[name][::step]
-    data, kind = version(registry, writer)[1](**value), version(registry, reader)[0]
+    data, kind = by_hand(registry, writer)[1](**value), by_hand(registry, reader)[0]
     # Equal messages also have the same unknown fields.
     assert Protobuf(registry, kind).deserialize(data, CONTEXT) == kind.FromString(data[6:])
 
@@ -77,6 +98,8 @@ def test_a_legal_change_is_read_by_number(registry, name, step):
         ("string x = 1; string s = 2;", {"x": "a", "s": "b"}, "repeated string s = 1;", {"s": ["b"]}),
         ("int32 id = 1; int32 x = 2; int32 n = 3;", {"id": 1, "x": 2, "n": 3}, "int32 key = 1; int32 n = 2;", {"key": 1, "n": 3}),
         ("int32 a = 1; int32 b = 2; int32 c = 3;", {"a": 1, "b": 2, "c": 3}, "int32 c = 1; int32 d = 2;", {"c": 3}),
+        (WITH_FAX, {"fax": "5", "city": "Oslo"}, "string city = 1; string fax = 3;", {"fax": "5", "city": "Oslo"}),
+        ("string city = 1; int32 z = 3;", {"city": "Oslo"}, WITH_FAX, {"city": "Oslo"}),
         ("int32 x = 1; map<int32, string> m = 2;", {"m": {1: "a"}}, "map<int32, string> m = 1;", {"m": {1: "a"}}),
         ("string x = 1; google.protobuf.Timestamp t = 2;", {"x": "a", "t": {}}, "google.protobuf.Timestamp t = 1;", {"t": {}}),
     ],
@@ -84,6 +107,28 @@ def test_a_legal_change_is_read_by_number(registry, name, step):
 def test_a_moved_field_is_read_by_name(registry, writer, value, reader, expected):
     data, kind = version(registry, writer)[1](**value), version(registry, reader)[0]
     assert Protobuf(registry, kind).deserialize(data, CONTEXT) == kind(**expected)
+
+
+@pytest.mark.parametrize(
+    ("package", "name", "more", "city"),
+    [
+        ("", "ConnectDefault1", "", "Oslo"),
+        ("package db.public.t;", "Key", "", "Oslo"),
+        ("package routed;", "Envelope", "string before = 7; string after = 8; string op = 9;", "Oslo"),
+        ("", "customers", 'string n = 9 [json_name = "decimal_scale_2_n"];', "Oslo"),
+        ("", "Envelope", "", "5"),
+        ("package kv;", "Value", "", "5"),
+        ("package db.public.t; message Other {}", "Value", "", "5"),
+    ],
+)  # fmt: skip
+def test_only_a_schema_that_shows_connects_hand_is_read_by_name(
+    registry, package, name, more, city
+):
+    data = version(registry, WITH_FAX + more, package, name)[1](fax="5", city="Oslo")
+    if "Other" in package:
+        data = data[:5] + message_indexes([1]) + data[6:]
+    kind, _ = version(registry, WITHOUT_FAX + more, package, name)
+    assert Protobuf(registry, kind).deserialize(data, CONTEXT).city == city
 
 
 def test_the_messages_around_a_move_are_read_by_number(registry):
@@ -105,7 +150,7 @@ def test_the_messages_around_a_move_are_read_by_number(registry):
 def test_a_moved_field_that_the_class_cannot_hold_is_an_error(registry, written, value, read):
     data = version(registry, f"bytes x = 1; {written} n = 2;")[1](n=value)
     kind, _ = version(registry, f"{read} n = 1;")
-    with pytest.raises(ValueError, match=r"schema \d+ and the class R differ.* R\.n"):
+    with pytest.raises(ValueError, match=r"schema \d+ and the class Value differ.*Value\.n"):
         Protobuf(registry, kind).deserialize(data, CONTEXT)
 
 
@@ -124,7 +169,7 @@ def test_a_silent_registry_costs_one_short_wait(monkeypatch, caplog):
         registry = RegistryClient(f"http://127.0.0.1:{silent.getsockname()[1]}", retries=0)
         started = time.monotonic()
         for n in range(100):
-            serde, data = Protobuf(registry, StringValue), header(1 + n % 5) + b"\0\n\3tea"
+            serde, data = Protobuf(registry, StringValue), header(1 + n % 5) + b"\2\x0e\n\3tea"
             assert serde.deserialize_waits(data, CONTEXT) == (n == 0)
             assert serde.deserialize(data, CONTEXT).value == "tea"
         assert time.monotonic() - started < 5
@@ -147,7 +192,7 @@ def test_a_move_is_noticed_after_an_outage(url, registry, monkeypatch):
     requests, now_ms = count(), 0
     monkeypatch.setattr(f"{LOOKUPS}.monotonic_ms", lambda: now_ms)
     data = version(registry, WITH_FAX)[1](fax="5", city="Oslo")
-    serde = Protobuf(Failing(url), version(registry, WITHOUT_FAX)[0])
+    serde = Protobuf(Failing(url, basic_auth="own:state"), version(registry, WITHOUT_FAX)[0])
     for now_ms in (0, 1000, 31_000, 32_000):  # noqa: B007
         assert cities(100) == {"5"}
         assert not serde.deserialize_waits(data, CONTEXT)

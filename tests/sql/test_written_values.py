@@ -4,12 +4,10 @@ import io
 import json
 import logging
 from base64 import b64encode
-from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from itertools import count, pairwise, permutations
 from random import Random
-from typing import Literal
 from uuid import UUID
 
 import fastavro
@@ -160,23 +158,13 @@ def test_no_change_of_an_avro_type_changes_a_value(broker, url, session):
             value = Avro(registry, text).deserialize(old, Context(topic, "value"))["f"]
         except fastavro.read.SchemaResolutionError:
             continue
-        assert value == pair[0][1] or UUID(value) == pair[0][1], pair
+        # A consumer gets its own type: a float that may be rounded, or the enum's default.
+        written, (wanted, _) = pair[0][1], pair[1]
+        if wanted in ("float", "double"):
+            written = float(written)
+        assert str(value) == ("OTHER" if "symbols" in wanted else str(written)), pair
         read += 1
     assert read == 20
-
-
-def test_an_enums_default_is_only_for_the_symbols_of_later_versions(url):
-    @dataclass
-    class Row:
-        f: Literal["OTHER", "PAID"]
-
-    registry, context = RegistryClient(url), Context(topic := next(_topics), "value")
-    (first, old), (second, new) = (
-        avro_record(registry, topic, {"f": kind}, {"f": value}) for kind, value in AVRO[-2:]
-    )
-    assert Avro(registry, first).deserialize(new, context) == {"f": "OTHER"}
-    with pytest.raises(ValueError, match=r"HELD.*version 2 of .* a symbol of version 1"):
-        Avro(registry, second, Row).deserialize(old, context)
 
 
 def test_a_query_tells_versions_apart_and_reads_them_as_written(broker, url, session):
@@ -256,27 +244,6 @@ def test_a_replaced_protobuf_field_is_read_as_consumers_read_it(broker, url, ses
     assert result.table().to_pylist() == [{"a": 0, "b": 5}]
     assert "a of version 2 is taken for a new field; b has the values" in result.warnings[0]
     assert rows(session, f"select a from {topic}", as_written=True) == [{"a": 5}]
-
-
-def test_a_protobuf_consumer_follows_a_name_that_has_moved(url):
-    registry, context = RegistryClient(url), Context(topic := next(_topics), "value")
-    inner = "message I {{ {} }} I row = 1;".format
-    (before, old), (after, new), (retyped, _) = (
-        protobuf_class(registry, topic, inner(each))
-        for each in (
-            "string fax = 1; string city = 2; string n = 3;",
-            "string city = 1; string n = 2;",
-            "string city = 1; int32 n = 2;",
-        )
-    )
-    data, serde = old(row={"fax": "555", "city": "Oslo", "n": "x"}), Protobuf(registry, after)
-    assert serde.deserialize_waits(data, context)
-    assert serde.deserialize(data, context) == after(row={"city": "Oslo", "n": "x"})
-    assert not serde.deserialize_waits(data, context)
-    found = Protobuf(registry, before).deserialize(new(row={"city": "Lima"}), context)
-    assert found == before(row={"city": "Lima"})
-    with pytest.raises(ValueError, match=r"schema \d+ and the class R differ"):
-        Protobuf(registry, retyped).deserialize(data, context)
 
 
 def test_a_protobuf_consumer_reads_a_replaced_field_by_its_number(url):

@@ -1,17 +1,17 @@
 """The Protobuf serializer and deserializer, which use a registry and protoc's generated classes."""
 
 import base64
-from collections.abc import Callable
-from functools import partial
 from typing import Any, Final, Generic, TypeVar, Unpack, cast
 
 from barnabas.serialization.base import Context, SerializationError
 from barnabas.serialization.library import library
+from barnabas.serialization.registry.admin import context_prefix
+from barnabas.serialization.registry.any_format import file_descriptor
 from barnabas.serialization.registry.client import RegistryClient
-from barnabas.serialization.registry.protobuf_lookups import lookup
+from barnabas.serialization.registry.protobuf_lookups import Lookup, lookup
 from barnabas.serialization.registry.schemas import PROTOBUF, Reference, Schema
 from barnabas.serialization.registry.subjects import Writer, WriterOptions
-from barnabas.serialization.wire import header, message_indexes, unframed
+from barnabas.serialization.wire import header, message_indexes, message_path, unframed
 
 M = TypeVar("M")
 _message = library("google.protobuf.message", "protobuf")
@@ -24,11 +24,13 @@ class Protobuf(Generic[M]):
     """Serializes and deserializes Protobuf messages in Confluent's wire format.
 
     The schema is the .proto file of the class. Each file that it imports is registered, or looked
-    up, under a subject with the file's name. Data is always read as a message of the class,
-    whichever schema it was written with. Unknown fields are kept. If the fields of that schema have
-    moved to each other's numbers, as after a table has lost a column, they are matched by name.
-    The first record of a schema waits up to 2 seconds for the registry to show that. Reading also
-    works while the registry is down, and with None in its place.
+    up, under a subject with the file's name. Records are read by field number, and unknown fields
+    are kept. A record of another message type raises `ValueError`. If Connect has generated the
+    record's schema, and its columns have moved to each other's numbers, they are matched by name.
+
+    The first record of a schema waits up to 2 seconds for the registry. While that is down, records
+    are read unchecked if their message has the same place in its file as the class's. With None as
+    the registry, every record is read as the class.
 
     Args:
         registry, options: As for `Avro`.
@@ -53,6 +55,8 @@ class Protobuf(Generic[M]):
         self._normalize = options.get("normalize_schemas", False)
         descriptor = self._kind.DESCRIPTOR
         self._path = _path(descriptor)
+        self._latest = options.get("use_latest_version", False)
+        self._heads: dict[tuple[int, str], bytes] = {}
         self._writer = Writer(registry, self._schema, descriptor.full_name, **options)
         # A program that only reads may pass None or a mock, and a mock can fool `isinstance`.
         self._has_registry = issubclass(type(registry), RegistryClient)
@@ -62,7 +66,10 @@ class Protobuf(Generic[M]):
         if not isinstance(value, self._kind):
             raise SerializationError(f"{type(value).__name__} is no {self._kind.__name__}")
         found = self._writer.registered(context)
-        return header(found.id) + self._path + cast(bytes, value.SerializeToString())
+        if (key := (found.id, found.subject)) not in self._heads:
+            path = self._path_in(*key) if self._latest else self._path
+            self._heads[key] = header(found.id) + message_indexes(path)
+        return self._heads[key] + cast(bytes, value.SerializeToString())
 
     def serialize_waits(self, _value: M, context: Context, /) -> bool:
         """Return whether `serialize` would call the registry for this `context`."""
@@ -71,21 +78,32 @@ class Protobuf(Generic[M]):
     def deserialize(self, data: bytes, context: Context, /) -> M:
         """Decode `data` from the topic in `context`. May block for a schema's first record."""
         found, content = unframed(data, context, indexes=True)
-        parse: Callable[[bytes], M] = self._kind.FromString
-        if self._has_registry:
-            known = lookup(self._registry, self._kind, found, context.topic)
-            parse = known.parse or known.parser(partial(self._writer.subject, context))
-        return parse(content)
+        if not self._has_registry:
+            return cast(M, self._kind.FromString(content))
+        subject, path = self._writer.subject(context), message_path(data, context)
+        known = self._lookup(subject, found)
+        parse = known.parsers.get(path) or known.parser(self._registry, subject, path, self._path)
+        return cast(M, parse(content))
 
     def deserialize_waits(self, data: bytes, context: Context, /) -> bool:
         """Return whether `deserialize` would call the registry for this `data` and `context`."""
         if not self._has_registry:
             return False
         try:
-            known = lookup(self._registry, self._kind, unframed(data, context)[0], context.topic)
+            return self._lookup(self._writer.subject(context), unframed(data, context)[0]).waits()
         except ValueError:
             return False
-        return known.parse is None and known.waits()
+
+    def _lookup(self, subject: str, schema_id: int | str) -> Lookup:
+        return lookup(self._registry._rest.identity, context_prefix(subject), schema_id, self._kind)
+
+    def _path_in(self, schema_id: int, subject: str) -> tuple[int, ...]:
+        """Return the class's place in another version, whose messages may have another order."""
+        from barnabas.serialization.registry.protobuf_classes import namesake
+
+        schema = self._registry.schema(schema_id, "serialized", subject=subject)
+        found = namesake(file_descriptor(self._registry, schema), self._kind.DESCRIPTOR)
+        return _path(found) if found else self._path
 
     def _schema(self) -> Schema:
         return self._described(self._kind.DESCRIPTOR.file)
@@ -108,8 +126,8 @@ class Protobuf(Generic[M]):
         return Schema(text, PROTOBUF, tuple(references))
 
 
-def _path(descriptor: Any) -> bytes:
-    """Return the encoded message indexes that locate a message in its .proto file."""
+def _path(descriptor: Any) -> tuple[int, ...]:
+    """Return the message indexes that locate a message in its .proto file."""
     path = []
     while descriptor is not None:
         above = descriptor.containing_type
@@ -118,4 +136,4 @@ def _path(descriptor: Any) -> bytes:
         )
         path.append(list(beside).index(descriptor.name))
         descriptor = above
-    return message_indexes(path[::-1])
+    return tuple(path[::-1])

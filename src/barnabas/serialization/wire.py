@@ -86,6 +86,14 @@ def unframed(data: bytes, context: Context, *, indexes: bool = False) -> tuple[i
     return found, data[end:] if prefix is None else data
 
 
+def message_path(data: bytes, context: Context) -> tuple[int, ...]:
+    """Return the message indexes of a Protobuf record that `unframed` has accepted."""
+    if context.headers:
+        data = dict(context.headers).get(f"__{context.part}_schema_id") or data
+    at = _GUID_END if data[0] else HEADER_BYTES
+    return (0,) if data[at : at + 1] == b"\0" else read_message_indexes(data, at)[0]
+
+
 def message_indexes(path: Sequence[int]) -> bytes:
     """Encode the `path` to a Protobuf message in its file, outermost message first.
 

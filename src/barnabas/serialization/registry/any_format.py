@@ -18,7 +18,7 @@ from barnabas.records.record import Headers
 from barnabas.serialization.base import Context
 from barnabas.serialization.registry.client import RegistryClient
 from barnabas.serialization.registry.schemas import AVRO, PROTOBUF, Schema, SchemaNotFound
-from barnabas.serialization.wire import HEADER_BYTES, read_message_indexes, unframed
+from barnabas.serialization.wire import HEADER_BYTES, message_path, unframed
 
 if TYPE_CHECKING:
     from barnabas.serialization.avro_schema import AvroSchema
@@ -103,23 +103,11 @@ class AnyFormat:
                 texts = {n: v.schema.text for n, v in self._registry.referenced(schema).items()}
             found = Description(schema_id, schema.kind, texts | {"": schema.text})
             return self._described.setdefault((schema_id, ()), found)
-        prefix = dict(context.headers).get(f"__{context.part}_schema_id") or data
-        path, _ = read_message_indexes(prefix, HEADER_BYTES if prefix[0] == 0 else 17)
-        if (schema_id, path) not in self._described:
-            self._described[schema_id, path] = Description(
-                schema_id, PROTOBUF, {}, self._message(schema_id, path)
-            )
+        if (schema_id, path := message_path(data, context)) not in self._described:
+            file = file_descriptor(self._registry, self._registry.schema(schema_id, "serialized"))
+            found = Description(schema_id, PROTOBUF, {}, message_at(file, path))
+            self._described[schema_id, path] = found
         return self._described[schema_id, path]
-
-    def _message(self, schema_id: int | str, path: tuple[int, ...]) -> Any:
-        file = file_descriptor(self._registry, self._registry.schema(schema_id, "serialized"))
-        try:
-            found = list(file.message_types_by_name.values())[path[0]]
-            for index in path[1:]:
-                found = found.nested_types[index]
-        except IndexError as error:
-            raise ValueError(f"the record does not match its schema: {error}") from None
-        return found
 
     def value(self, data: bytes, context: Context) -> Any:
         """Decode a record into Python values, or into `msgspec.Raw` if it has a JSON Schema.
@@ -214,6 +202,17 @@ def _group(
             # `extend` keeps the values before the error, and `results` resumes at the next record.
             bad.add(indexes[len(values) + len(bad)])
     return Group(found, [at for at in indexes if at not in bad] if bad else indexes, values)
+
+
+def message_at(file: Any, path: tuple[int, ...]) -> Any:
+    """Return the message of a FileDescriptor that a record's indexes name. Raises `ValueError`."""
+    try:
+        found = list(file.message_types_by_name.values())[path[0]]
+        for index in path[1:]:
+            found = found.nested_types[index]
+    except IndexError as error:
+        raise ValueError(f"the record does not match its schema: {error}") from None
+    return found
 
 
 def file_descriptor(registry: RegistryClient, schema: Schema) -> Any:

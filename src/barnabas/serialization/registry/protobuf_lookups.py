@@ -1,8 +1,9 @@
 """Looks up the schema of a Protobuf record, without making its reader depend on the registry.
 
-The schema is only needed to notice fields that have moved. So each request runs in a thread, and
-records wait for it only briefly. Until it succeeds they are read by number, and it is repeated in the
-background. Deserializers with the same client share this state, so an outage costs them one wait.
+The schema shows whether the record is of the reader's type. Each request runs in a thread, and
+records wait for it only briefly. Until it succeeds they are read unchecked, and it is repeated in the
+background. All deserializers of a process that ask the same registry share this state, so a schema
+costs them one request, and an outage one wait. The state holds no client.
 """
 
 from collections.abc import Callable
@@ -16,7 +17,7 @@ from typing import Any, Final
 from barnabas.host.background import Latch, Thread
 from barnabas.host.clock import monotonic_ms
 from barnabas.serialization.registry.client import RegistryClient
-from barnabas.serialization.registry.schemas import RegistryUnavailable, SchemaNotFound
+from barnabas.serialization.registry.schemas import PROTOBUF, RegistryUnavailable, SchemaNotFound
 from barnabas.serialization.registry.subjects import MAX_SUBJECTS
 from barnabas.telemetry import get_logger
 
@@ -34,17 +35,32 @@ class _Outage:
     """When the registry last failed, or was last tried again. A response resets it."""
 
 
-class Lookup:
-    """Finds the parser for one schema, topic and class. `parse` is None until it is known."""
+@dataclass
+class _Fetched:
+    """A schema's format, and the FileDescriptor if that is Protobuf."""
 
-    def __init__(
-        self, registry: RegistryClient, kind: Any, schema_id: int | str, _topic: str
-    ) -> None:
-        self.parse: Callable[[bytes], Any] | None = None
-        self._registry, self._kind, self._id = registry, kind, schema_id
+    format: str = ""
+    file: Any = None
+
+
+class Lookup:
+    """Finds the parsers for one schema and class. `parsers` has one for each message seen so far."""
+
+    def __init__(self, registry: bytes, context: str, schema_id: int | str, kind: Any) -> None:
+        from barnabas.serialization.registry.protobuf_classes import namesake
+
+        self.parsers: dict[tuple[int, ...], Callable[[bytes], Any]] = {}
+        self._kind, self._id = kind, schema_id
         self._outage, self._done = _outage_of(registry), Latch()
         self._asked_ms = self._deadline_ms = -inf
-        self._problem, self._has_warned = "the registry does not respond", False
+        self._problem, self._is_down = "the registry does not respond", True
+        self._has_warned = False
+        self._shared, self._own = _fetched(registry, context, schema_id), _Fetched()
+        # A test's registry may get the address of an earlier one, with other schemas under the same
+        # ids. So a record is never refused because of a file that was fetched for another class.
+        if self._shared.file and namesake(self._shared.file, kind.DESCRIPTOR):
+            self._own = copy(self._shared)
+            self._done.set()
 
     def waits(self) -> bool:
         """Whether `parser` would block."""
@@ -54,8 +70,36 @@ class Lookup:
         is_first = self._asked_ms == -inf and now >= self._outage.failed_ms + _OUTAGE_MS
         return is_first or now < self._deadline_ms
 
-    def parser(self, subject: Callable[[], str]) -> Callable[[bytes], Any]:
-        """Return the parser for the next record, and start a request if one is due."""
+    def parser(
+        self, registry: RegistryClient, subject: str, path: tuple[int, ...], own: tuple[int, ...]
+    ) -> Callable[[bytes], Any]:
+        """Return the parser for a record of the message at `path`. The class's is at `own`.
+
+        Raises `ValueError` for a record of another type. If the schema is not known, but the paths
+        suggest another type, the error is the one with which the request failed.
+        """
+        from barnabas.serialization.registry.protobuf_classes import class_parser
+
+        if not self._own.format:
+            self._wait(registry, subject)
+        if (found := self._own).file:
+            self.parsers[path] = class_parser(found.file, self._id, path, self._kind)
+            return self.parsers[path]
+        if found.format:
+            raise ValueError(f"schema {self._id} is of type {found.format}, not {PROTOBUF}")
+        if path != own:
+            failure = RegistryUnavailable if self._is_down else ValueError
+            name = self._kind.DESCRIPTOR.full_name
+            raise failure(
+                f"schema {self._id} must show that the record is a {name}: {self._problem}"
+            )
+        if not self._has_warned:
+            self._has_warned = True
+            _log.warning(_UNCHECKED, self._id, self._problem)
+        return self._kind.FromString  # type: ignore[no-any-return]
+
+    def _wait(self, registry: RegistryClient, subject: str) -> None:
+        """Start a request if one is due, and wait for the first one."""
         now = monotonic_ms()
         if now >= max(self._asked_ms, self._outage.failed_ms) + RETRY_MS:
             if self.waits():
@@ -65,31 +109,27 @@ class Lookup:
             self._asked_ms = now
             with suppress(RuntimeError):  # The process can start no thread.
                 Thread(
-                    target=self._ask, args=[subject], name="barnabas-schema", daemon=True
+                    target=self._ask, args=[registry, subject], name="barnabas-schema", daemon=True
                 ).start()
         if now < self._deadline_ms and not self._done.wait((self._deadline_ms - now) / 1000):
             self._outage.failed_ms, self._deadline_ms = now, -inf
-        if (parse := self.parse) is None and not self._has_warned:
-            self._has_warned = True
-            _log.warning(_UNCHECKED, self._id, self._problem)
-        return parse or self._kind.FromString
 
-    def _ask(self, subject: Callable[[], str]) -> None:
+    def _ask(self, registry: RegistryClient, subject: str) -> None:
         from barnabas.serialization.registry.any_format import file_descriptor
-        from barnabas.serialization.registry.protobuf_versions import class_parser
 
-        is_down = False
         try:
             # The copy shares the caches but not the lock, so a slow request holds up no other call.
-            registry = copy(self._registry)
+            registry = copy(registry)
             try:
-                schema = registry.schema(self._id, "serialized", subject=subject())
+                schema = registry.schema(self._id, "serialized", subject=subject)
             except SchemaNotFound:  # The record may have been copied from another topic.
                 schema = registry.schema(self._id, "serialized")
-            self.parse = class_parser(file_descriptor(registry, schema), self._id, self._kind)
+            file = file_descriptor(registry, schema) if schema.kind == PROTOBUF else None
+            self._shared.file, self._is_down = file, False
+            self._own = _Fetched(schema.kind, file)
         except Exception as error:
-            self._problem, is_down = str(error), isinstance(error, RegistryUnavailable)
-        self._outage.failed_ms = monotonic_ms() if is_down else -inf
+            self._problem, self._is_down = str(error), isinstance(error, RegistryUnavailable)
+        self._outage.failed_ms = monotonic_ms() if self._is_down else -inf
         self._done.set()
 
 
@@ -97,5 +137,10 @@ lookup: Final = lru_cache(maxsize=MAX_SUBJECTS)(Lookup)
 
 
 @lru_cache(maxsize=MAX_SUBJECTS)
-def _outage_of(_registry: RegistryClient) -> _Outage:
+def _fetched(_registry: bytes, _context: str, _schema_id: int | str) -> _Fetched:
+    return _Fetched(PROTOBUF)
+
+
+@lru_cache(maxsize=MAX_SUBJECTS)
+def _outage_of(_registry: bytes) -> _Outage:
     return _Outage()

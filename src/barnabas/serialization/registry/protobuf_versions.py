@@ -1,14 +1,15 @@
 """Reads a Protobuf message as another version's, without changing a value.
 
-Protobuf identifies a field by its number. Connect's converters number a table's columns by position,
-so a dropped or inserted column *moves* the later ones to each other's numbers (see `_has_moved`).
+Protobuf identifies a field by its number. Confluent's converter, and ours before 0.8, number a table's
+columns by position. A dropped or inserted column then *moves* the later ones to each other's numbers.
 
 For SQL the writer's class parses, so each value keeps its type and each enum value its name. Fields
 are matched by name, and a number identifies a renamed field unless the message's fields have moved.
-A consumer's class reads by number, except for the fields that have moved.
+A consumer follows a move only in a schema that Connect has generated (see `protobuf_classes.py`).
 """
 
 import base64
+import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import lru_cache, partial
@@ -18,6 +19,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf import descriptor_pb2, message_factory
 from google.protobuf.descriptor import FieldDescriptor as Field
 
+from barnabas.serialization.registry.protobuf_files import field_parameters
 from barnabas.serialization.registry.protobuf_values import (
     Convert,
     field_converter,
@@ -36,6 +38,8 @@ _COMPATIBLE: Final = (
     {Field.TYPE_STRING, Field.TYPE_BYTES},
 )
 _WELL_KNOWN: Final = ("google.", "confluent.")
+_GENERATED: Final = re.compile(r"(.*\.)?ConnectDefault\d+|(\w+\.){2,}(?!v\d)\w+\.(Key|Value)")
+"""The names of Connect's unnamed structs, and of a captured table's `prefix.schema.table.Value`."""
 
 
 class Pair(NamedTuple):
@@ -88,28 +92,21 @@ def _has_place(message: Any, field: Any) -> bool:
     return other.number == field.number or _is_retired(field.containing_type, other.number)
 
 
-def class_parser(file: Any, schema_id: int | str, kind: Any) -> Any:
-    """Return the function that parses a schema's records as `kind`, and follows moved fields."""
-    new = kind.DESCRIPTOR
-    name = new.full_name.removeprefix(f"{new.file.package}.")
-    try:
-        old = file.pool.FindMessageTypeByName(f"{file.package}.{name}".lstrip("."))
-    except KeyError:
-        return kind.FromString
-    parse = message_factory.GetMessageClass(old).FromString
-
-    def by_name(data: bytes) -> Any:
-        try:
-            _copy(parse(data), found := kind())
-        except ValueError as error:
-            raise ValueError(f"schema {schema_id} and the class {name} differ: {error}") from None
-        return found
-
-    return by_name if _targets(old, new) else kind.FromString
+@lru_cache(maxsize=1024)
+def is_generated(file: Any) -> bool:
+    """Whether a schema shows that a converter of Connect has generated it."""
+    if len(file.message_types_by_name) != 1:
+        return False
+    [top] = file.message_types_by_name.values()
+    is_event = top.name == "Envelope" and {"before", "after", "op"} <= set(top.fields_by_name)
+    return bool(is_event or _GENERATED.fullmatch(top.full_name)) or any(
+        field.json_name.startswith("decimal_scale_") or "connect.name" in field_parameters(field)
+        for field in top.fields
+    )
 
 
 @lru_cache(maxsize=1024)
-def _targets(old: Any, new: Any) -> dict[Any, Any]:
+def moves(old: Any, new: Any) -> dict[Any, Any]:
     """Map each field that can't be read by its number to the field that takes its value, or None."""
     if _has_moved(old, new):
         first = min(min(a.number, b.number) for a, b in _renumbered(old, new))
@@ -125,10 +122,10 @@ def _targets(old: Any, new: Any) -> dict[Any, Any]:
     } | moved
 
 
-def _copy(source: Any, target: Any) -> None:
+def copy_by_name(source: Any, target: Any) -> None:
     """Fill `target` from `source`, which is used up. Raises `ValueError` if a value doesn't fit."""
     target.SetInParent()
-    targets = _targets(source.DESCRIPTOR, target.DESCRIPTOR)
+    targets = moves(source.DESCRIPTOR, target.DESCRIPTOR)
     for old, value in source.ListFields():
         if (new := targets.get(old)) is not None:
             try:
@@ -147,12 +144,12 @@ def _assign(target: Any, old: Any, new: Any, value: Any) -> None:
     values = value if is_repeated(old) else [value]
     if item and item.message_type:
         for key in value:
-            _copy(value[key], held[key])
+            copy_by_name(value[key], held[key])
     elif item:
         held.update(value)
     elif old.message_type:
         for each in values:
-            _copy(each, held.add() if is_repeated(new) else held)
+            copy_by_name(each, held.add() if is_repeated(new) else held)
     elif is_repeated(new):
         held.extend(values)
     else:
@@ -168,12 +165,14 @@ def _numbered(old: Any, new: Any) -> dict[Any, Any]:
 def _has_moved(old: Any, new: Any) -> bool:
     """Whether a name has another number, and reading by number would confuse it with another field.
 
-    Protobuf allows a name to be given to a new field. That is what has happened if one of the two
-    numbers is retired, or if the types fit better by number than by name.
+    Protobuf allows an author to give a name to a new field. That is what has happened if one of the
+    two numbers is retired, or if the types fit better by number than by name.
     """
     for a, b in _renumbered(old, new):
         numbers = a.number, b.number
         shared = [n for n in numbers if n in old.fields_by_number and n in new.fields_by_number]
+        if shared and is_generated(old.file):
+            return True
         by_number = (_difference(old.fields_by_number[n], new.fields_by_number[n]) for n in shared)
         is_retired = _is_retired(new, a.number) or _is_retired(old, b.number)
         if not is_retired and _difference(a, b) <= max(by_number, default=-1):
@@ -187,7 +186,7 @@ def _renumbered(old: Any, new: Any) -> list[tuple[Any, Any]]:
 
 
 def _is_retired(message: Any, number: int) -> bool:
-    """Whether a number is deprecated, reserved or skipped. No converter leaves it so."""
+    """Whether a number is deprecated, reserved or skipped."""
     if field := message.fields_by_number.get(number):
         return bool(field.GetOptions().deprecated)
     message.CopyToProto(proto := descriptor_pb2.DescriptorProto())

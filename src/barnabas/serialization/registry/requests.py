@@ -4,6 +4,7 @@ Only the class `Rest` does I/O.
 """
 
 import base64
+import hashlib
 import json
 import re
 import ssl
@@ -112,6 +113,8 @@ class Rest:
         context: ssl.SSLContext | None,
     ) -> None:
         self._places = list(addresses)
+        self.identity = hashlib.sha256(repr((self._places, authorized)).encode()).digest()
+        """Equal for the clients that ask the same addresses with the same login."""
         self._authorized = authorized
         self._timeout_ms = timeout_ms
         self._retries = retries
