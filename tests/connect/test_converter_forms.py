@@ -28,7 +28,7 @@ def make():
         cls = Plugins().find(name, "converter").load()
         raw = {key.replace("_", "."): str(value) for key, value in more.items()}
         raw |= {"schema.registry.url": registry.url, "output.form": form}
-        return cls(parsed([each.in_form(form) for each in cls.settings], raw))
+        return cls(parsed([each.in_form(form, lossy=form == "java") for each in cls.settings], raw))
 
     with unchecked_registry() as registry:
         yield converter
@@ -150,14 +150,12 @@ def test_protobuf_writes_a_null_array_as_the_refusal_advises(make):
         assert each.decode("t", each.encode(unique("t"), schema, {"tags": None}))[1] == {"tags": []}
 
 
-def test_protobuf_writes_what_confluents_converter_wrote_and_warns_of_nulls(make, caplog):
+def test_protobuf_writes_what_confluents_converter_wrote(make):
     schema = Schema.struct({"day": Schema("int32", optional=True, name="io.debezium.time.Date")})
     topic, value = unique("t"), {"day": None}
     javas = make("Protobuf", optional_for_nullables=False, connect_meta_data=False)
     data = javas.encode(topic, schema, value)
-    assert not caplog.text
     assert make("Protobuf").encode(topic, schema, value) == data
-    assert "optional.for.nullables=true" in caplog.text
     advised = make("Protobuf", optional_for_nullables=True)
     assert advised.decode(topic, advised.encode(topic, schema, value))[1] == value
 

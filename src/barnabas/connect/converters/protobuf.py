@@ -8,11 +8,12 @@ Confluent's converter translates them.
 
 import base64
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
+from itertools import product
 from operator import attrgetter
 from typing import Any, Final
 
@@ -38,11 +39,9 @@ from barnabas.connect.errors import DataError, MismatchError, require
 from barnabas.connect.schema import DATE_NAME, DECIMAL_NAME, TIMESTAMP_NAME, Schema
 from barnabas.serialization import wire
 from barnabas.serialization.registry import schemas
-from barnabas.telemetry import get_logger
 
 _WRAPPED: Final = "barnabas.wrapped"
 DEFAULT_SCALE: Final = 18
-_log = get_logger("barnabas.connect")
 
 
 def _repeated(field: Any) -> bool:
@@ -219,27 +218,22 @@ def _type_schema(
     return _message_schema(field.message_type, style, above)
 
 
-def _has_nullable_scalar(schema: Schema) -> bool:
-    if inner := [schema.values] if schema.values else schema.by_name.values():
-        return any(map(_has_nullable_scalar, inner))
-    return schema.optional and schema.name not in KNOWN
-
-
 class _ProtoWriter(Writer):
     """Converts Connect's values to the dicts that a message's constructor takes."""
 
-    def __init__(self, *, foreign: bool, empties: bool, drops: bool) -> None:
+    def __init__(self, *, foreign: bool, java: bool, empties: bool, drops: bool) -> None:
         """Create a writer.
 
         Args:
             foreign: The registered schema was not derived from the record's. It may have fields
                 that the record lacks, and those don't count as null.
+            java: In the Java form, such a field may also be one that can't be null.
             empties: Write a null array or map as an empty one, instead of refusing it.
             drops: Leave out the nulls inside an array or a map, instead of refusing them.
         """
         super().__init__()
         self._absent = () if foreign else None
-        self._empties, self._drops = empties, drops
+        self._java, self._empties, self._drops = java, empties, drops
 
     def unchanged(self, schema: Schema) -> tuple[tuple[type, ...], int]:
         return ((), 0) if _WRAPPED in schema.parameters else plain_values(schema)
@@ -272,20 +266,28 @@ class _ProtoWriter(Writer):
         return (lambda value: {"value": inner(value)}) if _WRAPPED in schema.parameters else inner
 
     def struct(self, schema: Schema) -> Convert:
+        refused = {
+            name: f"{kind.type} from an empty one; set the converter's null.collections=empty"
+            for name, kind in schema.fields
+            if kind.values is not None and not self._empties
+        }
+        if self._java:
+            advice = "from zero unless the field is `optional`; set the converter's "
+            advice += "optional.for.nullables=false to write zero"
+            refused |= {name: advice for name, kind in schema.fields if not kind.optional}
+            schema = schema.with_fields([(name, k.as_optional()) for name, k in schema.fields])
         inner = super().struct(schema)
-        repeated = [(name, kind.type) for name, kind in schema.fields if kind.values is not None]
 
         def convert(value: Any) -> Any:
             made = inner(value)
-            for name, kind in repeated:
+            for name, text in refused.items():
                 if value.get(name, self._absent) is None:
                     raise DataError(
-                        f"field {name!r}: Protobuf can't tell a null {kind} from an empty one; "
-                        "set the converter's null.collections=empty, or use AvroConverter"
+                        f"field {name!r}: Protobuf can't tell a null {text}, or use AvroConverter"
                     )
             return made
 
-        return convert if repeated and not self._empties else inner
+        return convert if refused else inner
 
     def floating(self, schema: Schema) -> Convert:
         return all_digits(schema, super().floating(schema))
@@ -335,7 +337,8 @@ class ProtobufConverter(RegistryConverter):
             "null.collections",
             default="refuse",
             doc="How a null array or map is written. refuse makes it a bad record. empty writes "
-            "an empty one, and is the default with output.form=java.",
+            "an empty one.",
+            lossy_default="empty",
             choices=("refuse", "empty"),
         ),
         Setting(
@@ -349,8 +352,9 @@ class ProtobufConverter(RegistryConverter):
             "optional.for.nullables",
             "boolean",
             None,
-            "Mark nullable fields as `optional`. Without it, null is written as zero. Only "
-            "with output.form=java.",
+            "Mark nullable fields as `optional`. That is done unless it is false, which writes null "
+            "as zero. Only with output.form=java.",
+            lossy_default=False,
         ),
         Setting(
             "wrapper.for.nullables",
@@ -413,7 +417,7 @@ class ProtobufConverter(RegistryConverter):
         names = config["connect.meta.data"]
         self._style = ProtobufStyle(
             java=java,
-            optionals=not java or bool(optionals),
+            optionals=not java or optionals is not False,
             wrappers=java and config["wrapper.for.nullables"],
             logical_names=(java and registers) if names is None else names,
             nanos=config["nanoseconds"],
@@ -424,35 +428,47 @@ class ProtobufConverter(RegistryConverter):
 
     def describe(self, schema: Schema) -> str:
         """See `RegistryConverter`."""
-        return self._described(schema, self._style)
+        return self._described(schema, self._style).text
 
     def _register(self, topic: str, schema: Schema | None) -> schemas.Registered:
-        """Register `schema`, or reuse its id if Confluent's converter has registered it."""
-        style = self._style
-        if schema is None or not style.java:
+        """Register or look up `schema`, with the field numbers that its subject has so far."""
+        if schema is None or self.has_fixed_schema:
             return super()._register(topic, schema)
-        chosen = style.wrappers or self.config["optional.for.nullables"] is not None
-        if not chosen and _has_nullable_scalar(schema):
-            _log.warning(
-                "%s: a null is written as zero or an empty text, as Confluent's Protobuf converter "
-                "does. Set %s.converter.optional.for.nullables=true to keep it.",
-                *(topic, self.part),
-            )
-        if style.logical_names and self.config["connect.meta.data"] is None:
-            plain = schemas.Schema(
-                self._described(schema, replace(style, logical_names=False)), self.kind
-            )
-            with suppress(schemas.SchemaNotFound):
-                found = self.registry.lookup(self.subject(topic, schema), plain)
-                return schemas.Registered(found.id, plain)
-        return super()._register(topic, schema)
+        subject, style = self.subject(topic, schema), self._style
+        normalize = self.config["normalize.schemas"]
+        versions = []
+        for number in self.registry.numbers(subject, deleted=True):
+            with suppress(DataError):  # The version is in another format, or can't be loaded.
+                versions.append(
+                    self._file(self.registry.version(subject, number, self.form).schema)
+                )
 
-    def _described(self, schema: Schema, style: ProtobufStyle) -> str:
+        def find(wanted: ProtobufStyle) -> schemas.Registered | None:
+            """Confluent's converter may have registered it, by position and without `optional`."""
+            for own, earlier in product((wanted, replace(wanted, optionals=False)), (versions, ())):
+                text = self._described(schema, own, earlier)
+                with suppress(schemas.SchemaNotFound):
+                    found = self.registry.lookup(subject, text, normalize=normalize)
+                    return schemas.Registered(found.id, text)
+            return None
+
+        # The names of logical types would change the columns that the subject's readers get.
+        may_name = versions and style.logical_names and self.config["connect.meta.data"] is None
+        if may_name and find(plain := replace(style, logical_names=False)):
+            style = plain
+        if not self.config["auto.register.schemas"]:
+            return find(style) or super()._register(topic, schema)
+        text = self._described(schema, style, versions)
+        return schemas.Registered(self.registry.register(subject, text, normalize=normalize), text)
+
+    def _described(
+        self, schema: Schema, style: ProtobufStyle, versions: Sequence[Any] = ()
+    ) -> schemas.Schema:
         if schema.type != "struct":
             raise DataError(f"Protobuf needs a struct, not {schema.type}; use HoistField")
         file = self._proto.FileDescriptorProto(name="default", syntax="proto3")
-        Describer(file, style).describe(schema)
-        return base64.b64encode(file.SerializeToString()).decode()
+        Describer(file, style).describe(schema, versions)
+        return schemas.Schema(base64.b64encode(file.SerializeToString()).decode(), self.kind)
 
     def _file(self, registered: schemas.Schema) -> Any:
         """Return the file descriptor of a registered schema, in a new descriptor pool."""
@@ -503,6 +519,7 @@ class ProtobufConverter(RegistryConverter):
         foreign, style = self.has_fixed_schema, self._style
         writer = _ProtoWriter(
             foreign=foreign,
+            java=style.java,
             empties=self.config["null.collections"] == "empty",
             drops=self.config["null.elements"] == "drop",
         )

@@ -3,10 +3,13 @@
 Protobuf's types can't express the precision and scale of a decimal, the width of a small integer,
 or the name of a logical type. These are stored in the `params` of Confluent's field option
 `field_meta`.
+
+Protobuf's readers know a field only by its number. So a field keeps the number that it has in the
+subject's earlier versions, and a new field gets one that none of them has used.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import count
@@ -113,6 +116,32 @@ def _valid(name: str) -> str:
     return re.sub(r"[^\w.]|(?<!\w)(?=\d)", "_", name, flags=re.ASCII)
 
 
+def _number(message: Any, earlier: Sequence[Any]) -> None:
+    """Number the fields of a DescriptorProto, given the descriptors of its earlier versions.
+
+    If those were numbered by position, a number belongs to the last field that had it. A name that
+    was dropped, and comes back with another type, is a new field.
+    """
+    owners: dict[int, Any] = {}
+    for each in earlier:
+        owners = {n: old for n, old in owners.items() if old.name not in each.fields_by_name}
+        owners |= dict(each.fields_by_number)
+    kept = {old.name: old for old in owners.values()}
+    unused = count(1 + max((n for each in earlier for n in each.fields_by_number), default=0))
+    for field in message.field:
+        old, kind = kept.get(field.name), (field.type, field.label == REPEATED)
+        if old and (old.name in earlier[-1].fields_by_name or (old.type, old.is_repeated) == kind):
+            field.number = old.number
+        else:
+            field.number = next(unused)
+
+
+def _inner_message(parent: Any, name: str) -> Any:
+    """Return the message type of a field of `parent`, or of the field's values if it is a map."""
+    found = (field := parent.fields_by_name.get(name)) and field.message_type
+    return _inner_message(found, "value") if found and found.GetOptions().map_entry else found
+
+
 @dataclass(frozen=True, kw_only=True)
 class ProtobufStyle:
     """The converter's settings that control how schemas are translated to and from Protobuf."""
@@ -134,23 +163,32 @@ class Describer:
         self._file, self._style = file, style
         self._defaults = (f"ConnectDefault{number}" for number in count(1))
         self._defined: dict[str, Schema] = {}
+        self._earlier: dict[str, list[Any]] = {}
+        """The descriptors of each message's earlier versions, by its full name."""
 
-    def describe(self, schema: Schema) -> None:
-        """Add the message type for the struct `schema` to the file. Raises `DataError`."""
+    def describe(self, schema: Schema, versions: Sequence[Any] = ()) -> None:
+        """Add the message type for the struct `schema` to the file. Raises `DataError`.
+
+        `versions` are the FileDescriptors of the subject's versions, oldest first.
+        """
         full = _valid(schema.name or next(self._defaults))
         package, _, name = full.rpartition(".")
         if package:
             self._file.package = package
+        found = (
+            each.message_types_by_name.get(name) for each in versions if each.package == package
+        )
+        self._earlier[f".{full}"] = list(filter(None, found))
         self._fill(self._file.message_type.add(name=name), schema, f".{full}")
 
     def _fill(self, message: Any, schema: Schema, path: str) -> None:
-        for number, (name, kind) in enumerate(schema.fields, 1):
+        for name, kind in schema.fields:
             if not _NAME.fullmatch(name):
                 raise MismatchError(
                     f"Protobuf does not allow the field name {name!r}; set the converter's "
                     "scrub.invalid.names=true, or use ReplaceField"
                 )
-            field = message.field.add(name=name, number=number, label=OPTIONAL)
+            field = message.field.add(name=name, label=OPTIONAL)
             camel = "".join(part[:1].upper() + part[1:] for part in name.split("_"))
             if kind.keys is not None and kind.values is not None:
                 entry = message.nested_type.add(name=f"{camel}Entry")
@@ -170,6 +208,7 @@ class Describer:
             elif kind.optional and self._style.optionals and field.type != MESSAGE:
                 field.proto3_optional, field.oneof_index = True, len(message.oneof_decl)
                 message.oneof_decl.add(name=f"_{name}")
+        _number(message, self._earlier[path])
 
     def _annotate(self, field: Any, schema: Schema) -> None:
         _set_params(field, params := self._params(schema))
@@ -231,6 +270,11 @@ class Describer:
             )
         known = self._defined.get(full := f"{path}.{name}")
         if known is None or known.fields != schema.fields:
-            self._defined[full] = schema
+            self._defined[full], field = schema, parent.field[-1].name
+            found = (
+                _inner_message(each, field) or each.nested_types_by_name.get(name)
+                for each in self._earlier[path]
+            )
+            self._earlier[full] = list(filter(None, found))
             self._fill(parent.nested_type.add(name=name), schema, full)
         return full

@@ -169,13 +169,6 @@ class RegistryAdmin(RegistryClient):
         """Return the subjects of all contexts. `deleted` includes the soft-deleted ones."""
         return sorted(self._call("GET", _path("subjects", deleted=deleted), list[str]))
 
-    def numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
-        """Return a subject's version numbers, or an empty list if the subject is unknown."""
-        with suppress(SchemaNotFound):
-            target = _path("subjects", subject, "versions", deleted=deleted)
-            return sorted(self._call("GET", target, list[int]))
-        return []
-
     def versions_of(self, schema_id: int | str) -> dict[str, int]:
         """Return the last version, even if soft-deleted, that has this id or GUID in each subject."""
         is_guid = isinstance(schema_id, str)

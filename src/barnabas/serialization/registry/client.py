@@ -2,9 +2,12 @@
 
 import ssl
 from collections.abc import Callable, Collection, Hashable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
+
+import msgspec
 
 from barnabas.host.background import Lock
 from barnabas.host.clock import monotonic_ms
@@ -249,6 +252,16 @@ class RegistryClient:
     def subjects(self) -> list[str]:
         """Return the names of all subjects."""
         return self._rest.ask("GET", "/subjects", _names)
+
+    def numbers(self, subject: str, *, deleted: bool = False) -> list[int]:
+        """Return the version numbers of `subject`, or an empty list if it is unknown.
+
+        `deleted` includes the soft-deleted versions.
+        """
+        target = f"/subjects/{_quoted(subject)}/versions" + _query(deleted="true" * deleted)
+        with suppress(SchemaNotFound):
+            return sorted(self._rest.ask("GET", target, lambda t: msgspec.convert(t, list[int])))
+        return []
 
     def referenced(self, schema: Schema, form: str = "") -> dict[str, Registered]:
         """Return all schemas that `schema` refers to, directly or indirectly, in `form`.
