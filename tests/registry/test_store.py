@@ -305,3 +305,37 @@ def test_only_the_topic_limits_an_imported_schema(broker: Broker, config: TopicC
         call("PUT /mode", mode="IMPORT")
         assert call.register("a", text, id=7) == 7
         assert call("GET /schemas/ids/7")["schema"] == text
+
+
+def test_no_id_is_given_out_again_after_the_topic_is_deleted(config: TopicConfig) -> None:
+    def start_anew(*imported: int) -> int:
+        with RegistryThread(lambda: open_store(config)) as registry:
+            call = Calls(registry.url)
+            first = call.register("a", '"int"')
+            for number in imported:
+                call("PUT /mode/b", mode="IMPORT")
+                call.register("b", '"long"', id=number)
+        with sync.Admin(config.admin) as admin:
+            admin.delete_topics([config.topic])
+        return first
+
+    assert start_anew(500_000) == 1
+    assert 500_000 < start_anew() < start_anew()
+
+
+def test_the_ids_of_an_earlier_release_are_noted_at_the_start(
+    broker: Broker, config: TopicConfig
+) -> None:
+    broker.create_topic(config.topic, 1, configs={"cleanup.policy": "compact"})
+    key = b'{"keytype":"SCHEMA","subject":"b","version":1,"magic":1}'
+    with sync.Producer(config.producer) as producer:
+        value = b'{"subject":"b","version":1,"id":70000,"schema":"\\"long\\""}'
+        producer.send(config.topic, value, key=key).result()
+    RegistryThread(lambda: open_store(config)).stop()
+    with sync.Admin(config.admin) as admin:
+        admin.delete_topics([config.topic])
+    with RegistryThread(lambda: open_store(config)) as registry:
+        call = Calls(registry.url)
+        call("PUT /mode/b", mode="IMPORT")
+        assert call.register("b", '"long"', id=70_000) == 70_000
+        assert call.register(":.other:a", '"int"') > 70_000

@@ -262,15 +262,17 @@ async def read_lineage(admin: Admin) -> Lineage:
     return Lineage(departures)
 
 
-async def read_entries(admin: Admin) -> dict[bytes | None, bytes | None]:
-    """The last value of each key in the lineage topic. Raises as `read_lineage` does."""
-    cluster, name = admin._calls().cluster, (LINEAGE_TOPIC, 0)
-    metadata = await cluster.retrying(lambda: cluster.refresh([LINEAGE_TOPIC]))
+async def read_entries(
+    admin: Admin, topic: str = LINEAGE_TOPIC
+) -> dict[bytes | None, bytes | None]:
+    """The last value of each key in the first partition of `topic`. Raises as `read_lineage` does."""
+    cluster, name = admin._calls().cluster, (topic, 0)
+    metadata = await cluster.retrying(lambda: cluster.refresh([topic]))
     code = only(metadata.topics, "Metadata").error_code
     if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return {}
     if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-        raise broker_error(code, f"topic {LINEAGE_TOPIC}", "Read")
+        raise broker_error(code, f"topic {topic}", "Read")
     offset = (await admin.list_offsets({name: OffsetSpec.EARLIEST}))[name].offset
     end = (await admin.list_offsets({name: OffsetSpec.LATEST}))[name].offset
     entries: dict[bytes | None, bytes | None] = {}

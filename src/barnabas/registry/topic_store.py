@@ -53,6 +53,7 @@ from barnabas.host.clock import HostClock, wall_ms
 from barnabas.host.random_ import HostRandom
 from barnabas.registry.decisions import Decision, skip_ids
 from barnabas.registry.errors import CannotStart, Code, RegistryError
+from barnabas.registry.high_ids import HighIds
 from barnabas.registry.records import TOPIC, Record, Restored
 from barnabas.registry.state import RegistryState
 from barnabas.telemetry import get_logger
@@ -106,6 +107,7 @@ class TopicStore:
         self._clock = HostClock(asyncio.get_running_loop())
         layout = (1, config.replication_factor, _NEW_TOPIC)
         self._topic = CompactedTopic(config.topic, admin, None, config.consumer, layout)
+        self._high_ids = HighIds(config.topic, admin, config.producer, config.replication_factor)
         self._writer: Producer[bytes, bytes] | None = None
         self._writing = asyncio.Lock()
         self._reading = asyncio.Lock()
@@ -141,6 +143,7 @@ class TopicStore:
                 "and the registry needs exactly one. Choose another with --topic."
             )
         await self._count_lost_records()
+        await self._high_ids.start(self.state)
 
     async def _count_lost_records(self) -> None:
         """Set `state.lost_records` to the number of records deleted from the start of the topic.
@@ -254,6 +257,7 @@ class TopicStore:
                 writer = self._writer or await self._take_over()
                 await self._read_to_end(read_committed=True)
                 await self._count_lost_records()
+                await self._high_ids.note(self.state)
                 if decision is not None and any(self._awaited.values()):
                     return decision.result  # an earlier attempt committed despite its error
                 if not self._unreadable and (skipped := await self._skipped_ids()):
@@ -266,6 +270,7 @@ class TopicStore:
                         raise RegistryError(Code.STORE, self._blocked(next(iter(self._unreadable))))
                     await self._topic.check_compacted()
                     await self._write(writer, decision.records)
+                    await self._high_ids.note(self.state)
                 return decision.result
             except UnusableTopic as error:
                 raise RegistryError(Code.STORE, f"Changes are refused: {error}.") from None

@@ -48,6 +48,8 @@ The restore of a whole cluster adds one more `Departure`, under the new cluster 
 registry uses it to detect the restore, and skip ids, even if the registry's own topic was not in
 the backup.
 """
+SCHEMA_IDS_TOPIC: Final = "__barnabas_schema_ids"
+"""A compacted topic in which schema registries note their highest ids (`registry/high_ids.py`)."""
 COPY_ID: Final = 16_002
 """An ApiVersions tag that asks whether the node runs on a copy of another node's directory.
 

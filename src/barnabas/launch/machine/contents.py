@@ -35,6 +35,7 @@ _EDIT: Final = "# Edit this in the cluster's folder: install.sh replaces the mac
 _ACLS: Final = """\
 acls:
   - {user: registry, operations: [create, read, write, describe-configs], topic: _schemas}
+  - {user: registry, operations: [create, read, write], topic: __barnabas_schema_ids}
   - {user: registry, operations: write, transactional_id: barnabas-registry-_schemas}
   - user: connect
     operations: [create, read, write, describe-configs]
