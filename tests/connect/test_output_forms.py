@@ -5,8 +5,13 @@ import re
 
 import pytest
 
-from barnabas.connect import forms
+from barnabas.connect import Record, forms
+from barnabas.connect.change_events import TRUNCATE_HEADER
+from barnabas.connect.plugins import Plugins
 from barnabas.connect.runtime import config_store, form_migration
+from barnabas.connect.runtime.connector_config import load
+from barnabas.connect.runtime.worker_config import WorkerConfig
+from barnabas.connect.testing import SinkHarness
 from barnabas.sync import Admin
 from tests.connect.connectors.sql_checks import sql
 from tests.connect.workers import LocalWorker, distributed, produce, unique
@@ -142,3 +147,50 @@ def test_a_sinks_output_form_is_detected_from_commits_without_the_workers_folder
     with Admin(bootstrap_servers=address) as admin:
         admin.alter_consumer_group_offsets(f"connect-{old}", {(topic, 0): 1})
     assert form_in(standalone(), sink | {"name": old}) == "barnabas"
+
+
+def test_a_connector_that_has_run_says_once_what_can_now_stop_it(
+    standalone, source, tmp_path, caplog
+):
+    def notices(config):
+        caplog.clear()
+        assert form_in(standalone(), config) == "java"
+        return caplog.text.count("It can now stop at")
+
+    assert [notices(source), notices(source)] == [0, 0]
+    stored = json.loads((tmp_path / "offsets").read_text())
+    earlier = {key: value for key, value in stored.items() if "losses" not in key}
+    (tmp_path / "offsets").write_text(json.dumps(earlier))
+    assert [notices(source | more) for more in ({"output.form": "java"}, {}, {})] == [0, 1, 0]
+
+
+@pytest.mark.parametrize(
+    ("name", "has_notice"),
+    [
+        *((name, True) for name in ("PostgresConnector", "MariaDbConnector", "JdbcSinkConnector")),
+        *((name, True) for name in ("IcebergSinkConnector", "S3SinkConnector", "OpenSearchSink")),
+        *((name, False) for name in ("SqlSink", "PostgresSource", "FileStreamSink")),
+    ],
+)
+def test_only_classes_that_dropped_data_have_a_notice(name, has_notice):
+    name = f"io.debezium.connector.postgresql.{name}" if name == "PostgresConnector" else name
+    # A worker loads a connector that has only one form with the native one.
+    form = "barnabas" if name == "OpenSearchSink" else None
+    spec = load({"connector.class": name}, WorkerConfig({}), Plugins(), form=form)
+    assert bool(form_migration.new_stops(spec)) == has_notice
+
+
+@pytest.mark.parametrize(
+    ("asked", "stops"),
+    [({}, 2), ({"delete.enabled": False}, 1), ({"output.form": "java"}, 0)],
+    ids=str,
+)
+def test_debeziums_sink_skips_deletes_and_truncates_only_if_asked(tmp_path, asked, stops):
+    config = {"connection.url": f"jdbc:sqlite:{tmp_path}/db", "topics": "t"}
+    config |= {"insert.mode": "upsert", "primary.key.mode": "record_key"}
+    sql(config["connection.url"], "CREATE TABLE t (id int PRIMARY KEY)")
+    with SinkHarness("io.debezium.connector.jdbc.JdbcSinkConnector", config | asked) as sink:
+        sink.put(
+            [Record("t", None, {"id": 1}), Record("t", None, headers=[(TRUNCATE_HEADER, True)])]
+        )
+    assert len(sink.reported) == stops

@@ -279,7 +279,10 @@ def converter_cases():
 
 def make(spec, *arguments):
     cls = PLUGINS.find(spec["class"]).load()
-    return cls(parsed(cls.settings, spec["config"]), *arguments)
+    return cls(
+        parsed([each.in_form("barnabas", lossy=True) for each in cls.settings], spec["config"]),
+        *arguments,
+    )
 
 
 def ours(given):

@@ -23,6 +23,7 @@ from tests.support.waiting import eventually
 pytestmark = pytest.mark.interop
 
 UNWRAP = "transforms=u transforms.u.type=io.debezium.transforms.ExtractNewRecordState"
+LOSSY = JSON | {"output.form": "java"}
 CONFIGS = {
     "defaults": "",
     "texts": """decimal.handling.mode=string interval.handling.mode=string binary.handling.mode=hex
@@ -115,7 +116,7 @@ def captured(server, address, workers, name, seed):
                 db.name, topic_prefix=prefix, slot_name=prefix, poll_interval_ms="20"
             )
             settings = CONFIGS[name].replace("PREFIX", prefix).split()
-            worker.create(prefix, config | JSON | dict(each.split("=", 1) for each in settings))
+            worker.create(prefix, config | LOSSY | dict(each.split("=", 1) for each in settings))
         reach(1)
         db.run(*after, "INSERT INTO zz VALUES (2)")
         reach(2)

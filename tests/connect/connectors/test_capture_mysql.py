@@ -223,7 +223,9 @@ def test_changes_keep_the_columns_that_they_had_although_later_ddl_has_run(db):
     db.run("INSERT INTO t VALUES (1, 'a')", "DELETE FROM t")
     db.run("ALTER TABLE t CHANGE note n int unsigned FIRST", "INSERT INTO t VALUES (4000000000, 2)")
     db.run("TRUNCATE /* all */ TABLE `t`", "DROP TABLE t")
-    records = since(db, offsets, skipped_operations="none", tombstones_on_delete="false")
+    records = since(db, offsets, tombstones_on_delete="false")
+    for asked in ({"output_form": "java"}, {"truncate_handling_mode": "skip"}):
+        assert since(db, offsets, tombstones_on_delete="false", **asked)[-1].value["op"] == "c"
     assert [(each.value["op"], each.value["after"]) for each in records] == [
         ("c", {"id": 1, "note": "a"}),
         ("d", None),

@@ -19,6 +19,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.interop, pytest.mark.release]
 
+LOSSY = JSON | IN_MEMORY | {"output.form": "java"}
 CONFIGS = {
     "defaults": "",
     "texts": """decimal.handling.mode=string binary.handling.mode=hex skipped.operations=none
@@ -95,7 +96,7 @@ def test_the_records_are_debeziums(server, address, debezium, standalone, name, 
     db = Database(server)
     before, steps = history(random.Random(f"{name}{seed}"), () if db.is_mariadb else MYSQL)
     db.run(*before, "CREATE TABLE zz AS SELECT 0 n")
-    settings = dict(each.split("=", 1) for each in CONFIGS[name].split()) | JSON | IN_MEMORY
+    settings = dict(each.split("=", 1) for each in CONFIGS[name].split()) | LOSSY
     with standalone() as ours:
         sides = {f"ours{db.name[3:]}": ours, f"java{db.name[3:]}": debezium}
         try:

@@ -576,3 +576,21 @@ def test_a_signal_from_a_topic_is_carried_out_once_and_only_by_its_connector(db,
             assert ids(eventually(source.poll) + db.read(source)) == [("r", number)]
             source.commit()
             source.restart()
+
+
+@pytest.mark.parametrize("lossy", [False, True])
+def test_debeziums_name_drops_data_only_if_output_form_is_set(db, lossy):
+    db.run(
+        "CREATE TYPE pair AS (a int, b int)",
+        "CREATE TABLE t (id int PRIMARY KEY, p pair, span interval, n int DEFAULT 10)",
+    )
+    more = {"connector_class": "io.debezium.connector.postgresql.PostgresConnector"}
+    with db.capture(**more, output_form="java" if lossy else "") as source:
+        db.read(source)
+        db.run("INSERT INTO t VALUES (1, (1, 2), '1 day', NULL)")
+        db.run("INSERT INTO t VALUES (2, NULL, '1 month')", "TRUNCATE t")
+        first, last = db.read(source)
+    assert first.value["after"].get("p") == (None if lossy else b"(1,2)")
+    assert first.value_schema.by_name["after"].by_name["n"].default == 10
+    assert last.value["op"] == ("c" if lossy else "t")
+    assert ["interval.handling.mode" in str(e) for _, e in source.reported] == [True] * (not lossy)

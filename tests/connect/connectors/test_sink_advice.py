@@ -19,6 +19,7 @@ from tests.connect.connectors.stored_objects import objects, store
 from tests.connect.connectors.targets import DuckDbTarget, SqlTarget
 from tests.interop.connect.databases import MariaDb, Postgres
 
+LOSSY = {"output.form": "java"}
 CONFLUENT = "io.confluent.connect.jdbc.JdbcSinkConnector"
 SERVERS = [pytest.param(name, marks=pytest.mark.interop) for name in ("postgres", "mariadb")]
 COLUMNS = ["smallint", "decimal(5,2)", "float4", "boolean", "varchar(3)", "date", "time", "uuid"]
@@ -114,7 +115,7 @@ def test_rounding_gives_what_the_database_stores_for_other_clients(target, seed)
         for _ in range(100)
     ]
     sql(target.url, f"INSERT INTO theirs VALUES {', '.join(map(str, rows))}")
-    with SinkHarness(CONFLUENT, {"connection.url": target.url, "topics": "ours"}) as sink:
+    with SinkHarness(CONFLUENT, {"connection.url": target.url, "topics": "ours"} | LOSSY) as sink:
         sink.put(dict(zip(("n", "price", "at", "day"), row, strict=True)) for row in rows)
     assert target.rows("ours") == target.rows("theirs")
 
@@ -231,7 +232,7 @@ def test_confluents_sink_knows_only_connects_types_and_writes_defaults(target):
         "price": Decimal("1.25"),
     }
     config = AUTO | {"connection.url": target.url, "pk.mode": "record_value", "pk.fields": "id"}
-    with SinkHarness(CONFLUENT, config) as sink:
+    with SinkHarness(CONFLUENT, config | LOSSY) as sink:
         sink.put([Record("test", row | {"note": None}, None, Schema.struct(fields))])
     at = "2125" if "sqlite" in target.url else "1970-01-01 00:00:02.125"
     assert list(target.rows("test")[0].values()) == ["3", "1", at, "1.25", "it's 5%"]

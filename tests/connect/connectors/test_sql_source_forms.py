@@ -66,12 +66,22 @@ def test_a_table_and_its_query_have_the_types_of_jdbc(request, kind):
     url = server.url(server.database())
     columns = ", ".join(f"c{n} {case[0]} {'NOT NULL' * (n % 2)}" for n, case in enumerate(cases))
     sql(url, f"CREATE TABLE t ({columns})", f"INSERT INTO t VALUES {tuple(c[1] for c in cases)}")
-    (row,) = read(url, numeric_mapping="best_fit")
+    javas = {"numeric_mapping": "best_fit", "output_form": "java"}
+    (row,) = read(url, **javas)
     assert [each.schema.type for each in row.value_schema.fields] == [c[2] for c in cases if c[2]]
-    (same,) = read(url, numeric_mapping="best_fit", query="SELECT * FROM t WHERE 'a' LIKE '%'")
+    (same,) = read(url, query="SELECT * FROM t WHERE 'a' LIKE '%'", **javas)
     assert (same.value, same.value_schema.fields) == (row.value, row.value_schema.fields)
     (outer,) = read(url, query="SELECT b.c1 FROM t a LEFT JOIN t b ON false")
     assert outer.value == {"c1": None}
+
+
+def test_types_that_jdbc_lacks_are_optional_text(postgres):
+    url = postgres.url(postgres.database())
+    sql(url, "CREATE TABLE t (tags int[] NOT NULL, span interval)")
+    sql(url, "INSERT INTO t VALUES ('{1}', '1 day')")
+    (row,) = read(url)
+    assert row.value == read(url, output_form="barnabas")[0].value
+    assert [each.schema.optional for each in row.value_schema.fields] == [True, True]
 
 
 def test_a_refused_number_names_the_setting_that_sends_it(postgres):
@@ -81,7 +91,11 @@ def test_a_refused_number_names_the_setting_that_sends_it(postgres):
     assert read(url, numeric_unbounded_scale=2, **third)[0].value == {"n": Decimal("0.67")}
     third |= {"numeric_mapping": "best_fit"}
     assert "output.form=java" in read(url, output_form="barnabas", **third)[0]
-    assert read(url, **third)[0].value == {"n": 2 / 3}
+    assert "output.form=java" in read(url, **third)[0]
+    assert read(url, output_form="java", **third)[0].value == {"n": 2 / 3}
+    money = "SELECT 12345678901234567.89::money n"
+    assert "output.form=barnabas" in read(url, query=money)[0]
+    assert read(url, query=money, output_form="java")[0].value == {"n": 12345678901234567.89}
     nan = "SELECT 'NaN'::numeric n"
     assert "numeric.mapping=string" in read(url, query=nan)[0]
     assert read(url, query=nan, numeric_mapping="string")[0].value == {"n": "NaN"}

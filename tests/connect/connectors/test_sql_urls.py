@@ -35,6 +35,7 @@ PLACES = (
     ("text", "expected"),
     [
         ("postgresql+psycopg2://ada:p%40+s@db:1/shop", ("ada", "p@+s", "db", "shop")),
+        ("postgres://ada:a#b@db/shop", ("ada", "a#b", "db", "shop")),
         ("postgresql://ada:12/3?x@db/shop", ("ada", "12/3?x", "db", "shop")),
         ("mysql://db:1/shop?user=ada&password=p@ss", ("ada", "p@ss", "db", "shop")),
         ("jdbc:postgresql://ada:p@s/s@db/shop", ("ada", "p@s/s", "db", "shop")),

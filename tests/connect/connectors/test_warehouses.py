@@ -206,6 +206,7 @@ def test_iceberg_makes_the_table_that_javas_settings_describe(tmp_path, caplog):
     row = {"id": 1, "at": datetime(1970, 1, 1, 0, 0, 2, tzinfo=UTC), "day": 3, "p": Decimal("1.50")}
     more = {
         "iceberg.table.default.test.partition-by": "days(at), bucket(id, 4)",
+        "output.form": "java",
         "iceberg.tables.auto-create-props.owner": "ann",
         "iceberg.tables.write-props.write.parquet.compression-codec": "gzip",
     }
@@ -227,6 +228,22 @@ def test_iceberg_makes_the_table_that_javas_settings_describe(tmp_path, caplog):
     files = map(pq.read_metadata, tmp_path.rglob("*.parquet"))
     assert {each.row_group(0).column(0).compression for each in files} == {"GZIP"}
     assert "'unknown' are changed" in caplog.text
+
+
+@pytest.mark.parametrize("lossy", [False, True])
+def test_iceberg_drops_data_only_if_output_form_is_set(tmp_path, lossy):
+    more = {"iceberg.tables.route-field": "to", "iceberg.table.default.test.route-regex": "a"}
+    schema = Schema.struct({"to": Schema.STRING, "id": Schema("int32", optional=True, default=7)})
+    with javas(tmp_path, more | ({"output.form": "java"} if lossy else {})) as sink:
+        sink.put([Record("test", {"to": "a", "id": None}, None, schema)])
+        sink.commit()
+        for value in ({"to": "a", "id": 1.25}, {"to": "a", "id": 2, "x": 0}, {"to": "b"}, None):
+            sink.put([value])
+            sink.commit()
+        assert [row["id"] for row in rows_of(sink)] == ([1, 2, 7] if lossy else [None])
+    named = ("value.adjustments", "evolve-schema-enabled", "output.form", "on.null.values")
+    for (_, error), setting in zip(sink.reported, () if lossy else named, strict=True):
+        assert setting in str(error)
 
 
 def test_iceberg_requires_nested_fields_for_as_long_as_their_schema_does(tmp_path):

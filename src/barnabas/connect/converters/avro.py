@@ -213,7 +213,7 @@ class _Describer:
                 )
             field = {"name": member, "type": self.nullable(schema)}
             if schema.default is not None or schema.optional:
-                default = _Defaults()(schema)(None)
+                default = _Defaults(use_defaults=True)(schema)(None)
                 field["default"] = (
                     default * 1000 if default and _writes_micros(schema, self._style) else default
                 )
@@ -245,7 +245,7 @@ def _properties(schema: Schema, style: AvroStyle) -> dict[str, Any]:
     if _writes_micros(schema, style):
         return {"type": "long", "logicalType": made["logicalType"].replace("millis", "micros")}
     if style.java and schema.default is not None:
-        made["connect.default"] = _Defaults()(schema)(None)
+        made["connect.default"] = _Defaults(use_defaults=True)(schema)(None)
     kept = (key for key in made if style.properties or not key.startswith("connect."))
     return {key: made[key] for key in kept if made[key] is not None}
 

@@ -91,7 +91,8 @@ def earlier_defaults(spec: ConnectorSpec) -> dict[str, str]:
 def new_stops(spec: ConnectorSpec) -> str | None:
     """Return what can stop this connector that did not in releases up to 0.7, or None."""
     found = filter(None, map(forms.STOPS.get, _built_in_names(spec.cls)))
-    return next(found, None) if spec.form == JAVA and not spec.lossy else None
+    is_native = spec.form == BARNABAS and OUTPUT_FORM in spec.cls.settings
+    return None if is_native or spec.lossy else next(found, None)
 
 
 async def has_run(worker: Worker, spec: ConnectorSpec) -> bool:

@@ -83,6 +83,7 @@ class Flatten(PartTransform):
 
     settings = (
         Setting("delimiter", "string", ".", "The text to put between the names of nested fields."),
+        USE_DEFAULTS,
     )
 
     def make_schema(self, schema: Schema) -> Schema:

@@ -247,3 +247,10 @@ def test_the_error_of_elasticsearch_8_for_a_refused_document_is_known():
         assert write(url, "t", ONE) == [
             (0, "t refuses the document: 400 document_parsing_exception: why")
         ]
+
+
+@pytest.mark.parametrize(("asked", "stops"), [({}, True), ({"output.form": "java"}, False)])
+def test_aivens_class_skips_a_tombstone_only_if_asked(asked, stops):
+    with front(answering()) as url:
+        reported = write(url, "t", [Record("t", None, "k")], asked, AIVEN)
+    assert ["behavior.on.null.values" in text for _, text in reported] == [True] * stops
