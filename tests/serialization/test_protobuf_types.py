@@ -79,6 +79,16 @@ def test_the_same_type_is_read_under_another_name_or_place(registry, written, na
     assert serde.deserialize(record(registry, written, name), CONTEXT).id == 7
 
 
+@pytest.mark.parametrize("normalize", [False, True])
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_nested_message_is_found_next_to_a_map(registry, step, normalize):
+    parts = ["map<string, int32> by = 1;", REFUND, "map<string, int32> at = 2;", ORDER][::step]
+    for name in ("Order", "Refund"):
+        kind = class_of(registry, f"message Outer {{ {' '.join(parts)} }}", f"Outer.{name}")
+        serde = Protobuf(registry, kind, normalize_schemas=normalize)
+        assert serde.deserialize(serde.serialize(kind(id=7), CONTEXT), CONTEXT).id == 7
+
+
 def test_a_record_of_another_format_is_refused(registry):
     data = header(registry.register("a-value", Schema('"long"', "AVRO"))) + b"\0"
     with pytest.raises(ValueError, match="of type AVRO, not PROTOBUF"):

@@ -26,6 +26,8 @@ def class_parser(
     if not file.message_types_by_name:  # The file only exports what it imports.
         return kind.FromString  # type: ignore[no-any-return]
     old, new = message_at(file, path), kind.DESCRIPTOR
+    if old.GetOptions().map_entry:  # The writer has not counted these types in its indexes.
+        old = namesake(file, new) or old
     if not _is_same_type(old, new):
         raise ValueError(
             f"the record is a {old.full_name} of schema {schema_id}, not a {new.full_name}; read "

@@ -57,7 +57,7 @@ class Lookup:
         self._has_warned = False
         self._shared, self._own = _fetched(registry, context, schema_id), _Fetched()
         # A test's registry may get the address of an earlier one, with other schemas under the same
-        # ids. So a record is never refused because of a file that was fetched for another class.
+        # ids. So a file that was fetched for another class counts only if it has this message.
         if self._shared.file and namesake(self._shared.file, kind.DESCRIPTOR):
             self._own = copy(self._shared)
             self._done.set()
