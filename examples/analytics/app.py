@@ -45,7 +45,6 @@ if __name__ == "__main__":
         topology(),
         application_id="live-figures",
         bootstrap_servers=sys.argv[1],
-        processing_guarantee="exactly_once_v2",
         state_dir="state",
         http_listener=sys.argv[2] if sys.argv[2:] else None,  # a port for the console's --streams
     ).run()

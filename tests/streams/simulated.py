@@ -5,6 +5,7 @@ from barnabas.streams import StreamsBuilder
 from tests.sim.stream_run import long
 from tests.sim.stream_world import StreamWorld
 
+AT_LEAST_ONCE = {"processing.guarantee": "at_least_once"}
 EOS = {"processing.guarantee": "exactly_once_v2"}
 LOG = "app-counts-changelog"
 KEYS = [b"k%d" % n for n in range(10)]

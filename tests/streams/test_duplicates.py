@@ -11,7 +11,7 @@ from barnabas.streams.topology.operators import resequence
 from tests.sim.stream_queries import SERDES
 from tests.sim.stream_run import START_MS
 from tests.sim.stream_world import StreamWorld
-from tests.streams.simulated import EOS, simulated
+from tests.streams.simulated import AT_LEAST_ONCE, EOS, simulated
 
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
@@ -46,7 +46,9 @@ def test_crashes_without_transactions_lose_nothing_and_keep_the_order(seed):
     async def scenario(sim):
         random = Random(seed)
         await topics(sim)
-        apps = [sim.instance(once(), {"source.idle.ms": 200}).start() for _ in range(2)]
+        apps = [
+            sim.instance(once(), AT_LEAST_ONCE | {"source.idle.ms": 200}).start() for _ in range(2)
+        ]
         for first in range(0, 120, 10):
             await send(sim, range(max(first - 3, 0), first + 10), time=START_MS + first // 30)
             await asyncio.sleep(1.5 * random.random())

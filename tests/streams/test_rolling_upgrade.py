@@ -22,20 +22,21 @@ import sys
 from barnabas.serialization import Json, String
 from barnabas.streams import KafkaStreams, StreamsBuilder
 
-servers, state = sys.argv[1:]
+servers, state, guarantee = sys.argv[1:]
 builder, serdes = StreamsBuilder(), {"key": String(), "value": Json()}
 counts = builder.stream("in", **serdes).group_by(lambda *_: "all", **serdes).count(caching=False)
 counts.to_stream().to("out", **serdes)
-settings = {"processing_guarantee": "exactly_once_v2", "source_idle_ms": 300}
+settings = {"source_idle_ms": 300} | ({"processing_guarantee": guarantee} if guarantee else {})
 KafkaStreams(
     builder.build(), application_id="app", bootstrap_servers=servers, state_dir=state, **settings
 ).run()
 """
 
 
-def test_both_releases_share_the_tasks_and_each_record_is_counted_once(tmp_path):
+@pytest.mark.parametrize("guarantee", ["exactly_once_v2", ""])
+def test_both_releases_share_the_tasks_and_each_record_is_counted_once(tmp_path, guarantee):
     def start(name, source):
-        command = [sys.executable, "-c", PROGRAM, servers, tmp_path / name]
+        command = [sys.executable, "-c", PROGRAM, servers, tmp_path / name, guarantee]
         process = subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(source)})
         stack.enter_context(process)
         stack.callback(process.kill)

@@ -14,6 +14,7 @@ from barnabas.streams.topology.errors import ErrorContext, dead_letter_headers, 
 from tests.sim.stream_run import long
 from tests.sim.stream_world import StreamWorld
 from tests.streams.simulated import (
+    AT_LEAST_ONCE,
     EOS,
     KEYS,
     LOG,
@@ -320,7 +321,7 @@ def test_records_that_the_output_refuses_go_to_the_production_handler(compressio
 
 
 @pytest.mark.parametrize("compression", ["none", "gzip"])
-@pytest.mark.parametrize("settings", [{}, EOS])
+@pytest.mark.parametrize("settings", [AT_LEAST_ONCE, EOS])
 def test_a_dead_letter_is_shortened_until_it_fits(settings, compression):
     async def scenario(sim):
         await sim.create("in", 1)

@@ -18,6 +18,7 @@ pytestmark = pytest.mark.simulated
 TEXT = {"key": String(), "value": String()}
 KEYS = [b"k%d" % number for number in range(10)]
 ROWS = [(key, key) for key in KEYS]
+AT_LEAST_ONCE = {"processing.guarantee": "at_least_once"}
 EXACTLY_ONCE = {"processing.guarantee": "exactly_once_v2"}
 TABLES = {
     "moved": lambda rows: rows.repartition().to_table(),
@@ -57,7 +58,9 @@ def test_a_stream_waits_for_a_repartitioned_table(table, seed):
         await sim.send("rows", ROWS, partition=0, timestamps_ms=BEGIN)
         await sim.send("in", ROWS, timestamps_ms=BEGIN + MINUTE)
         for _ in range(1 + seed % 3):
-            sim.instance(joined(table, both=seed > 5), EXACTLY_ONCE if seed % 2 else {}).start()
+            sim.instance(
+                joined(table, both=seed > 5), EXACTLY_ONCE if seed % 2 else AT_LEAST_ONCE
+            ).start()
         await sim.settle()
         return await matches(sim)
 
@@ -85,7 +88,9 @@ def test_a_running_stream_waits_for_a_paused_instance_unless_that_is_turned_off(
     assert (StreamWorld().run(scenario) == KEYS) == waits
 
 
-@pytest.mark.parametrize("settings", [{}, EXACTLY_ONCE], ids=["at least once", "exactly once"])
+@pytest.mark.parametrize(
+    "settings", [AT_LEAST_ONCE, EXACTLY_ONCE], ids=["at least once", "exactly once"]
+)
 @pytest.mark.slow
 def test_a_busy_table_with_old_timestamps_does_not_stop_the_stream(settings):
     async def scenario(sim):

@@ -13,7 +13,15 @@ from tests.sim.checks import check_seed, fire_every_kind_of
 from tests.sim.stream_final_joins import FinalJoinsSeed
 from tests.sim.stream_results import BEGIN, MINUTE, SHAPES, ResultsSeed
 from tests.sim.stream_world import JournalStorage, StreamWorld
-from tests.streams.simulated import EOS, ROUND, copying, counted, expect_counts, failure
+from tests.streams.simulated import (
+    AT_LEAST_ONCE,
+    EOS,
+    ROUND,
+    copying,
+    counted,
+    expect_counts,
+    failure,
+)
 from tests.streams.timed import results, send_at
 
 pytestmark = pytest.mark.simulated
@@ -118,7 +126,7 @@ def test_idle_windows_close_only_when_all_input_is_read(stall):
 @simulated
 async def test_a_restore_keeps_the_windows_that_the_last_commit_left_open(sim):
     await sim.create("in", 1)
-    app = sim.instance(per_minute(rekeyed=False)).start()
+    app = sim.instance(per_minute(rekeyed=False), AT_LEAST_ONCE).start()
     await send_at(sim, 0, 0, 1, 2)
     await sim.settle()
 
@@ -138,6 +146,7 @@ async def test_stop_when_drained_stops_after_the_last_windows_have_closed(sim):
     await send_at(sim, 0, 0, 70, 130)
     await send_at(sim, 1, 5)
     settings = {"stop.when.drained": True, "commit.interval.ms": 60_000}
+    settings |= {"transaction.timeout.ms": 70_000}
     apps = [sim.instance(per_minute(), settings).start() for _ in range(2)]
     await sim.until(lambda: all(app.life is None for app in apps), "both stop", 30)
     assert [app.error for app in apps] == [None, None]

@@ -28,7 +28,6 @@ pytestmark = pytest.mark.interop
 PARTITIONS = 3
 SETTINGS = {
     "application.id": "killed",
-    "processing.guarantee": "exactly_once_v2",
     "num.standby.replicas": 1,
     "session.timeout.ms": 6_000,
     "heartbeat.interval.ms": 500,

@@ -10,7 +10,7 @@ import pytest
 from barnabas.streams import Processor, PunctuationType, Record, StreamsBuilder
 from barnabas.streams.task import Task
 from tests.sim.stream_rounds import BEFORE, JSON, Rounds
-from tests.streams.simulated import EOS, simulated
+from tests.streams.simulated import AT_LEAST_ONCE, EOS, simulated
 
 pytestmark = [pytest.mark.simulated, pytest.mark.slow]
 
@@ -38,7 +38,7 @@ def test_slow_steps_give_the_drivers_results_in_few_calls_and_full_rounds(seed):
     assert history.calls <= most, str(history)
 
 
-@pytest.mark.parametrize("settings", [{}, EOS], ids=["at least once", "exactly once"])
+@pytest.mark.parametrize("settings", [AT_LEAST_ONCE, EOS], ids=["at least once", "exactly once"])
 def test_a_record_runs_only_its_own_task(settings):
     slices, process = Counter(), Task.process
 

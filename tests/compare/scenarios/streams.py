@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 from barnabas.streams import KafkaStreams, StreamsBuilder, Suppressed, TimeWindows, log_and_continue
 from barnabas.streams.testing import TopologyTestDriver
-from barnabas.sync import Consumer, Producer
+from barnabas.sync import Admin, Consumer, Producer
 from barnabas.testing import Broker
 from tests.compare.observations import steady
 from tests.compare.processes import SMALL, Node
@@ -188,3 +188,34 @@ def bad_records(seen, chance):
                 seen.result(f"{name}/dead letters", [[e.value, _headers(e)] for e in letters])
         for what, number in node.traffic().items():
             seen.count(f"node/{what}", number, noise=100)
+
+
+def defaults(seen, chance):
+    """What an application does that sets nothing."""
+    with seen.attempt("window without grace"):
+        seen.result("window without grace", TimeWindows(timedelta(minutes=1)).size_ms)
+    with Node() as node:
+        node.create("in", "copy", "count")
+        with Producer(**node.client, transactional_id="t") as producer:
+            producer.init_transactions()
+            producer.begin_transaction()
+            producer.send_many("in", [b"1"] * chance.randrange(1, 4))
+            producer.flush()
+            producer.abort_transaction()
+        with Producer(**node.client) as producer:
+            producer.send("in", b"2", key=b"k")
+        for name in ("copy", "count"):
+            builder = StreamsBuilder()
+            stream = builder.stream("in", **SERDES)
+            results = stream if name == "copy" else stream.group_by_key().count().to_stream()
+            results.to(name, **SERDES)
+            KafkaStreams(builder.build(), **node.client, application_id=name).run(
+                until_drained=True
+            )
+        copied = [int(each.value) for each in node.records("copy")]
+        seen.checked("after an abort", copied, right=[2])
+        with Admin(**node.client) as admin:
+            used = [
+                name for name in ("copy", "count") if f"{name}-" in str(admin.list_transactions())
+            ]
+        seen.checked("transactions", used, right=["count"])

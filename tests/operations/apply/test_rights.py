@@ -256,7 +256,7 @@ def test_the_authorizer_allows_what_generated_files_say_and_no_more(tmp_path, se
     for _ in range(150):
         programs = {
             f"p{at}": {"reads": draw.sample(names, 2), "writes": draw.sample(names, 1)}
-            | ({"streams": name} if draw.random() < 0.7 else {})
+            | ({"streams": name} if draw.random() < 0.7 else {"transactional_id": f"{name}-x"})
             for at, name in enumerate(draw.sample(names, 3))
         }
         try:
@@ -271,6 +271,10 @@ def test_the_authorizer_allows_what_generated_files_say_and_no_more(tmp_path, se
         authorizer = StandardAuthorizer([], allow_if_no_acl=False)
         authorizer.load([stored(acl) for acls in rights.values() for acl in acls])
         states = {p: f"{e['streams']}-n-changelog" for p, e in programs.items() if "streams" in e}
+        ids = {
+            p: e.get("transactional_id") or f"{e['streams']}-{'a' * 16}"
+            for p, e in programs.items()
+        }
         for program, said in programs.items():
             user, own = Principal("User", f"n.{program}"), {states.get(program)} - {None}
             for key, operation in (
@@ -283,6 +287,10 @@ def test_the_authorizer_allows_what_generated_files_say_and_no_more(tmp_path, se
                     authorizer.authorize, user, "::1", Operation[operation], ResourceType.TOPIC
                 )
                 assert set(filter(may, [*names, *states.values()])) == {*said.get(key, ()), *own}
+            may = partial(
+                authorizer.authorize, user, "::1", Operation.WRITE, ResourceType.TRANSACTIONAL_ID
+            )
+            assert list(filter(may, ids.values())) == [ids[program]]
     assert checked > 75
 
 

@@ -56,7 +56,7 @@ UNNOTICED = [
     ('.to("out")', '.to("side")'),
     ('.to("out")', '.to("out"); kept.to("side")'),
     ("kept.map_values", "kept.peek(lambda *both: logging.debug(both)).map_values"),
-    ("hours=1)", "hours=1), grace=timedelta(minutes=5)"),
+    ("grace=timedelta(0)", "grace=timedelta(minutes=5)"),
     ("hours=1", "minutes=60"),
     ('{"Rome"}', 'frozenset(["Rome"])'),
 ]
@@ -123,7 +123,10 @@ async def test_harmless_edits_pass_the_check_and_other_edits_get_warnings(shop, 
         assert (verdict.refusals, verdict.warnings) == ([], []), edit
     for edit in HARMLESS + OTHER_MEANINGS:
         verdict = await check(edit)
-        assert not verdict.refusals, edit
-        assert all("have changed" in warning for warning in verdict.warnings or [""]), edit
+        is_subtracted = 'user["price"] and' in edit[0]  # the filter before the table's group_by
+        assert bool(verdict.refusals) == is_subtracted, edit
+        assert all(
+            "have changed" in each for each in verdict.refusals + verdict.warnings or [""]
+        ), edit
     for edit in OTHER_MEANINGS:
         assert (await check(edit, **{"deployment.check.strict": True})).refusals, edit
