@@ -47,5 +47,4 @@ def test_a_node_serves_records_in_each_kernel_form(
             reader.assign([("good", 0)])
             assert [record.value for _, record in zip(values, reader, strict=False)] == values
         assert f"kernels     {form}" in node.log_text()
-        checks = "every produced record" if form == "compiled" else "batch headers only"
-        assert f"checks      {checks}" in node.log_text()
+        assert "checks      every produced record" in node.log_text()

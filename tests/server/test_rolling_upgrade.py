@@ -7,6 +7,7 @@ import pytest
 from barnabas.server.metadata.features import MV_LATEST
 from barnabas.server.metadata.releases import levels_at, release_name
 from barnabas.sync import Admin
+from tests.backup.support import config
 from tests.interop.kafka import CLUSTER_ID, run
 from tests.support.clusters import Load, Member, barnabas, partitions_of
 from tests.support.releases import LAST_RELEASE, source_of
@@ -40,6 +41,10 @@ def test_no_record_is_lost_and_levels_stay_until_they_are_raised(tmp_path: Path)
     def in_sync() -> bool:
         return [isr for *_, isr in partitions_of(servers, "orders")] == [[1, 2, 3]] * 3
 
+    def min_isr() -> str:
+        with Admin(bootstrap_servers=servers) as admin:
+            return config(admin, "orders", "min.insync.replicas")
+
     try:
         for member in members:
             member.sources = source_of(LAST_RELEASE)
@@ -57,6 +62,7 @@ def test_no_record_is_lost_and_levels_stay_until_they_are_raised(tmp_path: Path)
         with Load(servers, "orders", 3) as load:
             for member in members:
                 load.flows()
+                assert min_isr() == "1"
                 if formatted["metadata.version"] < MV_LATEST:
                     barnabas(*upgrade, "-b", servers, ok=False)
                 assert member.stop() == 0
@@ -67,6 +73,7 @@ def test_no_record_is_lost_and_levels_stay_until_they_are_raised(tmp_path: Path)
                 assert levels_of(member) == formatted
             # The last node registers as a controller a moment after it serves.
             eventually(lambda: barnabas(*upgrade, "-b", servers, ok=None).exit_code == 0)
+            eventually(lambda: min_isr() == "2")
             latest = {name: level for name, level in levels_at(MV_LATEST).items() if level}
             eventually(lambda: all(levels_of(each).items() >= latest.items() for each in members))
             load.flows()

@@ -107,6 +107,7 @@ class Options(NamedTuple):
         exclude: Shell patterns of the topics to leave out.
         secrets_key: If given, the backup includes the logins and the topics that have
             passwords, encrypted with this key. Otherwise it leaves them out.
+        without_logins: Leave out the logins even with a key. Only a super user can take them.
     """
 
     topics: Sequence[str] = ()
@@ -118,6 +119,7 @@ class Options(NamedTuple):
     will_prune: bool = False
     exclude: Sequence[str] = ()
     secrets_key: bytes | None = None
+    without_logins: bool = False
 
 
 class Created(NamedTuple):
@@ -141,11 +143,11 @@ async def create_backup(cluster: Cluster, repository: Repository, options: Optio
     if (key := options.secrets_key) is not None:
         from barnabas.backup.secrets import has_other_key, sealed_logins  # slow to import
 
-        secrets = await sealed_logins(cluster, key)
+        secrets = None if options.without_logins else await sealed_logins(cluster, key)
     basis = await executor.run(
         lambda: find_basis(repository, cluster_id, copies, options.full, options.warn)
     )
-    run, last = _Backup(cluster, repository, options, basis, secrets is not None), basis.last
+    run, last = _Backup(cluster, repository, options, basis), basis.last
     if key is not None and last is not None and has_other_key(last, key):
         options.warn(f"The key of the logins has changed since backup {last.number}. Keep both.")
     # Brokers that run on copies of another cluster's disks each report a copy id. Keep the ids of
@@ -283,12 +285,7 @@ class _Backup:
     """The state of one run. The partition copies are kept from one attempt to the next."""
 
     def __init__(
-        self,
-        cluster: Cluster,
-        repository: Repository,
-        options: Options,
-        basis: Basis,
-        with_logins: bool,
+        self, cluster: Cluster, repository: Repository, options: Options, basis: Basis
     ) -> None:
         self._cluster, self._clock, self._admin = cluster, cluster.ports.clock, Admin.over(cluster)
         self._source = PartitionReader(cluster)
@@ -306,7 +303,6 @@ class _Backup:
         )
         self._options, self._earlier = options, {} if options.full else dict(basis.intact)
         self._selection = Selection(options.topics, options.exclude, options.schemas_topic)
-        self._with_logins = with_logins
         self.secret: set[str] = set()
         """The topics that have passwords. Without a key they are left out."""
         self.secret_objects: dict[str, bytes] = {}
@@ -370,7 +366,8 @@ class _Backup:
 
     async def _service(self) -> Manifest:
         """Return a manifest with only the cluster-wide settings, which need no consistent cut."""
-        cluster, with_logins = self._cluster, self._with_logins
+        cluster, options = self._cluster, self._options
+        with_logins = options.secrets_key is not None and not options.without_logins
         acls, quotas, omissions = await settings.access_rules(self._admin, with_logins)
         configs = await settings.dynamic_configs(cluster, omissions)
         hidden = await hidden_topics(cluster, self._selection.has)

@@ -18,14 +18,11 @@ from barnabas.wire.messages.describe_user_scram_credentials_response import (
 )
 from barnabas.wire.private_tags import encode_tag, find_tag
 
-_WITHOUT_KEY_HINT: Final = "Without --secrets-key-file a backup takes everything else."
+_WITHOUT_KEY_HINT: Final = "With --without-logins a backup takes everything else."
 
 
-async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed | None:
-    """Fetch the cluster's logins and encrypt them. Raises `BackupError` and the client's errors.
-
-    Returns None for Apache Kafka, which does not give out logins.
-    """
+async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed:
+    """Fetch the cluster's logins and encrypt them. Raises `BackupError` and the client's errors."""
     request = DescribeUserScramCredentialsRequest()
     request.unknown_tags = encode_tag(LOGINS)
     response = await cluster.retrying(
@@ -33,8 +30,11 @@ async def sealed_logins(cluster: Cluster, key: bytes) -> Sealed | None:
     )
     if response.error_code:
         raise BackupError(f"Cannot take the logins: {response.error_message} {_WITHOUT_KEY_HINT}")
-    logins = find_tag(response.unknown_tags, LOGINS)
-    return None if logins is None else seal(cluster, key, logins)
+    if (logins := find_tag(response.unknown_tags, LOGINS)) is None:
+        raise BackupError(
+            f"Apache Kafka and older releases do not give out logins. {_WITHOUT_KEY_HINT}"
+        )
+    return seal(cluster, key, logins)
 
 
 def seal(cluster: Cluster, key: bytes, text: bytes) -> Sealed:
@@ -67,11 +67,12 @@ def opened[T](manifest: Manifest, sealed: Sealed | None, key: bytes, kind: type[
 
 
 def has_other_key(manifest: Manifest, key: bytes) -> bool:
-    """Whether a backup has logins that `key` cannot decrypt."""
+    """Whether a backup has secrets that `key` cannot decrypt."""
+    sealed = manifest.secrets or manifest.sealed_topics
     try:
-        opened_logins(manifest, key)
+        opened(manifest, sealed, key, msgspec.Raw)
     except BackupError:
-        return manifest.secrets is not None
+        return sealed is not None
     return False
 
 

@@ -348,6 +348,8 @@ def three_nodes(seen, chance):
             member.wait_until_up()
         admin = stack.enter_context(Admin(bootstrap_servers=members[0].address))
         cluster = Cluster(seen, members, admin)
+        made = admin.create_topics([NewTopic("unset")], validate_only=True)["unset"]
+        seen.checked("unset defaults/replication factor", made.replication_factor, right=3)
         cluster.create("__consumer_offsets", (1, 2))
         cluster.create("orders", *(chance.sample(pair, 2) for pair in ((1, 2), (2, 3), (3, 1))))
         events = ["moves", "deletion_while_a_broker_is_down", "kill", "lost_disk"]

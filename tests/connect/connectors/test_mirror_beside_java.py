@@ -26,6 +26,7 @@ clusters = A, B
 A.bootstrap.servers = {}
 B.bootstrap.servers = {}
 A.consumer.max.poll.records = 7
+A.consumer.isolation.level = read_uncommitted
 A->B.enabled = true
 A->B.topics = orders.*
 B->A.emit.heartbeats.enabled = false

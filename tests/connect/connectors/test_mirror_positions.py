@@ -5,6 +5,7 @@ import pytest
 from barnabas.admin import NewTopic
 from barnabas.connect import ConfigError, ConnectError
 from barnabas.connect.connectors.mirror_formats import encode_sync
+from barnabas.connect.runtime.config_store import connector_record
 from barnabas.connect.testing import SourceHarness
 from barnabas.sync import Admin, Producer
 from barnabas.testing import Broker
@@ -181,7 +182,7 @@ def test_a_broker_default_that_differs_between_the_clusters_is_logged(clusters, 
     assert "kept has -1" in warning
 
 
-def test_only_javas_form_copies_aborted_records(clusters, caplog):
+def test_aborted_records_are_copied_only_if_a_setting_asks(clusters):
     clusters[0].create_topic("aborts")
     with Producer(
         bootstrap_servers=clusters[0].bootstrap_servers, transactional_id="t"
@@ -191,8 +192,31 @@ def test_only_javas_form_copies_aborted_records(clusters, caplog):
         producer.send("aborts", b"aborted").result()
         producer.abort_transaction()
     fill(clusters[0], "aborts", b"kept")
-    java, advice = {"output.form": "java"}, {"source.consumer.isolation.level": "read_committed"}
-    for more, first in (({}, b"kept"), (java, b"aborted"), (java | advice, b"kept")):
+    java, asked = {"output.form": "java"}, {"source.consumer.isolation.level": "read_uncommitted"}
+    for more, first in (({}, b"kept"), (java, b"kept"), (java | asked, b"aborted")):
         with mirror(clusters, "aborts", **more) as source:
             assert copied(source)[0] == first
-    assert caplog.text.count("source.consumer.isolation.level=read_committed") == 1
+
+
+@pytest.mark.parametrize(
+    ("topic", "policy", "is_secret"),
+    [("a._webhooks", "compact", True), ("b.any", "compact", True), ("c.audit", "delete", False)],
+)
+def test_secrets_are_copied_only_by_their_topics_name(clusters, caplog, topic, policy, is_secret):
+    source, pattern = clusters[0], f"{topic[0]}[.].*"
+    with Admin(bootstrap_servers=source.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic(topic, 1, 1, {"cleanup.policy": policy})])
+    key, value = connector_record("db", {"connector.class": "SqlSink", "password": "hush"})
+    with (
+        mirror(clusters, pattern) as early,
+        Producer(bootstrap_servers=source.bootstrap_servers) as producer,
+    ):
+        producer.send(topic, value, key=key).result()
+        if is_secret:
+            eventually(lambda: not early.poll() and f"{topic} has passwords" in caplog.text)
+            assert not early.poll()
+            assert not early.offsets
+        else:
+            assert copied(early) == [value]
+    with mirror(clusters, f"{pattern},{topic}") as asked:
+        assert copied(asked) == [value]

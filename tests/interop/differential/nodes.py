@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from barnabas.records.kernels import COMPILED
 from tests.interop.differential.duel import Duel
 from tests.interop.kafka import BarnabasProcess
 from tests.interop.swap import STATIC, SwapKafka
@@ -48,7 +47,7 @@ class Ours(BarnabasProcess):
             (f":{self._other.controller_port}", f":{self.port + 1}"),
         ):
             text = text.replace(theirs, own)
-        path.write_text(text if COMPILED else f"{text}\nbarnabas.validation=full\n")
+        path.write_text(text)
         return [
             str(Path(sys.executable).with_name("barnabas")), "start", "--config", str(path),
         ]  # fmt: skip

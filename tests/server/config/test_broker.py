@@ -28,7 +28,7 @@ def test_a_node_without_a_config_file_has_the_defaults() -> None:
     assert config.log_dirs == ("/data",)
     assert config.metadata_log_dir == "/data"
     assert config.quorum_voters == {}
-    assert (config.ack_mode, config.validation) == ("synced", "auto")
+    assert (config.ack_mode, config.checks_every_record) == ("synced", True)
     assert config.get_str_or_none("broker.rack") is None
 
 

@@ -59,19 +59,18 @@ def test_batches_checked_in_a_thread_keep_their_order() -> None:
 @pytest.mark.parametrize(
     ("validation", "configs", "stored"),
     [
-        ("auto", {}, True),
-        ("full", {}, False),
-        ("auto", {"cleanup_policy": "compact"}, False),
-        ("auto", {"compression_type": "gzip"}, False),
+        ("header", {}, True),
+        (None, {}, False),
+        ("header", {"cleanup_policy": "compact"}, False),
+        ("header", {"compression_type": "gzip"}, False),
     ],
 )
 def test_a_batch_too_large_to_check_is_refused_only_where_a_check_is_required(
-    validation: str,
+    validation: str | None,
     configs: dict[str, str],
     stored: bool,
     many: bool,
     monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
 ) -> None:
     monkeypatch.setattr("barnabas.server.replicas.batch_checks.WALK_RECORDS", 2)
     values = [bytes(INFLATED_LITTLE_BYTES)] * 3 if many else [bytes(12 << 20)]
@@ -87,8 +86,7 @@ def test_a_batch_too_large_to_check_is_refused_only_where_a_check_is_required(
             assert found.error_code == ErrorCode.MESSAGE_TOO_LARGE
             assert "Send smaller batches" in (found.error_message or "")
 
-    calm(scenario, {"barnabas.validation": validation})
-    assert caplog.text.count("t-0 is too large to check") == stored
+    calm(scenario, {"barnabas.validation": validation} if validation else {})
 
 
 def flushed_often(codec: Codec, data: bytes) -> bytes:

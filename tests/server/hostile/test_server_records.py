@@ -181,16 +181,11 @@ def test_compression_bombs(target: Target, codec: Codec, configs: dict[str, str]
     topic = f"bombs-{codec}-{next(iter(configs.values()))}"
     # The bomb itself may be larger than one MiB.
     target.make_topic(topic, max_message_bytes=str(16 * MEBIBYTE), **configs)
-    unchecked = codec is Codec.ZSTD and "compression_type" in configs  # nothing needs its records
     attack = batch_around(codec, bomb(codec))
-    with target.attack(lines=int(unchecked)):
+    with target.attack():
         with target.connect() as client:
             found = produce(client, topic, attack)
-        if unchecked:
-            assert found.error_code == ErrorCode.NONE
-            assert "only its header was checked" in target.log_text()
-        else:
-            assert found.error_code in (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_RECORD)
+        assert found.error_code in (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.INVALID_RECORD)
 
 
 @pytest.mark.parametrize("codec", [Codec.GZIP, Codec.SNAPPY, Codec.LZ4, Codec.ZSTD])

@@ -66,7 +66,10 @@ def failures(checks: list[Check]) -> list[str]:
 )
 def test_a_stop_takes_all_brokers_of_the_node_and_copies_count_once_a_node(adding, isr, safe):
     image = node(1, isr=isr, adding=adding).metadata.image
-    image.configs, nodes = Stub(of=lambda *_: {}), Nodes({11: 1, 12: 2, 13: 3})
+    image.configs, nodes = (
+        Stub(of=lambda *_: {"min.insync.replicas": "2"}),
+        Nodes({11: 1, 12: 2, 13: 3}),
+    )
     up = {"active": True, "fenced": False, "in_controlled_shutdown": False}
     image.cluster = Stub(nodes=nodes, brokers={n: Stub(id=n, **up) for n in (1, 2, 3, *nodes)})
     partition = image.topics.by_id[b"t"].partitions[0]

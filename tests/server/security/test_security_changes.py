@@ -9,7 +9,14 @@ from base64 import b64encode
 import pytest
 
 from barnabas import AuthenticationFailed, sync
-from barnabas.admin import AdminError, ScramMechanism
+from barnabas.admin import (
+    AdminError,
+    AlterOp,
+    ConfigChange,
+    ConfigResource,
+    ResourceType,
+    ScramMechanism,
+)
 from barnabas.host.credentials import oauth, tls_renewal
 from barnabas.host.credentials.certificates import issue, make_authority
 from barnabas.security.settings import client_security, tls_settings
@@ -70,6 +77,46 @@ def test_a_store_that_is_replaced_while_it_is_read_is_read_again(tmp_path, monke
     stores = tls_renewal.read_stores(settings, "none", between_nodes=False)
     assert stores.certificate.subject.rfc4514_string() == "CN=later"
     assert stores.server is tls_renewal.server_context(settings, "none")
+
+
+@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-512", "PLAIN"])
+def test_a_deleted_users_connections_end_and_a_new_password_ends_none(monkeypatch, mechanism):
+    monkeypatch.setattr("barnabas.server.security.listener_security.RELOAD_MS", 10)
+    jaas = "listener.name.plaintext.plain.sasl.jaas.config"
+
+    def set_alice(password):
+        if mechanism == "PLAIN":
+            alice = f'user_alice="{password}"' if password else ""
+            users = f'PlainLoginModule required user_admin="{PASSWORD}" {alice};'
+            own = ConfigResource(ResourceType.BROKER, str(admin.describe_cluster().brokers[0].id))
+            admin.incremental_alter_configs({own: [ConfigChange(jaas, AlterOp.SET, users)]})
+        else:
+            admin.alter_user_scram_credentials({"alice": password})
+
+    def accepts(password):
+        try:
+            connect(client(broker, "alice", sasl_mechanism=mechanism, sasl_password=password))
+        except AuthenticationFailed:
+            return False
+        return True
+
+    def is_refused(user):
+        try:
+            user.list_topics()
+        except AuthenticationFailed:
+            return True
+        return False
+
+    with Broker(node("SASL_SSL")) as broker, sync.Admin(client(broker)) as admin:
+        set_alice(PASSWORD)
+        with sync.Admin(client(broker, "alice", sasl_mechanism=mechanism)) as alice:
+            assert not is_refused(alice)
+            set_alice("new")
+            eventually(lambda: accepts("new"))
+            assert not is_refused(alice)
+            set_alice(None)
+            eventually(lambda: is_refused(alice))
+        assert not is_refused(admin)
 
 
 @pytest.mark.effect_of("barnabas.reserved.users")

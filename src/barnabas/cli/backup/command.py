@@ -119,8 +119,9 @@ def _listener(
 )
 @key_option(
     "Also back up the logins, the CA, webhooks and Connect's configs, encrypted with the key in "
-    "this file. Needs a super user."
+    "this file. The logins need a super user."
 )
+@click.option("--without-logins", is_flag=True, help="With a key, leave out the logins and the CA.")
 @click.option(
     "--schemas-topic",
     default=SCHEMAS,
@@ -178,6 +179,7 @@ def create(
     topics: tuple[str, ...],
     exclude: tuple[str, ...],
     secrets_key: bytes | None,
+    without_logins: bool,
     schemas_topic: str,
     every: int | None,
     keep: int | None,
@@ -207,6 +209,7 @@ def create(
         will_prune=policy.prunes,
         exclude=exclude,
         secrets_key=secrets_key,
+        without_logins=without_logins,
     )
     schedule = _Schedule(repository, options, policy, metrics_file)
     settings = client_settings(bootstrap, "admin", {"client.id": "barnabas-backup"})

@@ -95,7 +95,7 @@ def min_isr_records(image: MetadataImage, after: ClusterImage) -> list[Message]:
     if stored == "1" and may_lack_min_isr(after) and not may_lack_min_isr(image.cluster):
         return [ConfigRecord(BROKER, "", MIN_ISR, None)]
     in_files = _in_files(after, MIN_ISR)
-    if stored is None and image.features.elr_enabled and not _all_follow(after):
+    if lacks_min_isr(image) and image.features.elr_enabled and not _all_follow(after):
         return [ConfigRecord(BROKER, "", MIN_ISR, str(in_files or 1)), ClearElrRecord("")]
     # A controller without the config in its own file has stored 1 before any broker could tell it.
     if stored == "1" and in_files > 1 and not (image.cluster.brokers or image.topics.by_id):
