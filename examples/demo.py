@@ -195,7 +195,7 @@ class Demo:
 
     def reader(self, topic: str) -> Reader:
         """Read a topic from its start."""
-        consumer = Consumer(bootstrap_servers=self.address, isolation_level="read_committed")
+        consumer = Consumer(bootstrap_servers=self.address)
         self._stack.enter_context(consumer)
         consumer.assign({(topic, number): 0 for number in range(PARTITIONS)})
         return Reader(consumer)

@@ -34,7 +34,6 @@ class Biller:
             topic,
             bootstrap_servers=bootstrap_servers,
             group_id=group,
-            auto_offset_reset="earliest",
             enable_auto_commit=False,
             session_timeout_ms=TEN_MINUTES_MS,
             heartbeat_interval_ms=TEN_MINUTES_MS // 10,

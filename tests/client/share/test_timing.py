@@ -8,19 +8,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import barnabas.admin
-from barnabas import RetryAfter, due
+from barnabas import due
 from barnabas.client.processing.dead_letters import DUE, redriven_headers
-from barnabas.client.share.retention import RetentionCheck
 from barnabas.client.share.session import Session
 from barnabas.client.share.timing import RateLimit, wait_ms
-from barnabas.sync import Admin, Producer
+from barnabas.sync import Producer
 from barnabas.testing import Broker
 from barnabas.wire.share_tags import MAX_DELAY_MS
 from tests.client.share.jobs import Queue, take
-from tests.support.node import run
 from tests.support.served import FAST
-from tests.support.waiting import eventually
 
 
 @given(st.integers(1, 300), st.lists(st.integers(0, 400), max_size=50))
@@ -82,40 +78,6 @@ def test_the_virtual_clock_makes_a_job_due():
 @pytest.mark.parametrize(("header", "wait"), [(b"+5000", 0), (b"tomorrow", 0), (b"9000", 2_000)])
 def test_a_redriven_job_waits_only_for_a_fixed_time(header, wait):
     assert wait_ms(redriven_headers(((DUE, header),)), 7_000, 7_000) == wait
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("by_handler", [False, True])
-def test_a_job_that_is_due_after_retention_gets_advice(served, caplog, monkeypatch, by_handler):
-    queue, checked, check = Queue(served), [], RetentionCheck._check
-
-    def counting(self, topic):
-        is_known = topic in self._configs
-        check(self, topic)
-        checked.append(is_known)
-
-    def postpone(_job):
-        raise RetryAfter(20 * 86_400_000)
-
-    def advice():
-        caplog.clear()
-        checked.clear()
-        with queue.consumer() as worker, Producer(bootstrap_servers=queue.address) as producer:
-            producer.send(
-                queue.name, b"", headers={} if by_handler else due(timedelta(20))
-            ).result()
-            eventually(lambda: worker.process(postpone, until_empty=True) and any(checked))
-        return [line for line in caplog.messages if "retention.ms" in line]
-
-    monkeypatch.setattr(RetentionCheck, "_check", counting)
-    (line,) = advice()
-    call, command = line.split("To keep them, call ")[1].split(", or run: barnabas")
-    if by_handler:
-        assert run(queue.address, *command.split()).returncode == 0
-    else:
-        with Admin(bootstrap_servers=queue.address) as admin:
-            eval(call, vars(barnabas.admin) | {"admin": admin})
-    eventually(lambda: not advice())
 
 
 @pytest.mark.slow

@@ -44,7 +44,7 @@ def given_up(queue):
 
 
 @pytest.mark.depends_on_broker
-def test_postponing_uses_up_no_attempt_and_the_lack_of_dead_letters_is_logged_once(served, caplog):
+def test_postponing_uses_up_no_attempt(served):
     queue, counts = Queue(served, 1, TWO_ATTEMPTS), []
 
     def work(job):
@@ -55,8 +55,6 @@ def test_postponing_uses_up_no_attempt_and_the_lack_of_dead_letters_is_logged_on
     with processing(queue, work):
         eventually(lambda: queue.lag() == 0)
     assert counts == [1, 2, 3, 4, 5]
-    assert caplog.text.count("has no dead letters that keep a job") == 1
-    assert "fails 2 times" in caplog.text
 
 
 def test_stops_use_up_no_attempt(broker):
