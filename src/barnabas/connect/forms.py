@@ -51,8 +51,8 @@ _IN_BARNABAS: Final = _Only(BARNABAS)
 _IF_LOSSY: Final = _Only(_LOSSY)
 
 _CAPTURE_STOPS: Final = (
-    "a TRUNCATE, if its topic is compacted, or a transform or sink can't follow it "
-    "(skipped.operations=t skips it)"
+    "a TRUNCATE, if its topic is compacted or denies DescribeConfigs, or a transform or sink "
+    "can't follow it (skipped.operations=t skips it)"
 )
 _ROUNDS: Final = "a value that must be rounded (value.adjustments=round rounds it)"
 _TOMBSTONE: Final = "a tombstone (behavior.on.null.values=ignore skips it)"

@@ -287,6 +287,21 @@ def tables_of_the_sink(run):
         )
 
 
+def values_under_javas_name(run):
+    """Confluent's class, with a null in a field that has a default, and a digit too many."""
+    fields = [{"field": "id", "type": "int32"}]
+    fields += [{"field": "n", "type": "double", "optional": True, "default": 10}]
+    cases = product({"null": None, "digits": 0.25}.items(), ("", "java"))
+    for number, ((label, value), form) in enumerate(cases):
+        sink = Sink(run, f"Java's name/{label}/{form or 'unset'}", f"named{number}", int)
+        run.db.run(f"CREATE TABLE {sink.name} (id int PRIMARY KEY, n decimal(5, 1))")
+        sink.send(None, _envelope({"type": "struct", "fields": fields}, {"id": 1, "n": value}))
+        config = {"connector.class": "io.confluent.connect.jdbc.JdbcSinkConnector"}
+        sink.start(config | ({"output.form": form} if form else {}))
+        stored = [] if sink.finish() else run.db.run(f"SELECT n FROM {sink.name}")
+        run.seen.result(sink.label, [n and float(n) for (n,) in stored])
+
+
 def records_as_they_come(seen, chance, url):
     """Keys in each form under each converter, bad records, and the usual settings."""
     with running(seen, chance, url) as run:
@@ -317,3 +332,4 @@ def records_as_they_come(seen, chance, url):
                 f"{sink.label}/dead letters", [v for t, v in letters if t.decode() == sink.name]
             )
         tables_of_the_sink(run)
+        values_under_javas_name(run)

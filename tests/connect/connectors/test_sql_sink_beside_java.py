@@ -103,7 +103,9 @@ def test_tables_columns_and_rows_are_those_of_debeziums_sink(kind, user, seed):
         theirs = RECORDING.answer((kind.__name__, sent, common, CONFIGS, COLUMNS), ask)
         for table in CONFIGS:
             name, topics = "io.debezium.connector.jdbc.JdbcSinkConnector", records[0].topic
-            with SinkHarness(name, config(ours, table) | {"topics": topics}) as sink:
+            with SinkHarness(
+                name, config(ours, table) | {"topics": topics, "output.form": "java"}
+            ) as sink:
                 sink.put(records)
             assert not sink.reported
             pairs = zip(stored(ours, table), theirs[table], strict=True)
