@@ -6,12 +6,15 @@ fields share a topic, in which version each changes, and their values.
 
 import json
 from contextlib import suppress
+from decimal import Decimal
 from functools import partial
 from itertools import count
 from typing import NamedTuple
 from unittest.mock import Mock
 
-from barnabas.serialization import Avro, Context, Protobuf, RegistryClient
+from google.protobuf import message_factory
+
+from barnabas.serialization import Avro, Context, Protobuf, RegistryClient, Schema, header
 from barnabas.sync import Producer
 from tests.compare.scenarios import objects, readers, schema_changes
 from tests.compare.scenarios.querying import asking
@@ -67,10 +70,22 @@ def values_of(written, field):
 
 
 def _is_kept(change, way):
-    """The changes between text and decimals are each other's reverse. A symbol needs the registry."""
-    if way == "new records":
-        return change in ("text to decimal", "decimal to text")
-    return way == "old records" or "symbol" not in change
+    """The changes between text and decimals are each other's reverse."""
+    return way != "new records" or change in ("text to decimal", "decimal to text")
+
+
+def _as_type(kind, value):
+    """A written value in the reader's type."""
+    match kind:
+        case "float" | "double":
+            return float(value)
+        case "string":
+            return str(value)
+        case {"logicalType": "decimal"} if isinstance(value, str):
+            return Decimal(value)
+        case {"symbols": symbols, "default": default} if value not in symbols:
+            return default
+    return value
 
 
 def consume_avro(asker, name, topic, change):
@@ -93,7 +108,8 @@ def consume_avro(asker, name, topic, change):
         with asker.seen.attempt(place := f"{name}/consumer of {way}"):
             found = [serde.deserialize(encode(each), context) for each in values]
             if change in schema_changes.KEPT_BY_CONSUMERS and _is_kept(change, way):
-                asker.seen.checked(place, found, right=values)
+                right = [{field: _as_type(reader[0]["type"], each)} for each in writer[1]]
+                asker.seen.checked(place, found, right=right)
             else:
                 asker.seen.result(place, found)
         if found and way != "old records, unregistered":
@@ -166,6 +182,18 @@ def legal_changes(asker, producer):
             producer.send(topic, data).result()
         fields = f"select columns('^[^_]|^_offset$') from {topic} order by _offset"
         asker.sql(f"legal/{label}/fields", fields)
+
+
+def another_type(asker):
+    text = 'syntax = "proto3"; message Order { int64 id = 1; } message Refund { int64 of = 1; }'
+    number = asker.registry.register("sales-value", Schema(text, "PROTOBUF"))
+    order = generated_topics.protobuf_file(asker.registry, number).message_types_by_name["Order"]
+    serde = Protobuf(asker.registry, message_factory.GetMessageClass(order))
+    try:
+        found = serde.deserialize(header(number) + b"\2\2\x08\7", Context("sales", "value")).id
+    except ValueError:
+        found = "refused"
+    asker.seen.checked("protobuf of another type", found, right="refused")
 
 
 def without_a_registry(asker):
@@ -258,6 +286,7 @@ def binary(seen, chance):
         generated_types(asker)
         legal_changes(asker, producer)
         without_a_registry(asker)
+        another_type(asker)
         readers.costs(asker)
 
 

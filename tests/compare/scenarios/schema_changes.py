@@ -118,7 +118,7 @@ KEPT_BY_CONSUMERS = {
     *("long to float", "large long to double", "text to uuid", "bytes to decimal"),
     *("text to decimal", "decimal to text", "symbol dropped, with a default"),
 }
-"""After these changes, a consumer with the later version gets the written value."""
+"""After these changes, a consumer with the later version gets the written value, in its own type."""
 NUMBER_TO_TIME = {"long to timestamp", "long to Connect's timestamp", "int to Connect's date"}
 CONVERTED = {*NUMBER_TO_TIME, "made repeated", "retyped under a new number"}
 """After these changes, SQL is meant to give an old record another value than the written one."""

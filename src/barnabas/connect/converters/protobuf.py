@@ -338,7 +338,6 @@ class ProtobufConverter(RegistryConverter):
             default="refuse",
             doc="How a null array or map is written. refuse makes it a bad record. empty writes "
             "an empty one.",
-            lossy_default="empty",
             choices=("refuse", "empty"),
         ),
         Setting(
@@ -354,7 +353,6 @@ class ProtobufConverter(RegistryConverter):
             None,
             "Mark nullable fields as `optional`. That is done unless it is false, which writes null "
             "as zero. Only with output.form=java.",
-            lossy_default=False,
         ),
         Setting(
             "wrapper.for.nullables",
