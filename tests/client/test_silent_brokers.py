@@ -369,7 +369,7 @@ def test_a_record_whose_response_is_late_is_stored_once_and_delivered(change):
                 assert await ends_within(5, deliveries[0])
                 await asyncio.sleep(3)
             nodes.world.network.heal()
-            await asyncio.gather(*deliveries)
+            assert await ends_within(5, asyncio.gather(*deliveries))
         assert sorted(filter(None, (await nodes.read("t"))[0])) == [1, 2, 3, 4, 5]
 
     Nodes().run(scenario)

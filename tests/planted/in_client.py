@@ -10,6 +10,7 @@ SPLIT = "tests/client/producer/test_splitting.py::"
 GATHER = "tests/client/producer/test_accumulator.py::"
 TRANSACTION = "tests/client/producer/test_transaction_core.py::"
 ADMIN = "tests/client/admin/test_progress.py::"
+KNOWN = "tests/client/test_known_nodes.py::test_"
 SILENT = "tests/client/test_silent_brokers.py::test_"
 
 BUGS = (
@@ -27,7 +28,7 @@ BUGS = (
         "client/cluster.py",
         "len(failures) >= len(own) and not refused",
         "not refused",
-        ("tests/client/test_known_nodes.py",),
+        (KNOWN + "a_slow_address_keeps_a_new_client_from_the_former_cluster",),
     ),
     Bug(
         "a change is given up at a silent broker",
