@@ -183,7 +183,7 @@ def fill(servers, topic, draw, writers):
 def answers(session, topic):
     found = []
     for sql in QUERIES:
-        result = session.execute(sql.format(topic))
+        result = session.execute(sql.format(topic), keep_unparsed=True)
         table = result.table()
         found += [
             result.warnings,

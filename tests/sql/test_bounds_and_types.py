@@ -111,11 +111,12 @@ def test_declared_types_hold_for_nan_whole_numbers_and_nulls(broker, session):
     schema = {"type": "struct", "fields": fields}
     payloads = [{"double": each, "float": 1} for each in (9.0, 10, "NaN", "-Infinity", "ten")]
     send(broker, "declared", [{"schema": schema, "payload": each} for each in payloads])
-    kinds = [row["column_type"] for row in rows(session, "describe declared")]
+    kinds = [row["column_type"] for row in rows(session, "describe declared", until="4")]
     assert kinds[:5] == ["DOUBLE", "DOUBLE", "BIGINT", "BOOLEAN", "STRUCT(id BIGINT)"]
-    done = run(broker, sql, 'select "double" d from declared order by d', "-o", "json")
+    query = 'select "double" d from declared order by d'
+    done = run(broker, sql, query, "-o", "json", "--until", "4")
     assert [row["d"] for row in json.loads(done.stdout)] == ["-Infinity", 9, 10, "NaN"]
-    assert "does not match its Connect schema" in done.stderr
+    assert "does not match its Connect schema" in str(run(broker, sql, query).exception)
 
 
 @pytest.mark.parametrize("order", [1, -1])

@@ -5,7 +5,7 @@ Protobuf is resolved by Google's library.
 """
 
 import json
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from random import Random
 
@@ -14,11 +14,14 @@ import pyarrow as pa
 import pytest
 from google.protobuf import message_factory
 
+from barnabas.connect.schema import Schema as Type
 from barnabas.serialization import Avro, Context, Reference, RegistryClient, Schema, header
 from barnabas.serialization.registry.any_format import file_descriptor
 from barnabas.sql import Session, spool
 from barnabas.sync import Producer
 from barnabas.testing import Broker
+from tests.connect.rows import converter
+from tests.registry.calls import Calls
 from tests.serialization.registry import unchecked_registry
 from tests.sql.querying import rows, send
 from tests.support.sets import in_release
@@ -348,12 +351,54 @@ def test_json_schema_gives_old_records_the_newest_types(broker, url, session):
     ]
 
 
-def test_numbers_among_times_get_a_warning_if_no_registry_unites_them(broker, session):
-    plain, name = {"field": "t", "type": "int64"}, "org.apache.kafka.connect.data.Timestamp"
-    schemas = [{"type": "struct", "fields": [each]} for each in (plain, plain | {"name": name})]
-    send(broker, "enveloped", [{"schema": each, "payload": {"t": DAY_MS}} for each in schemas])
-    assert "holds both" in session.execute("from enveloped where t > '1970-01-01'").warnings[0]
-    assert not session.execute("from enveloped where t > '1970-01-01'", start="-1").warnings
+CONVERTERS = ("Json", "Avro", "JsonSchema", "Protobuf")
+
+
+def enveloped(field, value):
+    inner = {"field": "o", "type": "struct", "fields": [{"field": "t"} | field]}
+    return {"schema": {"type": "struct", "fields": [inner]}, "payload": {"o": {"t": value}}}
+
+
+def test_numbers_among_times_of_an_unknown_unit_get_a_warning(broker, session):
+    fields = {"type": "int64"}, {"type": "int64", "name": "io.debezium.time.Timestamp"}
+    send(broker, "enveloped", [enveloped(each, DAY_MS) for each in fields])
+    sql = "from enveloped where o.t > '1970-01-01'"
+    assert "holds both" in session.execute(sql).warnings[0]
+    assert not session.execute(sql, start="-1").warnings
+
+
+@pytest.mark.parametrize(
+    ("form", "before", "number", "after", "moment"),
+    [
+        *(
+            (form, "int64", 2 * DAY_MS, Type.TIMESTAMP, datetime(1970, 1, 3, tzinfo=UTC))
+            for form in CONVERTERS
+        ),
+        *((form, "int32", 2, Type.DATE, date(1970, 1, 3)) for form in CONVERTERS),
+        ("Json", "int32", 2000, Type.TIME, time(0, 0, 2)),
+        ("Json", "int64", 20_454 * DAY_MS + 2000, Type.TIME, time(0, 0, 2)),
+        ("Avro", "int64", 20_454 * DAY_MS + 2000, Type.DATE, date(2026, 1, 1)),
+    ],
+)
+def test_a_number_that_a_transform_has_made_a_time_is_a_time(
+    broker, url, session, form, before, number, after, moment
+):
+    topic = f"{form}_{before}_{type(moment).__name__}"
+    made = converter(f"{form}Converter", Calls(url), connect_meta_data="true")
+    for kind, value in ((Type(before), number), (after, moment)):
+        schema = Type.struct({"o": Type.struct({"t": kind.as_optional()})})
+        send(broker, topic, [made.encode(topic, schema, {"o": {"t": e}}) for e in (value, None)])
+    result = session.execute(sql := f"select o.t from {topic} order by _offset")
+    assert result.table().to_pylist() == [{"t": moment}, {"t": None}] * 2
+    assert "--as-written" in "".join(result.warnings) or form == "Avro"
+    assert rows(session, sql, as_written=True)[0] == {"t": str(number)}
+
+
+def test_digits_in_a_string_do_not_become_a_time(broker, session):
+    timed = {"type": "int64", "name": "org.apache.kafka.connect.data.Timestamp"}
+    values = ({"type": "string"}, "20260101"), ({"type": "int64"}, 5), (timed, 0)
+    send(broker, "digits", [enveloped(*each) for each in values])
+    assert rows(session, "select o.t from digits limit 2") == [{"t": "20260101"}, {"t": "5"}]
 
 
 def test_a_time_with_nanoseconds_can_be_used_as_a_time(broker, url, session):

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import math
 import os
 import subprocess
 import sys
@@ -80,14 +81,44 @@ def test_awkward_fields_keep_their_values(broker, session):
     assert json.loads(one["o"]) == first["o"]
 
 
-def test_unparsed_values_are_counted(broker, session):
-    send(broker, "bad", [{"a": 1}, b"{oops", b"\xff", b"", None, b"42", b'\xef\xbb\xbf{"a": 2}'])
-    result = session.execute("select count(*) n, sum(a) a, sum(value) v from bad")
-    assert result.table().to_pylist() == [{"n": 4, "a": 3, "v": 42}]
-    assert result.unparsed == {"bad": 3}
-    assert "3 records are not JSON" in result.warnings[0]
-    kept = rows(session, "select _value from bad where _offset = 1", keep_unparsed=True)
-    assert kept == [{"_value": "{oops"}]
+def test_lines_of_text_are_rows(broker, session):
+    send(
+        broker,
+        "logs",
+        [{"a": 1}, b"{oops", b"Traceback", b"", None, b"42", b'\xef\xbb\xbf{"a": 2}'],
+    )
+    result = session.execute("select count(*) n, sum(a) a, sum(value) v from logs")
+    assert result.table().to_pylist() == [{"n": 7, "a": 3, "v": 42}]
+    assert result.unparsed == {"logs": 3}
+    assert "3 records without fields" in result.warnings[0]
+    assert rows(session, "from logs where _offset = 1")[0]["_value"] == "{oops"
+    assert "_value" not in rows(session, "from logs", start="5")[0]
+
+
+def test_json_with_nan_has_its_fields(broker, session):
+    send(broker, "readings", [{"n": 1, "x": x} for x in (2, math.nan, -math.inf, 0.5)])
+    found = rows(session, "select sum(n) n, min(x) x, count_if(isnan(x)) nan from readings")
+    assert found == [{"n": 4, "x": -math.inf, "nan": 1}]
+
+
+@pytest.mark.parametrize(
+    ("value", "form"),
+    [(b"\xff", "auto"), (header(7) + b"?", "auto"), (b"a line", "json"), (b"\xff", "otlp-logs")],
+)
+def test_a_record_that_cannot_be_decoded_fails_the_query(broker, session, value, form):
+    topic = f"bad_{form[0]}{value.hex()}"
+    send(broker, topic, [None, value, None])
+    sql = f"select count(*) n from {topic}"
+    with pytest.raises(SqlError, match=r"1 record cannot be .* offset 1; .* --keep-unparsed"):
+        session.execute(sql, value_format=form)
+    assert rows(session, sql, value_format=form, keep_unparsed=True) == [{"n": 3}]
+    assert rows(session, sql, value_format=form, start="2") == [{"n": 1}]
+
+
+def test_a_name_that_ends_like_a_special_column_adds_none(broker, session):
+    send(broker, "events", [{"event_type": "a", "old_value": 1}])
+    (row,) = rows(session, "select * from events where event_type = 'a' and old_value = 1")
+    assert list(row) == list(rows(session, "from events")[0])
 
 
 def test_only_committed_records_count(broker, session):
@@ -173,7 +204,7 @@ def test_registry_values_are_decoded(broker):
         send(broker, "typed", values)
         options = {"bootstrap_servers": broker.bootstrap_servers, "schema_registry": registry.url}
         with Session(**options) as decoding:
-            result = decoding.execute("select sum(seconds) s from typed")
+            result = decoding.execute("select sum(seconds) s from typed", keep_unparsed=True)
             assert (result.table().to_pylist(), result.unparsed) == ([{"s": 321}], {"typed": 2})
 
 
@@ -211,10 +242,12 @@ def test_only_an_envelope_is_unwrapped(broker, session):
     day = {"type": "int32", "name": "org.apache.kafka.connect.data.Date"}
     wrapped = [envelope(Schema.STRING, "a line"), {"payload": {"id": 8}, "schema": None}]
     send(broker, "lookalike", [*own, *wrapped, {"schema": day, "payload": "x"}])
-    result = session.execute("select payload, id, value from lookalike order by _offset")
+    sql = "select payload, id, value from lookalike order by _offset"
+    result = session.execute(sql, until="4")
     found = [tuple(row.values()) for row in result.table().to_pylist()]
     assert found == [(1, None, None), (2, 7, None), (None, None, "a line"), (None, 8, None)]
-    assert "does not match its Connect schema" in result.warnings[0]
+    with pytest.raises(SqlError, match="does not match its Connect schema"):
+        session.execute(sql)
 
 
 @pytest.mark.parametrize("order", [1, -1])

@@ -1,20 +1,22 @@
-"""The warning about numbers in text follows a column through stars, joins, subqueries and unions."""
+"""Quantities in text are ordered as numbers. A query that orders other digits as text warns."""
 
 import json
 import re
+from decimal import Decimal
 from random import Random
 
+import duckdb
 import pytest
 
 from barnabas.serialization import RegistryClient, Schema, header
 from barnabas.sql import Session
 from tests.serialization.registry import unchecked_registry
-from tests.sql.querying import send
+from tests.sql.querying import rows, send
 
 
 def test_order_by_position_counts_the_columns_that_a_star_expands_to(fresh_kafka):
-    send(fresh_kafka, "Sales", [{"item": "tea", "Price": price} for price in ("9", "10")])
-    send(fresh_kafka, "stock", [{"item": "tea", "price": 1, "box": {"n": 1, "size": "9"}}])
+    send(fresh_kafka, "Sales", [{"item": "tea", "Price": price} for price in ("9", "010")])
+    send(fresh_kafka, "stock", [{"item": "tea", "price": 1, "box": {"n": 1, "size": "09"}}])
     with Session({"bootstrap.servers": fresh_kafka.bootstrap_servers}) as session:
         for query, warned in {
             "select * from Sales order by 2 desc": True,
@@ -55,10 +57,14 @@ def test_order_by_position_counts_the_columns_that_a_star_expands_to(fresh_kafka
 
 
 NUMBERS = [9, 120, 35]
+QUANTITIES = [
+    *("s", "o.s", "o['s']", "m.Ms", "m['Ms']", "l[1]", "items[1].s", "j.s", "coalesce(s, '0')"),
+    "case when n > 0 then s end",
+]
+"""The texts that `sum` takes as numbers."""
 SOURCES = [
-    *("s", "o.s", "o['s']", "m.Ms", "m['Ms']", "l[1]", "items[1].s", "j.n", "j['n']", "j->>'n'"),
-    *("j->'n'", "_value->>'n'", "_headers['n']", "_key", "coalesce(s, '0')", "trim(s)", "mixed"),
-    *("case when n > 0 then s end", "split_part(code, '-', 2)", "json_extract_string(j, '$.n')"),
+    *("j.n", "j['n']", "j->>'n'", "j->'n'", "_value->>'n'", "_headers['n']", "_key", "trim(s)"),
+    *("mixed", "split_part(code, '-', 2)", "json_extract_string(j, '$.n')"),
     *("n", "o.n", "length(s) * 0 + n", "(j->>'n')::int", "try_cast(s as double)"),
 ]
 PLACES = [
@@ -92,7 +98,7 @@ def numbers(fresh_kafka):
         head = header(RegistryClient(registry.url).register("t-value", schema))
         for n, s in zip(NUMBERS, map(str, NUMBERS), strict=True):
             value = {"n": n, "s": s, "o": {"s": s, "n": n}, "m": {"Ms": s}, "l": [s], "mixed": n}
-            value |= {"items": [{"s": s}], "j": {"n": n}, "code": f"a-{n}"}
+            value |= {"items": [{"s": s}], "j": {"n": n, "s": s}, "code": f"a-{n}"}
             data = head + json.dumps(value).encode()
             send(fresh_kafka, "t", [data], key=s.encode(), headers=[("n", s.encode())])
         send(fresh_kafka, "t", [head + b'{"j": 1, "mixed": "-"}'] * 4)
@@ -111,11 +117,63 @@ def test_a_query_warns_exactly_if_it_orders_numbers_as_text(numbers, seed):
         is_wrong = float(result.table().columns[0][0].as_py()) != 120
         assert ("numbers as text" in "".join(result.warnings)) == is_wrong, sql
         wrong += is_wrong
-    assert wrong > 40
+    assert wrong > 20
+
+
+def test_what_sum_takes_is_ordered_as_numbers_and_stays_text(numbers, seed):
+    draw = Random(seed)
+    cases = [(each, draw.choice(QUANTITIES)) for each in PLACES if "'v'" not in each]
+    wrong = []
+    for place, source in cases + [(PLACES[0], each) for each in QUANTITIES]:
+        sql = place.format(f"({source})").replace("from t", "from (from t where n > 0) t")
+        result = numbers.execute(sql)
+        right = 120 if re.match(r"select (n|\w+\(n)\b", sql) else "120"
+        wrong += [sql] * ((result.table().columns[0][0].as_py(), result.warnings) != (right, []))
+    assert not wrong, "\n".join(wrong)
+
+
+PRICES = ["9.5", "100.00", "-25", "1e1", "-3.25", "9007199254740993", "9007199254740992.5"]
+ORDERS = [
+    "select p from prices order by all",
+    "select p from prices group by all order by p desc limit 3 offset 1",
+    "select p from (from prices order by 2 limit 3) order by p",
+    "select p from prices union select p from prices order by p",
+    "select distinct p from prices order by 1",
+    "select least(p, '50', null) from prices order by n",
+    "select greatest(p, lag(p) over (order by n)) from prices order by n",
+    "select max(p) over (order by p desc) from prices order by n",
+    "select unnest(min(p, 2)) from prices",
+    "select unnest(quantile_disc(p, [0.3, 0.9])) from prices",
+    "select percentile_disc(0.3) within group (order by p) from prices",
+    "select median(p) from prices",
+    "select unnest(list(p order by p)) from prices",
+    "select p from prices where p between '9.50' and '100' order by n",
+    "select p from prices where (p, n) > ('9.50', -1) order by n",
+    "select p from prices where p > (select min(p) from prices where n < 2) order by n",
+    "select b.p from prices a join prices b on a.p < b.p where a.n = 0 order by b.n",
+]
+
+
+def test_numbers_in_text_have_the_order_of_a_decimal_column(fresh_kafka):
+    send(fresh_kafka, "prices", [{"n": n, "p": p} for n, p in enumerate(PRICES)])
+    values = ", ".join(f"({n}, '{p}')" for n, p in enumerate(PRICES))
+    decimals = f"with prices as (select n, p::decimal(38, 2) p from (values {values}) v(n, p)) "
+    texts, wrong = {Decimal(each): each for each in (*PRICES, "50")}, []
+    with Session({"bootstrap.servers": fresh_kafka.bootstrap_servers}) as session:
+        for sql in ORDERS:
+            plain = duckdb.connect().sql(decimals + re.sub(r"'([\d.]+)'", r"\1", sql)).fetchall()
+            result = session.execute(sql)
+            found = result.table().columns[0].to_pylist(), result.warnings
+            wrong += [f"{sql}: {found}"] * (found != ([texts[p] for (p,) in plain], []))
+        assert not wrong, "\n".join(wrong)
+        (summary,) = rows(session, "select min from (summarize prices) where column_name = 'p'")
+        assert summary == {"min": "-25.00"}
+        assert rows(session, "select max(p::text) p from prices") == [{"p": "9007199254740993"}]
+        assert rows(session, "select min(p) p from prices where p like '%.__'") == [{"p": "-3.25"}]
 
 
 def test_the_advice_gives_the_order_of_numbers_or_ends_the_warning(numbers):
-    for source in ("m['Ms']", "j->>'n'", "j.n", "l[1]", "_headers['n']"):
+    for source in ("j->>'n'", "_key", "_headers['n']"):
         (warning,) = numbers.execute(f"select max({source}) from t").warnings
         for advice, most in zip(re.findall("`(.*?)`", warning), (120, "9"), strict=True):
             result = numbers.execute(f"select max({advice}) m from t")

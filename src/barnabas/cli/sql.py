@@ -83,7 +83,7 @@ _FILE_FORMATS: Final = ("json", "jsonl", "csv", "parquet")
 @click.option(
     "--file", type=click.Path(dir_okay=False, path_type=Path), help="Write the result to this file."
 )
-@click.option("--keep-unparsed", is_flag=True, help="Keep values that do not decode, in _value.")
+@click.option("--keep-unparsed", is_flag=True, help="Keep undecodable values instead of failing.")
 @click.option("--as-written", is_flag=True, help="Read each record by its own schema version.")
 @click.option(
     "--memory-limit",
@@ -155,8 +155,6 @@ def command(
                 _deliver(result, form, file)
                 for warning in result.warnings:
                     note(f"warning: {warning}")
-                if result.unparsed and not keep_unparsed:
-                    note("--keep-unparsed keeps such records, with their text in _value.")
             except SqlError as error:
                 code = Exit.NOT_FOUND if isinstance(error, UnknownTopic) else Exit.USAGE
                 if not (watch and isinstance(error, NoFields)):

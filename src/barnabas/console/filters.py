@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from barnabas.client.positions import time_zone
 from barnabas.console.errors import ConsoleError
 from barnabas.console.fields import Fields, members, unquoted
-from barnabas.rows.comparisons import NUMBER, instant_ns
+from barnabas.rows.comparisons import CODE, NUMBER, instant_ns
 
 _TESTS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     **dict.fromkeys(("=", "==", "contains"), operator.eq),
@@ -27,6 +27,7 @@ _TESTS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     ">": operator.gt,
     ">=": operator.ge,
 }
+_ORDERS: Final = ("<", "<=", ">", ">=")
 _CONDITION: Final = (
     r"""([^=!<>]+?)(==?|!=|<>|<=?|>=?|\scontains(?=\s))\s*("[^"]*"|'[^']*'|[^\s=<>"'{0}]+)"""
     r"(?=\s+(?:and|or)[\s(]|\s*(?:\Z{1}))"
@@ -89,6 +90,8 @@ class _Condition(NamedTuple):
             return self.text in (members(found) if found.startswith("{") else text)
         if self.number is not None and (number := _number(text)) is not None:
             is_numeric = not is_text or (not self.is_quoted and _PLAIN_NUMBER.fullmatch(self.text))
+            is_code = re.match(CODE, text) or re.match(CODE, self.text)
+            is_numeric = is_numeric or (self.sign in _ORDERS and not is_code)
             return test(number, self.number) if is_numeric else test(text, self.text)
         if self.instant is not None and (instant := instant_ns(text, self.zone)) is not None:
             return test(instant, self.instant)
@@ -152,7 +155,7 @@ class Filter:
             raise self._error()
         path, sign, value = (each.strip() for each in match.groups())
         is_odd = _LIKE_A_NUMBER.fullmatch(value) and not _PLAIN_NUMBER.fullmatch(value)
-        if is_odd and sign in ("<", "<=", ">", ">="):
+        if is_odd and sign in _ORDERS:
             raise ConsoleError(f'Write a number like 1000 or 0.5, or "{value}" to compare text.')
         self.paths.append(path)
         text = value[1:-1] if (is_quoted := value[0] in "\"'") else value

@@ -1,7 +1,8 @@
 """The rule by which SQL and the console's filter compare text.
 
 Text is compared as a number with a number, and as a time with a time if both are in ISO 8601.
-Otherwise it is compared as text. DuckDB gets these patterns, so they are in RE2's syntax too.
+Quantities are ordered as numbers. Other text is compared as text.
+DuckDB gets these patterns, so they are in RE2's syntax too.
 """
 
 import re
@@ -10,6 +11,8 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 NUMBER: Final = r"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?\s*"
+CODE: Final = r"^(0\d|\+)"
+"""How a `NUMBER` begins that is no quantity, such as '007' or a telephone number."""
 DAY: Final = r"\d{4}-\d\d?-\d\d?"
 _ZONE: Final = r" ?([Zz]|[+-][\d:]+)(\[\S+\]| [A-Z\d+-]+( m=\S+)?)?| UTC| \w+/\w+"
 _CLOCK: Final = rf"[Tt ](\d\d?:\d\d[\d:]*)[.,]?(\d*)({_ZONE})?"

@@ -19,7 +19,14 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from barnabas.rows.inference import ANY_KEY, ORDINARY_WHOLE_DIGITS, Declaration, FieldPath
-from barnabas.wire.logical_types import DEBEZIUM, DECIMAL, TIME_TYPES, VARIABLE_DECIMAL, TimeType
+from barnabas.wire.logical_types import (
+    CONNECT,
+    DEBEZIUM,
+    DECIMAL,
+    TIME_TYPES,
+    VARIABLE_DECIMAL,
+    TimeType,
+)
 from barnabas.wire.micros_header import Times, with_fractions
 
 _Convert = Callable[[Any], Any]
@@ -50,6 +57,8 @@ _TIMES: Final = TIME_TYPES | {
     NANO_INSTANT: TimeType("TIMESTAMPTZ", 1),
     MICRO_INSTANT: TimeType("TIMESTAMPTZ", 1000),
 }
+_COUNTED: Final = frozenset(f"{CONNECT}{each}" for each in ("Date", "Time", "Timestamp"))
+"""The times that a transform makes of integers. So an older record's integer is such a time too."""
 _SECONDS: Final = re.compile(r"-?\d{1,12}(\.\d{1,6})?s")
 _ISO: Final = {
     ISO_DATE: ("DATE", re.compile(r"\d{4}-\d\d-\d\d")),
@@ -226,9 +235,7 @@ def _encoded(values: list[Any], declared: Declaration) -> tuple[list[bytes], Dec
 
     data = list(map(msgspec.json.Encoder(decimal_format="number", enc_hook=unpack).encode, values))
     unfit = tuple(each for each in declared.types.items() if types[each[0]] != each[1])
-    return data, declaration_of(
-        tuple(types.items()), declared.outline, declared.name, declared.version, unfit
-    )
+    return data, declaration_of(tuple(types.items()), *declared._replace(unfit=unfit)[1:])
 
 
 @lru_cache(maxsize=256)
@@ -238,13 +245,15 @@ def declaration_of(
     name: str = "",
     version: int | None = None,
     unfit: _Types = (),
+    counted: tuple[FieldPath, ...] = (),
+    assumed: tuple[FieldPath, ...] = (),
 ) -> Declaration:
     """Return a cached `Declaration`, which holds the SQL types that a schema gives to fields.
 
     Equal declarations are then the same object, so `spool.py` can check together the values that
     have the same declaration.
     """
-    return Declaration(dict(types), outline, name, version, unfit)
+    return Declaration(dict(types), outline, name, version, unfit, counted, assumed)
 
 
 def plan_of(schema: Schema) -> JsonConversion:
@@ -255,8 +264,16 @@ def plan_of(schema: Schema) -> JsonConversion:
     # The keys of a map that is the whole value become the columns.
     outline = {"value": _outline(schema)} if path else schema.fields and _outline(schema)
     name = schema.name if schema.type == "struct" else None
-    declaration = Declaration(declared, _ENCODE(outline or {}), name or "")
+    counted = tuple(_counted(schema, path))
+    declaration = Declaration(declared, _ENCODE(outline or {}), name or "", counted=counted)
     return JsonConversion(convert, declaration, schema.declares_all(), _fields(schema, ()))
+
+
+def _counted(schema: Schema, path: FieldPath) -> Iterator[FieldPath]:
+    if schema.name in _COUNTED:
+        yield path
+    for each in schema.fields:
+        yield from _counted(each, (*path, each.field))
 
 
 def _outline(schema: Schema) -> object:

@@ -2,11 +2,14 @@
 
 Values are checked against the types seen so far by a msgspec decoder, which is fast. Only a value
 that fails this check is walked in Python, to widen the types.
+
+An object that cannot be a struct is `JSON`. Its keys may be countless, so each gets a type only when
+a query names it (`Schema.with_key`), but then by the same rules as a struct's field.
 """
 
 import re
 from collections import deque
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from copy import copy, deepcopy
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias, cast
 
@@ -24,6 +27,8 @@ Declared: TypeAlias = Mapping[FieldPath, str]
 
 ANY_KEY: Final = "\0"
 """A step in a `FieldPath` that matches every key of a map."""
+_OTHER_KEYS: Final = "\0\0"
+"""Stands for the keys of an object that have no type. Its name keeps the object `JSON`."""
 MAX_COLUMNS: Final = 1000
 _MAX_NESTED_FIELDS: Final = 100
 _MAX_DEPTH: Final = 5
@@ -69,6 +74,10 @@ class Declaration(NamedTuple):
     """The version of the registry's schema that wrote the record, if that is known."""
     unfit: tuple[tuple[FieldPath, str], ...] = ()
     """The declared types that `types` has replaced, because they can't hold a value exactly."""
+    counted: tuple[FieldPath, ...] = ()
+    """The times that Connect's transforms can make of integers, without changing the number."""
+    assumed: tuple[FieldPath, ...] = ()
+    """Those of them that the record has as plain integers, and only a later version as times."""
 
 
 class Schema:
@@ -83,6 +92,14 @@ class Schema:
         self._undeclared: set[FieldPath] = set()
         self.times: dict[FieldPath, str] = {}
         """The types of time that any schema has declared, even if some value does not fit them."""
+        self.counted: frozenset[FieldPath] = frozenset()
+        """The fields that any schema has as `Declaration.counted`."""
+        self.converted: frozenset[FieldPath] = frozenset()
+        """Those of them whose stored integers have to be read as times."""
+        self.assumed: frozenset[FieldPath] = frozenset()
+        """The fields that any schema has as `Declaration.assumed`."""
+        self.keys: frozenset[FieldPath] = frozenset()
+        """The fields that `with_key` has typed."""
         self.type_names: set[str] = set()
         self._outlines: set[bytes] = set()
         self._decode = self._decoder()
@@ -102,6 +119,35 @@ class Schema:
             _replaced(other.fields, path, deepcopy(kind))
             other.declared = {p: k for p, k in other.declared.items() if not _covers(p, path)}
         return other
+
+    def with_times(self, paths: Iterable[FieldPath]) -> Schema:
+        """Return a copy for one query, in which these `counted` fields are times throughout."""
+        other = self.with_types(times := {path: self.times[path] for path in paths})
+        other.converted = frozenset(times)
+        return other
+
+    def with_key(self, path: FieldPath, groups: Iterable[tuple[Declared, list[str]]]) -> Schema:
+        """Return a copy for one query, with the type that a struct would give to an object's key.
+
+        `groups` has the key's values as `{"v": …}`, with the types that their records declare.
+        """
+        found, depth = Schema(), len(path)
+        for declared, values in groups:
+            own = {("v", *p[depth:]): k for p, k in declared.items() if _covers(p[:depth], path)}
+            found.declare(Declaration(own), values)
+            found.misfits(values)
+        # The key's old type is removed first, and the object keeps the type that it has.
+        other = self.with_types({path: None, (*path[:-1], _OTHER_KEYS): "JSON"})
+        other = other.with_types({path: found.fields.get("v")})
+        other.declared |= {(*path, *p[1:]): kind for p, kind in found.declared.items()}
+        other.keys |= {path}
+        return other
+
+    def key_type(self, path: FieldPath, wide: Declared) -> Any:
+        """Return the `structure` of one of the `keys`. `wide` is as for `retyped`."""
+        holder = _at(self.fields, path[:-1])
+        known = holder[path[-1]] if isinstance(holder, dict) else "JSON"
+        return structure(retyped(known, path, wide), path, self.declared)
 
     def time_type(self, path: FieldPath) -> str | None:
         """Return the type of time that a schema has declared for a field, if any."""
@@ -160,6 +206,8 @@ class Schema:
                     self._undeclared.add(path)
         stated = (*declared.items(), *declaration.unfit)
         self.times.update(each for each in stated if each[1].startswith(_TIME_TYPES))
+        self.counted = self.counted.union(declaration.counted)
+        self.assumed = self.assumed.union(declaration.assumed)
         self.type_names.update(filter(None, [declaration.name]))
         if declaration.outline not in self._outlines:
             self._outlines.add(declaration.outline)
@@ -247,8 +295,10 @@ def _is_open(outline: Type, path: FieldPath) -> bool:
 
 
 def _replaced(known: Type, path: FieldPath, kind: Type) -> Type:
-    if isinstance(known, list):
+    if isinstance(known, list) and (path or kind is not None):
         return [_replaced(known[0], path, kind)]
+    if path and known == "JSON":
+        known = {_OTHER_KEYS: "JSON"}
     if path and isinstance(known, dict):
         known[path[0]] = _replaced(known.get(path[0]), path[1:], kind)
     return known if path else kind

@@ -1,6 +1,7 @@
 """Converts one record's value, of any format, to a JSON object and its declared types."""
 
 import codecs
+import json
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -23,12 +24,22 @@ class Row(NamedTuple):
     format: str
 
 
+class PlainText(ValueError):
+    """The value is a line of text. It has no fields, but it is not damaged."""
+
+
 def as_row(decoder: RecordDecoder, value: bytes, context: Context, form: str) -> Row:
-    """Convert a value. Raises `ValueError` with the reason if it is no row, or `RegistryError`."""
+    """Convert a value. Raises `PlainText`, `ValueError` with the reason, or `RegistryError`."""
     times = exact_times(context.headers) if context.headers else None
     if form == "json" or (form == "auto" and value.startswith(b"{")):
         with suppress(msgspec.DecodeError):
             return Row(*as_fields(*unwrap(value.removeprefix(codecs.BOM_UTF8), times)), "json")
+    if form in ("auto", "json") and (b"NaN" in value or b"Infinity" in value):
+        # Python's `json.dumps` writes these, although JSON has no such numbers.
+        with suppress(json.JSONDecodeError, UnicodeError):
+            data, declared = typed_json(json.loads(value.decode("utf-8-sig")))
+            payload, stated = unwrap(data, times)
+            return Row(*as_fields(payload, declared if payload is data else stated), "json")
     found = decoder.decode(value, context, form)
     if found.format == "registry":
         from barnabas.rows.registry_types import plan_for
@@ -39,7 +50,7 @@ def as_row(decoder: RecordDecoder, value: bytes, context: Context, form: str) ->
         return Row(*as_fields(*unwrap(bytes(found.value), times)), found.format)
     if form == "auto":
         if found.format == "text":
-            raise ValueError("text; the value format `text` makes it the column value")
+            raise PlainText
         if found.format == "hex" and names_a_schema(value, context):
             decoder.decode(value, context, "registry")  # raises an error that says why
         if found.format == "hex":

@@ -10,6 +10,7 @@ types, unless that version's hold the same values.
 import json
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -28,7 +29,7 @@ from barnabas.rows.conversions import (
     Schema,
     plan_of,
 )
-from barnabas.rows.inference import Declaration, includes
+from barnabas.rows.inference import includes
 from barnabas.serialization.registry.any_format import Description
 from barnabas.serialization.registry.schemas import AVRO, PROTOBUF
 from barnabas.wire.logical_types import CONNECT, DEBEZIUM, DECIMAL, VARIABLE_DECIMAL
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 
 _MAX_TYPES: Final = 20_000
 """Limits the size of a translated schema, since nested named types can expand exponentially."""
+_TIMESTAMP: Final = f"{CONNECT}Timestamp"
 _ENTRY: Final = "io.confluent.connect.avro.MapEntry"
 _AVRO: Final = {"int": "int32", "long": "int64", "enum": "string", "fixed": "bytes"}
 _AVRO_SCALARS: Final = (*_AVRO, "float", "double", "boolean", "string", "bytes")
@@ -74,6 +76,11 @@ _MESSAGES: Final = {
     "google.type.Date": Schema("string", ISO_DATE),
     "google.type.TimeOfDay": Schema("int64", f"{DEBEZIUM}NanoTime"),
 }
+_MADE_TIMES: Final = {
+    (LONG_TEXT, "google.protobuf.Timestamp"): _TIMESTAMP,
+    ("int32", "google.type.Date"): f"{CONNECT}Date",
+    ("int32", "google.type.TimeOfDay"): f"{CONNECT}Time",
+}
 
 
 @lru_cache(maxsize=256)
@@ -87,10 +94,16 @@ def plan_for(description: Description) -> JsonConversion:
     except ValueError, TypeError, LookupError, AttributeError, RecursionError:
         # A registry may hold an invalid schema whose records still decode.
         plan = plan_of(Schema(ANY))
-    types, outline, *_ = plan.declared
-    newest = plan_for(description.newest).declared.types if description.newest else {}
-    wider = {p: kind for p, kind in newest.items() if includes(kind, types.get(p))}
-    declared = Declaration({**types, **wider}, outline, description.name, description.version)
+    declared = plan.declared._replace(name=description.name, version=description.version)
+    if description.newest:
+        types, newest = declared.types, plan_for(description.newest).declared
+        wider = {p: kind for p, kind in newest.types.items() if includes(kind, types.get(p))}
+        written = plan_for(replace(description, newest=None, renamed=frozenset())).declared.types
+        declared = declared._replace(
+            types={**types, **wider},
+            counted=newest.counted,
+            assumed=tuple(path for path in declared.counted if written.get(path) == "BIGINT"),
+        )
     return plan._replace(declared=declared)
 
 
@@ -116,8 +129,8 @@ def _combined(old: Schema, new: Schema) -> Schema:
     if old.values and new.values:
         return msgspec.structs.replace(new, values=_combined(old.values, new.values))
     if old.type != "struct":
-        # Each value is checked against an ISO format. Any other name would give it a new meaning.
-        return new if not old.name and new.name in _FORMATS.values() else old
+        # Each value is checked against an ISO format. Most other names would give it a new meaning.
+        return new if not old.name and new.name in (*_FORMATS.values(), _TIMESTAMP) else old
     fields = {each.field: each for each in new.fields}
     fields |= {each.field: _combined(each, fields.get(each.field, each)) for each in old.fields}
     return _struct(fields, new.name)
@@ -216,6 +229,14 @@ def _index(node: object) -> int:
     return node.get("connect.index", 0) if isinstance(node, dict) else 0
 
 
+def _timed(old: Schema, later: Any) -> Schema:
+    """Return a Protobuf field's schema, as a time if a transform has since made its integers one."""
+    name = (
+        later and later.message_type and _MADE_TIMES.get((old.type, later.message_type.full_name))
+    )
+    return Schema(old.type, name) if name and not old.name else old
+
+
 class _Protobuf(_Translation):
     def __init__(self, renamed: frozenset[tuple[Any, Any]]) -> None:
         super().__init__()
@@ -223,7 +244,7 @@ class _Protobuf(_Translation):
 
     def message(self, message: Any, newest: Any, name: str | None = None) -> Schema:
         """`message` is the version that the record was written with."""
-        from barnabas.serialization.registry.protobuf_versions import pairs
+        from barnabas.serialization.registry.protobuf_versions import is_generated, pairs
 
         if message.full_name in _MESSAGES:
             return _MESSAGES[message.full_name]
@@ -239,10 +260,9 @@ class _Protobuf(_Translation):
             # Confluent's converter keeps only the last part of the type's name.
             name = VARIABLE_DECIMAL
         fields = pairs(message, newest, self._renamed)
-        return self.named(
-            message.full_name,
-            lambda: _struct({n: self._field(old or new, new) for n, old, new in fields}, name),
-        )
+        later = newest.fields_by_name if newest is not message and is_generated(newest.file) else {}
+        found = ((n, _timed(self._field(old or new, new), later.get(n))) for n, old, new in fields)
+        return self.named(message.full_name, lambda: _struct(dict(found), name))
 
     def _field(self, field: Any, newest: Any) -> Schema:
         from barnabas.serialization.registry.protobuf_values import is_repeated, map_value

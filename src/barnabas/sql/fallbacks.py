@@ -15,9 +15,10 @@ from typing import Any, Final, NamedTuple
 import duckdb
 
 from barnabas.rows.comparisons import NUMBER
-from barnabas.rows.inference import ANY_KEY, FieldPath, Type, structure
+from barnabas.rows.inference import ANY_KEY, FieldPath, Type
+from barnabas.sql.fields import ITEM, Field, field_at, uncastable
 from barnabas.sql.spool import Spool
-from barnabas.sql.views import columns_of, identifier, literal
+from barnabas.sql.views import columns_of
 
 _MAX_ATTEMPTS: Final = 150
 _MAX_KEYS: Final = 1000
@@ -26,10 +27,6 @@ _MISSING: Final = re.compile(
     r'(?:Referenced (?:column|table)|column named|Error: Column|find (key)) "(.+?)"(?:\s|$)'
 )
 _OF_TYPES: Final = re.compile(r"\btypes?\b|struct|Cannot (extract|compare|mix)|Conversion|convert")
-_SCALE: Final = (
-    r"max(length(regexp_extract(v, '\.(\d*)', 1))"
-    r" - coalesce(try_cast(regexp_extract(v, '[eE]([+-]?\d+)', 1) as bigint), 0))"
-)
 _CUT: Final = "{} is text, because some of its times have nanoseconds; this query cuts them off"
 _ASSUMED: Final = (
     "{}: no record in or near the range has {!r}, so it is NULL; check for a typo or a new name"
@@ -38,26 +35,6 @@ _MIXED: Final = (
     "{} is text, because its schema has changed between a number and a time, and it holds both; "
     "the numbers are compared as text"
 )
-
-
-class Field(NamedTuple):
-    """A field that a query names. `values` is SQL that selects its values as the column v."""
-
-    spool: Spool
-    path: FieldPath
-    known: Type
-    column: str
-    values: str
-
-    @property
-    def kind(self) -> Any:
-        """The field's type before any fallback."""
-        return structure(self.known, self.path, self.spool.schema.declared)
-
-    @property
-    def label(self) -> str:
-        """The topic and column, as a prefix for messages."""
-        return f"{self.spool.topic}: {self.column}"
 
 
 class Option(NamedTuple):
@@ -80,36 +57,26 @@ def fields_named(spool: Spool, sql: str) -> Iterator[Field]:
     """Yield the fields, at any depth, whose names are in the query. Lists stand for their items."""
     words = set(re.findall(r"\w+", sql.lower()))
 
-    def within(known: Type, path: FieldPath, column: str, values: str) -> Iterator[Field]:
-        while isinstance(known, list):
-            known, values = known[0], f"select unnest(v) as v from ({values})"
-        is_named = words.issuperset(re.findall(r"\w+", path[-1].lower()))
-        field = Field(spool, path, known, column, values)
-        if is_named:
+    def within(field: Field | None) -> Iterator[Field]:
+        while field and isinstance(field.known, list):
+            field = field.inner(ITEM)
+        if field and words.issuperset(re.findall(r"\w+", field.path[-1].lower())):
             yield field
-        if isinstance(known, dict) and isinstance(field.kind, dict):
-            for name, each in known.items():
-                inner, step = f"{column}.{identifier(name)}", f"struct_extract(v, {literal(name)})"
-                if name == ANY_KEY:
-                    inner, step = f"{column}['key']", "unnest(map_values(v))"
-                yield from within(each, (*path, name), inner, f"select {step} as v from ({values})")
+        if field and isinstance(field.known, dict):
+            for name in field.known:
+                yield from within(field.inner(name))
 
-    for name, column, _ in columns_of(spool.schema.fields):
+    for _, column, _ in columns_of(spool.schema.fields):
         if words.issuperset(re.findall(r"\w+", column.lower())):
-            values = f"select t.{identifier(column)} as v from {identifier(spool.topic)} t"
-            yield from within(spool.schema.fields[name], (name,), identifier(column), values)
+            yield from within(field_at(spool, (column,)))
 
 
 def mixed_times(cursor: Any, spool: Spool, sql: str) -> Iterator[str]:
     """Warn of each named field that has both numbers and times, since no later version unites them."""
     for field in fields_named(spool, sql) if spool.schema.times else ():
         is_text = field.kind == "VARCHAR" and spool.schema.time_type(field.path)
-        if is_text and _any(cursor, field, f"regexp_full_match(v, '{NUMBER}')"):
+        if is_text and field.has(cursor, f"regexp_full_match(v, '{NUMBER}')"):
             yield _MIXED.format(field.label)
-
-
-def _any(cursor: Any, field: Field, condition: str) -> bool:
-    return bool(cursor.execute(f"from ({field.values}) where {condition} limit 1").fetchall())
 
 
 def _options(cursor: Any, field: Field, sql: str) -> tuple[Option | None, list[Option]]:
@@ -128,26 +95,15 @@ def _options(cursor: Any, field: Field, sql: str) -> tuple[Option | None, list[O
     if kind != "VARCHAR":
         as_text = Option("VARCHAR", advice=advice.replace("{}", f"{column}::text"))
         return None, [as_number if kind == "JSON" else as_text]
-    if not _any(cursor, field, "v is not null"):
+    if not field.has(cursor, "v is not null"):
         return Option(_NULL), [Option("TIMESTAMPTZ"), Option("DOUBLE")]
-    if exact := _decimal(cursor, field):
+    if exact := field.decimal(cursor):
         return Option(exact), []
     time = field.spool.schema.time_type(field.path)
-    if time and not _any(cursor, field, _uncastable(time)):
+    if time and not field.has(cursor, uncastable(time)):
         return None, [Option(time, _CUT.format(label))]
     as_time = Option("TIMESTAMPTZ", advice=advice.replace("{}", f"{column}::timestamptz"))
     return None, [as_number, as_time]
-
-
-def _decimal(cursor: Any, field: Field) -> str | None:
-    """Return the type that holds all of a field's texts exactly. A code such as '007' has none."""
-    if _any(
-        cursor, field, rf"not regexp_full_match(v, '{NUMBER}') or regexp_matches(v, '^(0\d|\+)')"
-    ):
-        return None
-    ((scale,),) = cursor.execute(f"select {_SCALE} from ({field.values})").fetchall()
-    exact = f"DECIMAL(38,{max(scale or 0, 0)})"
-    return exact if (scale or 0) < 38 and not _any(cursor, field, _uncastable(exact)) else None
 
 
 def _structs(cursor: Any, field: Field, inner: Type, sql: str) -> Iterator[Option]:
@@ -162,13 +118,9 @@ def _structs(cursor: Any, field: Field, inner: Type, sql: str) -> Iterator[Optio
         struct: dict[str, Type] = dict.fromkeys(found, inner)
         yield Option(struct)
         for key in [each for each in found if each in sql] if inner == "VARCHAR" else ():
-            values = f"select v[{literal(key)}] as v from ({field.values})"
-            struct = struct | {key: _decimal(cursor, field._replace(values=values)) or inner}
+            own = field.inner(key)
+            struct = struct | {key: (own and own.decimal(cursor)) or inner}
         yield Option(struct)
-
-
-def _uncastable(kind: str) -> str:
-    return f"v is not null and try_cast(v as {kind}) is null"
 
 
 class Fallback:

@@ -36,6 +36,7 @@ from barnabas.sql.errors import NoFields, SqlError, UnknownTopic
 from barnabas.sql.running import Query
 from barnabas.sql.spool import THREADS
 from barnabas.sql.spools import Selection, Source, Spools
+from barnabas.sql.text_numbers import NUMBER_KEY
 from barnabas.sql.text_times import SORT_KEY
 from barnabas.sql.time_bounds import time_bounds
 from barnabas.sync import Admin, Consumer
@@ -59,7 +60,7 @@ class Result:
     reader: Any
     """The rows, as a `pyarrow.RecordBatchReader`."""
     unparsed: dict[str, int]
-    """For each topic that has any, the number of values that did not parse."""
+    """For each topic that has any, the number of values that are only in `_value`."""
     warnings: list[str]
     json_schema: Any = None
     """The reader's schema, but with `pyarrow.json_()` for JSON, which the reader gives as strings.
@@ -164,7 +165,8 @@ class Session:
             sql: DuckDB's SQL. A topic is a table.
             start, until: "beginning", "end", an offset, "-100" (records before the end), "-5m", or
                 a date and time. `until` is not included.
-            keep_unparsed: Keep the rows whose values do not parse.
+            keep_unparsed: Take a value that cannot be decoded as a row without fields, instead of
+                failing. `_value` has its text.
             progress: Called while a topic is copied, with its name, the offsets read and their
                 total. An exception ends the query.
             time_zone: Applies to every time without a zone, in the bounds and in the query.
@@ -174,7 +176,8 @@ class Session:
             as_written: Read each record by its own version of its schema, not by the newest.
 
         Raises:
-            SqlError: The query is wrong or cannot run, such as `UnknownTopic` and `NoFields`.
+            SqlError: The query is wrong or cannot run, such as `UnknownTopic` and `NoFields`, or a
+                record cannot be decoded.
             ClientError: The cluster cannot be read.
         """
         self._result.close()
@@ -193,7 +196,7 @@ class Session:
         with _as_sql_error():
             cursor = self._cursor(time_zone)
             sql = views.with_topic_list(cursor, sql, self._admin.list_topics)
-            query = Query(cursor, sql, times, keep_unparsed, time_zone)
+            query = Query(cursor, sql, times, keep_unparsed, time_zone, as_written)
             omitted, sources = self._omitted(query, key_format), {}
             fields = query.names if self._only_used_columns and not query.has_value else None
             for topic, topic_id in self._topics(views.table_names(cursor, sql)).items():
@@ -314,7 +317,7 @@ def query(
 ) -> Any:
     """Run one query in a new `Session`, and return a `pyarrow.Table`.
 
-    Values that do not parse are reported as a warning of the logger `barnabas.sql`.
+    Warnings go to the logger `barnabas.sql`.
 
     Args:
         sql, start, until, keep_unparsed, time_zone, key_format, value_format, as_written: See
@@ -352,7 +355,8 @@ def _configure(
     """Apply DuckDB's global settings, and return those that must be set on each cursor."""
     db.execute(f"set global memory_limit = {views.literal(memory_limit)}").fetchall()
     limits = _within_memory(db)
-    db.execute(SORT_KEY).fetchall()
+    for macro in (SORT_KEY, NUMBER_KEY):
+        db.execute(macro).fetchall()
     (directory / "topics").mkdir()
     settings = {
         "temp_directory": views.literal(directory / "spill"),

@@ -39,7 +39,7 @@ from barnabas.records.record import Headers
 from barnabas.rows.conversions import NOTHING_DECLARED
 from barnabas.rows.envelope import key_text, key_texts, may_have_envelopes, unwrap_key
 from barnabas.rows.inference import Declaration, Schema
-from barnabas.rows.objects import as_fields, as_row, exact_times
+from barnabas.rows.objects import PlainText, as_fields, as_row, exact_times
 from barnabas.rows.typed_values import planned_json, with_micros
 from barnabas.serialization.base import Context
 from barnabas.sql.errors import SqlError
@@ -71,6 +71,8 @@ _WRITERS: Final = 3
 _CHECKERS: Final = 3
 """The most chunks that are checked at a time."""
 THREADS: Final = _WRITERS + _CHECKERS
+UNDECODED: Final = -1
+"""The `_declared` of a value that is neither in its format nor plain text."""
 _T = TypeVar("_T")
 _SCHEMA: Final = pa.schema(
     {
@@ -173,7 +175,7 @@ class Spool:
     files: list[_File] = field(default_factory=list)
     tail_ends: Offsets = field(default_factory=dict)
     reason: str = ""
-    """Why the last unparsed value did not parse."""
+    """Why the last `UNDECODED` value did not parse."""
     guesses: set[tuple[str, str]] = field(default_factory=set)
     """The formats that were guessed and may be wrong, as ("key" or "value", format)."""
     appending: bool = False
@@ -454,8 +456,10 @@ class Spool:
                     if (value := raw[at]) is not None:
                         values[at] = None
                         alone[at] = self._as_object(value, headers[at])
+                except PlainText:
+                    texts[at] = raw[at]
                 except (ValueError, RecursionError) as error:
-                    texts[at], self.reason = raw[at], str(error)
+                    texts[at], numbers[at], self.reason = raw[at], UNDECODED, str(error)
             groups += _by_declaration(alone, alone.values())
         for indexes, converted, declared in sorted(groups, key=lambda each: each.indexes[0]):
             self.schema.declare(declared, converted)
@@ -465,7 +469,7 @@ class Spool:
                 self.declarations.append(declared)
             deque(map(setitem, repeat(numbers), indexes, repeat(number)), maxlen=0)
             for at in (indexes[each] for each in self.schema.misfits(converted)):
-                values[at], texts[at] = None, raw[at]
+                values[at], texts[at], numbers[at] = None, raw[at], UNDECODED
         return _Parsed(values, texts, numbers)
 
     def _logs(self, raw: list[bytes | None]) -> _Parsed:
@@ -485,7 +489,7 @@ class Spool:
             objects += rows
             texts += [data] * len(rows)
             records += [at] * len(rows)
-        return _Parsed(objects, texts, [], records)
+        return _Parsed(objects, texts, [0 if t is None else UNDECODED for t in texts], records)
 
     def _as_object(self, value: bytes, headers: Headers) -> tuple[bytes | None, Declaration]:
         row = as_row(self.decoder, value, Context(self.topic, "value", headers), self.value_format)

@@ -17,13 +17,15 @@ import duckdb
 
 from barnabas.rows.comparisons import DAY, NUMBER, TIME, instant_ns
 from barnabas.rows.inference import FieldPath
+from barnabas.sql.fields import Field
 from barnabas.sql.spool import Spool
-from barnabas.sql.text_numbers import Trace, Tracer, mostly_matches, operands, text_columns
+from barnabas.sql.tracing import Rewriter, Trace, operands
 from barnabas.sql.views import (
     Node,
     arguments,
     constant_text,
     expression_sql,
+    field_types,
     first_query,
     identifier,
     nodes,
@@ -46,6 +48,7 @@ SORT_KEY: Final = r"""create macro barnabas_time(x) as coalesce(
     case when typeof(x) = 'VARCHAR' then x::varchar else x::timestamptz::varchar end)"""
 """DuckDB reads an offset only straight after the seconds, with no zone's name after it. It also drops
 the digits after a microsecond. A year or a month sorts just before its first instant, as in text."""
+_SAMPLE_ROWS: Final = 2048
 _WARNING: Final = "{0}: {1} holds times, but is ordered as text here; write `{1}::timestamptz`"
 _LITERAL_WARNING: Final = (
     "'{}' is compared as text, not as a time; convert the other side with `(…)::timestamptz` or "
@@ -56,10 +59,6 @@ _MATCHERS: Final = re.compile(
     r"!?~~~?\*?|(not_)?i?like_escape|contains|(starts|ends)_with|regexp_(matches|full_match)"
 )
 _SHORT: Final = re.compile(r"\(?-?\(?\d{1,19}(\.\d{1,18})?\)*")
-_PICKERS: Final = re.compile(
-    r"(arg_?)?(min|max)(_by)?|(first|last|any)(_value)?|lag|lead|least|greatest|nullif|OPERATOR_COALESCE"
-)
-"""The functions whose result is one of the values of their first argument."""
 
 
 class Rewritten(NamedTuple):
@@ -90,7 +89,8 @@ def compared_as_times(cursor: Any, sql: str, spools: list[Spool]) -> Rewritten:
             sql = changed
         except duckdb.Error:
             left = finder.ordered
-    warnings = [_WARNING.format(*finder.texts[p]) for p in sorted(left) if finder.holds_times((p,))]
+    fields = filter(None, (finder.field(p) for p in left if finder.holds_times((p,))))
+    warnings = sorted({_WARNING.format(each.spool.topic, each.column) for each in fields})
     return Rewritten(sql, warnings or _literal_warnings(cursor, sql, spools), changed)
 
 
@@ -139,41 +139,28 @@ def _compared(node: Node) -> list[Node]:
     return found if all(each is None or instant_ns(each) is not None for each in texts) else []
 
 
-class _Finder(Tracer):
-    """Collects the replacements of a tree's nodes."""
-
+class _Finder(Rewriter):
     def __init__(self, cursor: Any, sql: str, spools: list[Spool]) -> None:
-        super().__init__(cursor)
-        self.texts = {p: (s.topic, c) for s in spools for p, c in text_columns(s, sql).items()}
-        self.jsons = {
-            p for s in spools for p in text_columns(s, sql, "JSON") if p[1] in sql.lower()
-        }
+        super().__init__(cursor, spools)
+        types = (each for spool in spools for each in field_types(spool, None).items())
+        self.jsons = any("JSON" in str(kind) for name, kind in types if name.lower() in sql.lower())
         self._are_times: dict[FieldPath, bool] = {}
-        self.changes: dict[int, Node] = {}
-        """The replacement of each node, by the node's `id`."""
         self.ordered: set[FieldPath] = set()
         self.unchanged: set[FieldPath] = set()
 
     def holds_times(self, fields: tuple[FieldPath, ...]) -> bool:
-        """Whether each of the fields is text, and most of its first values are times."""
-        for path in (self.texts.keys() & fields) - self._are_times.keys():
-            self._are_times[path] = mostly_matches(self._cursor, *self.texts[path], TIME)
-        return bool(fields) and all(map(self._are_times.get, fields))
+        """Whether the fields are text, and most of the first values of each are times."""
+        return self.hold(self._has_times, fields)
 
-    def _call(self, name: str, *given: Node) -> Node:
-        tree = parse(self._cursor, f"select {name}({', '.join('0' * len(given))})")
-        call: Node = first_query(tree)["select_list"][0]
-        for place, each in zip(arguments(call), given, strict=True):
-            place.clear()
-            place.update(each, alias="")
-        return call
+    def _text(self, path: FieldPath) -> Field | None:
+        return field if (field := self.field(path)) and field.kind == "VARCHAR" else None
 
-    def source(self, node: Node) -> Node:
-        """Look through the functions that pick one of a column's values."""
-        name, given = str(node.get("function_name", node["type"])), arguments(node)
-        # With one more argument, min, max and their relatives return a list.
-        is_list = re.search("min|max", name) and len(given) > (1 if name in ("min", "max") else 2)
-        return self.source(given[0]) if given and _PICKERS.fullmatch(name) and not is_list else node
+    def _has_times(self, path: FieldPath) -> bool:
+        if path not in self._are_times and (field := self._text(path)):
+            sample = f"from ({field.values}) where v <> '' limit {_SAMPLE_ROWS}"
+            share = f"select avg(regexp_full_match(v, '{TIME}')::int) from ({sample})"
+            self._are_times[path] = (self._cursor.execute(share).fetchall()[0][0] or 0) > 0.5
+        return self._are_times.get(path, False)
 
     def compare(self, node: Node, trace: Trace) -> None:
         """Replace the operands that are times, and those that are compared with times."""
@@ -195,24 +182,24 @@ class _Finder(Tracer):
         name, first = node.get("function_name"), arguments(node)[:1] if times else []
         for each in given if times and kind.startswith("COMPARE") else times:
             self.ordered.update(trace(each))
-            key = self._call("barnabas_time", self.changed(each))
+            key = self.filled("barnabas_time($1)", each)
             if each["class"] == "STAR":
                 self.unchanged.update(trace(each))
             elif name not in ("least", "greatest") and not (name and first and each is first[0]):
                 self.changes[id(each)] = key
             elif name in ("min", "max"):
-                call = self._call(f"arg_{name}", self.changed(each), key, *arguments(node)[1:])
+                more = "".join(f", {expression_sql(self._cursor, e)}" for e in arguments(node)[1:])
+                call = self.filled(f"arg_{name}($1, barnabas_time($1){more})", each)
                 own = ("function_name", "qualified_name", "arguments")
                 self.changes[id(node)] = node | {part: call[part] for part in own if part in call}
             else:  # Leave it, or the function would return the sort key instead of the text.
                 self.unchanged.update(trace(each))
 
     def _as_numbers(self, given: list[Node], trace: Trace) -> None:
-        texts = [each for each in given if trace(each) and self.texts.keys() >= {*trace(each)}]
+        texts = [each for each in given if trace(each) and all(map(self._text, trace(each)))]
         others = (expression_sql(self._cursor, each) for each in given if each not in texts)
         if len(texts) == 1 and texts[0]["class"] != "STAR" and all(map(_SHORT.fullmatch, others)):
-            wide = first_query(parse(self._cursor, "select 0::decimal(38, 18)"))["select_list"][0]
-            self.changes[id(texts[0])] = wide | {"child": self.changed(texts[0])}
+            self.replace(texts[0], "$1::decimal(38, 18)")
 
     def _as_texts(self, given: list[Node], trace: Trace) -> None:
         """Replace a JSON value that is compared with text literals by its unquoted text.
@@ -227,11 +214,12 @@ class _Finder(Tracer):
         while value.get("function_name") in ("lower", "upper") and arguments(value):
             value = arguments(value)[0]
         column = value
-        while column["type"] in ("ARRAY_EXTRACT", "STRUCT_EXTRACT"):
+        while not (fields := list(filter(None, map(self.field, trace(column))))):
+            if column["type"] not in ("ARRAY_EXTRACT", "STRUCT_EXTRACT"):
+                return
             column = column["children"][0]
-        if any(path[: len(each)] == each for path in trace(column) for each in self.jsons):
-            root = first_query(parse(self._cursor, "select '$'"))["select_list"][0]
-            self.changes[id(value)] = self._call("json_extract_string", self.changed(value), root)
+        if any(each.kind == "JSON" for each in fields):
+            self.replace(value, "json_extract_string($1, '$')")
 
     def order(
         self, fields: tuple[FieldPath, ...], node: Node, value: Node | None, query: Node
@@ -241,29 +229,12 @@ class _Finder(Tracer):
         if value is None:
             self.unchanged.update(fields)
         elif self.holds_times(fields):
-            # After GROUP BY ALL, DuckDB takes no new expression unless it is an aggregate.
-            if query["aggregate_handling"] == "FORCE_AGGREGATES" and "column_names" in value:
-                value = self._call("any_value", value)
-            self.changes[id(node)] = self._call("barnabas_time", self.changed(value))
-
-    def changed(self, tree: Any) -> Any:
-        """Return a copy of the tree with the replacements, in which each column keeps its name."""
-        if not isinstance(tree, dict):
-            return list(map(self.changed, tree)) if isinstance(tree, list) else tree
-        made = {key: self.changed(each) for key, each in self.changes.get(id(tree), tree).items()}
-        # A PIVOT names its columns after its aggregates only if it has several.
-        named = "aggregates" if len(tree.get("aggregates", ())) > 1 else "select_list"
-        for old, new in zip(tree.get(named, ()), made.get(named, ()), strict=True):
-            if old != new and not old["alias"] and old["class"] != "STAR":
-                new["alias"] = expression_sql(self._cursor, old)
-        return made
+            self.sort(node, "barnabas_time($1)", value, query)
 
     def has_several_notations(self, path: FieldPath) -> bool:
         """Whether a field has times that are not written alike, and so are out of order as text."""
-        if not self.holds_times((path,)):
+        if not self.holds_times((path,)) or (field := self.field(path)) is None:
             return False
-        topic, column = self.texts[path]
         form = "(length(v), v[11], ltrim(v[12:], '0123456789:.'))"
-        values = f"select t.{column} as v from {identifier(topic)} t"
-        forms = f"select count(distinct {form}) from ({values}) where v <> ''"
+        forms = f"select count(distinct {form}) from ({field.values}) where v <> ''"
         return bool(self._cursor.execute(forms).fetchall()[0][0] > 1)

@@ -34,7 +34,6 @@ VALUE: Final = "\0value"
 TYPE: Final = "\0type"
 VERSION: Final = "\0schema_version"
 """Keys that stand for the columns `_value`, `_type` and `_schema_version` in a dict of field types."""
-_STORED: Final = {VALUE: "_json", TYPE: "_declared", VERSION: "_declared"}
 MAX_TIMESTAMP_MS: Final = 253_402_300_799_999  # the end of the year 9999
 
 
@@ -281,10 +280,10 @@ def typed_rows(rows: str, types: dict[str, Any], sql: str = "") -> str:
     """
     text = sql.lower()
     groups: dict[str, dict[str, Any]] = {}
-    columns = [*_METADATA, "_text", *sorted({_STORED[key] for key in _STORED.keys() & types})]
+    columns = [*_METADATA, "_text", "_declared", *["_json"] * (VALUE in types)]
     for name, _, copy in columns_of(types):
         group = f"{'used' if name.lower() in text else 'unused'}{copy}"
-        groups.setdefault(group, {})[name] = _transform_type(types[name])
+        groups.setdefault(group, {})[name] = transform_type(types[name])
         columns.append(f"struct_extract({group}, {literal(name)}) as {_stored_name(name)}")
     structs = "".join(
         f", json_transform(_json, {literal(json.dumps(fields))}) as {group}"
@@ -301,11 +300,11 @@ def _stored_name(field: str) -> str:
     return f"f{field.encode().hex()}"
 
 
-def _transform_type(kind: Any) -> Any:
+def transform_type(kind: Any) -> Any:
     """Return a type as `json_transform` takes it. A MAP can only be given as SQL text."""
     if isinstance(kind, dict) and ANY_KEY not in kind:
-        return {name: _transform_type(each) for name, each in kind.items()}
-    return [_transform_type(kind[0])] if isinstance(kind, list) else _type_sql(kind)
+        return {name: transform_type(each) for name, each in kind.items()}
+    return [transform_type(kind[0])] if isinstance(kind, list) else _type_sql(kind)
 
 
 def _type_sql(kind: Any) -> str:
@@ -318,7 +317,7 @@ def _type_sql(kind: Any) -> str:
     return f"STRUCT({', '.join(f'{identifier(n)} {_type_sql(k)}' for n, k in kind.items())})"
 
 
-def view(spool: Spool, typed: str, types: dict[str, Any], *, keep_unparsed: bool) -> str:
+def view(spool: Spool, typed: str, types: dict[str, Any]) -> str:
     """Return SQL that presents rows of `typed_rows` as the topic's table.
 
     The columns that `types` lacks are there too, as nulls, so that an error can suggest their names.
@@ -340,5 +339,4 @@ def view(spool: Spool, typed: str, types: dict[str, Any], *, keep_unparsed: bool
     if VALUE in types:
         columns.append("coalesce(_json, _text) as _value")
     stored = f"* replace (least(greatest(_timestamp, -1), {MAX_TIMESTAMP_MS}) as _timestamp)"
-    condition = "" if keep_unparsed else " where _text is null"
-    return f"select {', '.join(columns)} from (select {stored} from ({typed}){condition})"
+    return f"select {', '.join(columns)} from (select {stored} from ({typed}))"

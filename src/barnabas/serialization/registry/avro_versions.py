@@ -68,12 +68,12 @@ class _Merger:
             return theirs
         both = [each if isinstance(each, dict) else {"type": each} for each in (ours, theirs)]
         units = {unit_of(each) for each in both} - {None}
-        # An author who adds or removes a time's annotation describes the same stored number. Connect
-        # derives its schemas from a table, where the old numbers may have had any meaning.
-        if len(units) == 1 and all(
-            each["type"] in ("int", "long") and "connect.name" not in each.get("stated", ())
-            for each in both
-        ):
+        # An author who adds or removes a time's annotation describes the same stored number. So does
+        # a transform that makes a time of the same width. One that makes a number may choose its unit.
+        was_named, is_named = ("connect.name" in each.get("stated", ()) for each in both)
+        kinds = {each["type"] for each in both}
+        is_same = not was_named and not (is_named and len(kinds) > 1)
+        if is_same and len(units) == 1 and kinds <= {"int", "long"}:
             if ours != theirs:
                 self.assumed.add(field)
             return theirs

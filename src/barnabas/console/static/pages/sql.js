@@ -38,7 +38,7 @@ export function sqlPage({ query }) {
 
   run();
   const add = button("Add panel", "", () => (panels.push({ q: "", view: "table", title: "" }), run()));
-  const keep = h("label", { title: "Keep values that are not JSON, in the column _value" }, unparsed, " Plain text");
+  const keep = h("label", { title: "Keep values that cannot be decoded in the column _value, instead of failing" }, unparsed, " Keep undecoded");
   return [heading("SQL", refresh, add), h(".filters", h(".row", h("label", "From ", from), h("label", "Until ", until), timeZone, formats, keep)), h(".workbench", grid, topics)];
 }
 

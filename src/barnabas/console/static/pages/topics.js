@@ -35,10 +35,8 @@ export function topicsPage({ name, tab, query }) {
   ];
 }
 
-async function openSql(topic) {
+function openSql(topic) {
   const query = new URLSearchParams({ q: `select * from "${topic}" limit 100`, from: "-1000" });
-  const newest = await api("records", { topic, limit: 10 });
-  if (newest.records.some((record) => record.value?.format === "text")) query.set("unparsed", true);
   location.hash = `#/sql?${query}`;
 }
 
