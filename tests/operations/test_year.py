@@ -265,13 +265,13 @@ def run_two_brokers(team):
 
 def restore(team):
     backups = str(team.home / "backups")
-    team.sh("backup", "create", backups)
+    key = f"--secrets-key-file={team.file('backup.key', 'k' * 16)}"  # for the connector's sake
+    team.sh("backup", "create", backups, key, "--without-logins")
     team.kill(*team.processes)
     team.site = "second"
     for node in (1, 2, 4):
-        team.sh(
-            "backup", "restore", backups, team.config(node), "--brokers=1,2,4", "--restore-id=1"
-        )
+        options = team.config(node), "--brokers=1,2,4", "--restore-id=1", key
+        team.sh("backup", "restore", backups, *options)
         team.start(node, "start", team.config(node))
     team.wait_for_brokers(1, 2, 4)
 

@@ -6,8 +6,9 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from barnabas.admin import ElectionType
+from barnabas.admin import ElectionType, NewTopic
 from barnabas.sync import Admin
+from tests.backup.support import config
 from tests.interop import outside
 from tests.interop.kafka import CLUSTER_ID, java_command, run
 from tests.support.clusters import Load, Member, barnabas, partitions_of, quorum_of
@@ -207,6 +208,38 @@ def test_kafka_4_3_votes_and_replicates_and_its_directory_opens(
         move_leaders(one.address, "orders", [3, 1, 2])
         load.flows()
     load.check()
+
+
+@pytest.mark.release
+def test_kafkas_defaults_apply_while_a_node_of_kafka_is_registered(
+    tmp_path: Path, members: list[Member]
+) -> None:
+    *ours, kafka = *(Member(tmp_path, n) for n in (1, 2, 3)), PreviousKafka(tmp_path, 4)
+    members += [*ours, kafka]
+    voters = ",".join(f"{each.node_id}@{each.controller_address}" for each in ours)
+    kafka.roles = "broker"
+
+    def start(*some: Member) -> None:
+        for member in some:
+            member.configure({"controller.quorum.voters": voters})
+            member.format("--release-version", "4.3")
+            member.launch()
+        for member in some:
+            member.wait_until_serving()
+
+    def defaults(member: Member) -> tuple[int, str]:
+        with Admin(bootstrap_servers=member.address) as admin:
+            made = admin.create_topics([NewTopic("new")], validate_only=True)["new"]
+            return made.replication_factor, config(admin, "orders", "min.insync.replicas")
+
+    start(*ours)
+    barnabas("topics", "create", "orders", "-b", ours[0].address)
+    eventually(lambda: defaults(ours[0]) == (3, "2"))
+    start(kafka)
+    assert defaults(kafka) == defaults(ours[0]) == (1, "1")
+    kafka.stop()
+    barnabas("cluster", "unregister", 4, "--force", "-b", ours[0].address)
+    eventually(lambda: defaults(ours[0]) == (3, "2"))
 
 
 def test_a_directory_that_kafka_formatted_opens_at_its_default_levels(
