@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from barnabas.sync import Admin, Consumer, Producer
-from tests.support.node import run
+from tests.support.node import Shell, run
 from tests.support.waiting import eventually
 
 _numbers = count()
@@ -74,6 +74,17 @@ def test_a_reader_without_a_group_starts_at_the_end_and_then_skips_nothing(topic
         consumer.seek(first, 1_000)
         eventually(lambda: not consumer.get_many(timeout_ms=20) and consumer.position(first) < 99)
         assert consumer.position(first) == 10
+
+
+@pytest.mark.slow
+def test_following_a_topic_includes_an_added_partition(topic):
+    arguments = ["consume", topic.name, "--follow", "--from", "beginning", "--max", "7"]
+    with Shell(topic.address).popen(arguments) as following:
+        assert following.stdout.readline() == b"0\n"
+        with Admin(bootstrap_servers=topic.address) as admin:
+            admin.create_partitions({topic.name: 2})
+        topic.send([10, 11], partition=1)
+        assert following.stdout.read().split()[-2:] == [b"10", b"11"]
 
 
 def test_only_a_reader_that_asks_gets_aborted_records(topic):

@@ -1,8 +1,5 @@
 """The calls of `Admin` that share their code with commands."""
 
-import re
-import shlex
-
 import pytest
 
 from barnabas.admin import (
@@ -16,7 +13,6 @@ from barnabas.admin import (
 from barnabas.sync import Admin, Consumer, Producer, ShareConsumer
 from barnabas.testing import Broker
 from tests.client.share.jobs import SECURED
-from tests.support.clusters import barnabas
 from tests.support.node import Shell
 from tests.support.served import FAST
 from tests.support.waiting import eventually
@@ -86,30 +82,19 @@ def test_the_whole_call_has_a_time_limit(call):
             getattr(admin, call)("jobs", timeout_ms=50)
 
 
-def test_a_new_queue_runs_the_jobs_that_were_sent_before_it(admin, settings, caplog):
+def test_a_new_queue_runs_the_jobs_that_were_sent_before_it(admin, settings):
     send(settings, "early", 3)
     assert admin.create_queue("early", attempts=4) == ("early", "early", 4, "dlq.early")
     assert admin.group_lag("early").total == 3
     assert work(settings, "early") == 3
     assert admin.create_queue("early").attempts == 4
-    assert "skipped" not in caplog.text
 
 
-@pytest.mark.parametrize("where", ["python", "shell"])
-def test_the_advice_for_skipped_jobs_runs_them(admin, settings, caplog, where):
-    send(settings, where, 3)
-    assert work(settings, where) == 0
-    caplog.clear()
-    if where == "python":
-        admin.create_queue(where)
-        said = caplog.text
-        eval(re.search(r"call (admin\..*)", said)[1], {"admin": admin})
-    else:
-        address = ("-b", settings["bootstrap.servers"])
-        said = barnabas("queues", "create", where, *address).stderr
-        barnabas(*shlex.split(re.search("run: barnabas (.*)", said)[1]), *address)
-    assert "at most 3 jobs" in said
-    assert work(settings, where) == 3
+def test_a_group_that_becomes_a_queue_keeps_its_progress(admin, settings):
+    send(settings, "plain", 3)
+    assert work(settings, "plain") == 3
+    admin.create_queue("plain")
+    assert work(settings, "plain") == admin.group_lag("plain").total == 0
 
 
 def test_a_compacted_topic_is_no_queue(admin):

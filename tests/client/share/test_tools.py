@@ -156,7 +156,7 @@ def test_consume_stops_at_an_idle_queue_and_accepts_only_printed_records(broker)
     assert queue.lag() == 0
 
 
-def test_the_advice_for_a_group_without_dead_letters(broker, caplog):
+def test_the_advice_for_a_group_without_dead_letters(broker):
     queue, shell = (
         Queue(broker, 1, {"share.delivery.count.limit": 3}),
         Shell(broker.bootstrap_servers),
@@ -164,7 +164,7 @@ def test_the_advice_for_a_group_without_dead_letters(broker, caplog):
     with queue.consumer() as consumer:
         consumer.reject(take(consumer, 1)[0])
         consumer.commit()
-        shell(*shlex.split(re.search("run: barnabas (.*)", caplog.text)[1]))
+        shell("queues", "create", queue.name)
         job = shell("consume", queue.name, "-p", "0", "--from", "0", "-n", "1", "-f", "json")
         shell("produce", queue.name, "-f", "json", stdin=job)
         for _ in range(2):

@@ -105,6 +105,7 @@ def test_a_job_outlasts_more_failures_than_the_brokers_limit(served, monkeypatch
         assert queue.process(recover).accepted == 1
 
 
+@pytest.mark.depends_on_broker
 def test_on_kafka_a_worker_stops_before_its_stops_use_up_a_job(served):
     if not isinstance(served, ApacheKafka):
         pytest.skip("only Apache Kafka counts a stop as an attempt")
