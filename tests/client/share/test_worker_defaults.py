@@ -7,7 +7,7 @@ import pytest
 
 from barnabas import ClientError
 from barnabas.admin import AclBinding, AclResourceType, Operation
-from barnabas.client.share import plain_brokers
+from barnabas.client.share import engine, plain_brokers
 from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker
 from tests.client.share.jobs import SECURED, configure, take
@@ -106,7 +106,7 @@ def test_a_job_outlasts_more_failures_than_the_brokers_limit(served, monkeypatch
 
 
 @pytest.mark.depends_on_broker
-def test_on_kafka_a_worker_stops_before_its_stops_use_up_a_job(served):
+def test_on_kafka_a_worker_stops_before_its_stops_use_up_a_job(served, monkeypatch):
     if not isinstance(served, ApacheKafka):
         pytest.skip("only Apache Kafka counts a stop as an attempt")
     name = topic_with_jobs(served, b"job")
@@ -115,8 +115,10 @@ def test_on_kafka_a_worker_stops_before_its_stops_use_up_a_job(served):
             queue.release(take(queue, 1)[0])
     with worker(served, name) as queue, pytest.raises(ClientError, match="queues create"):
         queue.process(fail, until_empty=True)
+    monkeypatch.setattr(plain_brokers, "MAX_BACK_OFF_MS", 2 * engine.PLAIN_EMPTY_MS)
     with worker(served, name) as queue:
-        assert take(queue, 1)[0].delivery_count == 5
+        done = queue.process(lambda job: job.delivery_count > 5 or fail(job), until_empty=True)
+    assert done.accepted == 1
 
 
 def test_a_queue_has_a_lag_as_soon_as_it_joins_a_group_with_workers():

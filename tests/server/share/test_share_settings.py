@@ -10,14 +10,20 @@ from tests.server.config.configs import broker_config
 
 def test_defaults_overrides_and_limits():
     node = broker_config({"group.share.delivery.count.limit": "3"})
-    assert delivery_settings(node, {}) == DeliverySettings(delivery_limit=3)
+    unset = frozenset({"share.auto.offset.reset", "share.isolation.level"})
+    assert delivery_settings(node, {}) == DeliverySettings(delivery_limit=3, unset=unset)
     own = {
         "share.record.lock.duration.ms": "999999",
         "barnabas.share.redelivery.delay.ms": "100",
         "barnabas.share.dead.letter.whole.record": "true",
     }
     assert delivery_settings(node, own) == DeliverySettings(
-        lock_ms=60_000, delivery_limit=3, delay_ms=100, copy_record=True, copy_headers=True
+        lock_ms=60_000,
+        delivery_limit=3,
+        delay_ms=100,
+        copy_record=True,
+        copy_headers=True,
+        unset=unset,
     )
 
 

@@ -89,6 +89,19 @@ def test_a_crash_counts_only_against_a_job_that_ran_alone():
     ]
 
 
+def test_a_job_that_keeps_killing_workers_stays_if_it_cannot_become_a_dead_letter():
+    queue = Worked([BatchOffsets(0, 0)], delivery_limit=3, retries_for_ever=True)
+    for crashes in range(10):
+        assert queue.take() == [0]
+        if crashes >= 4:
+            queue.say([0], ALONE)
+        queue.partition.release_member("a", queue.now, failed=True)
+        queue.restart()
+        if crashes >= 4:
+            assert queue.take() == []
+            queue.ms += queue.partition.settings.max_delay_ms
+
+
 def test_suspects_start_slowly_and_hold_no_other_job_back():
     queue = Worked([BatchOffsets(0, 29)])
     for _ in range(2):

@@ -224,14 +224,21 @@ class ShareEngine:
                 return False
         return self.sources.is_complete and not self.ready and not self._suspects.is_active
 
-    def check_attempts(self) -> None:
-        """Raise `ClientError` if stopping now leaves a waiting job at most one attempt."""
-        if self._facts.is_in_danger(self._delays.deliveries()):
+    def may_stop(self) -> bool:
+        """Whether `until_empty` may end: not while the broker would then drop a waiting job.
+
+        Raises `ClientError` if ending leaves such a job only one attempt.
+        """
+        deliveries, facts = self._delays.deliveries(), self._facts
+        if facts.drops_jobs and deliveries >= facts.delivery_limit:
+            return False
+        if facts.is_in_danger(deliveries):
             raise ClientError(
                 f"share group {self._config.group_id!r} has jobs that keep waiting, and this broker "
                 "counts each stop as an attempt and then drops them. Give the group dead letters "
                 "with `barnabas queues create`, or allow that by setting share.delivery.count.limit"
             )
+        return True
 
     def progress(self) -> int | None:
         """Return when the application last took records, or None while it waits for some."""

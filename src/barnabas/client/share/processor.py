@@ -256,8 +256,7 @@ class ShareProcessor(Stoppable[Processed]):
         if (free := self._free()) > 0:
             self._start(self._engine.take(self._admitted(free)))
         is_busy, until_empty = bool(self._jobs or self._failed), self._plan.until_empty
-        if until_empty and self._is_empty(is_busy):
-            self._engine.check_attempts()
+        if until_empty and self._is_empty(is_busy) and self._engine.may_stop():
             self.stop()
         elif (free := self._admitted(self._free())) > 0:
             self._engine.want(self, Demand(free, self.wake, is_busy, until_empty))
