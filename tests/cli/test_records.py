@@ -56,9 +56,8 @@ def test_nothing_is_deleted_or_skipped_up_to_a_position_beyond_the_end(cli):
     assert cli("consume kept") == "a\nb\n"
 
 
-def test_timestamps_that_retention_deletes_get_a_warning(cli):
+def test_a_timestamp_in_seconds_gets_a_warning(cli):
     assert "like seconds" in cli("produce old -f json", '{"timestamp":1798000000}', code=0)
-    assert "retention.ms" in cli("produce old -f json", '{"timestamp":1000000000000}', code=0)
 
 
 @pytest.mark.parametrize(

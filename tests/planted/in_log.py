@@ -356,7 +356,7 @@ BUGS = (
         "server/datapath/replicas/following.py",
         "hosted.log.late.adopt(fetched.late_records)",
         "pass",
-        (SPARED + "test_histories",),
+        (SPARED + "test_histories[1-local-topic]",),
     ),
     Bug(
         "the store's segments expire by timestamps alone",
@@ -364,7 +364,7 @@ BUGS = (
         "server/tiers/retention.py",
         "too_old = too_old and not is_spared(",
         "too_old = too_old or not is_spared(",
-        (SPARED + "test_histories",),
+        (SPARED + "test_histories[1-tiered-queue]",),
     ),
     Bug(
         "retention fills the stack",

@@ -48,6 +48,8 @@ def busy_node(folder):
         with Admin(bootstrap_servers=address) as admin:
             admin.alter_consumer_group_offsets('a "group"\\\n', {("t", 0): 0})
             admin.alter_share_group_offsets('a "queue"', {("t", 0): 0})
+        with Producer(bootstrap_servers=address) as producer:
+            producer.send("t", b"job")
         options = {"transactional_id": "x", "transaction_timeout_ms": 600_000}
         with Producer(bootstrap_servers=address, **options) as producer:
             producer.init_transactions()

@@ -59,7 +59,7 @@ class History:
             (found,) = (await self.t.leader.ask(request, FindCoordinatorResponse)).coordinators
             if not (found.error_code or await reset(self.t.sessions[found.node_id], offset)):
                 self.finished, offset = offset, None
-            await asyncio.sleep(0.2)
+            await asyncio.sleep(2.5)
 
     async def wait(self):
         await asyncio.sleep(self.chance.randint(1, 9))
@@ -129,6 +129,7 @@ def test_histories(seed, is_queue, tiers):
     factors = ("offsets.topic", "share.coordinator.state.topic")
     settings = {f"{each}.replication.factor": "2" for each in factors}
     settings["share.coordinator.state.topic.min.isr"] = "1"
+    settings["replica.high.watermark.checkpoint.interval.ms"] = "500"
     tiered(scenario, ONE_NODE | settings, brokers=2, seed=seed)
 
 

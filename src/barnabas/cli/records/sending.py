@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import AsyncIterator, Callable
-from contextlib import suppress
 from dataclasses import dataclass, field
 
 from barnabas.cli.common.output import note
@@ -11,22 +10,14 @@ from barnabas.cli.common.progress import ProgressBar
 from barnabas.cli.records import stdin
 from barnabas.cli.records.formats import BadInput, NewRecord, too_long
 from barnabas.cli.records.inputs import Input
-from barnabas.client.admin.api import Admin
-from barnabas.client.admin.configs import ConfigResource, ResourceType
-from barnabas.client.admin.errors import AdminError
 from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
-from barnabas.client.errors import ClientError
 from barnabas.client.producer.batches import ProducerBatch
 from barnabas.client.producer.sender import Sender
 from barnabas.operations.exits import Exit, Failure
 from barnabas.ports import Clock
 from barnabas.serialization.text import TextError, WrongEncoding
-from barnabas.wire.errors import KafkaError
 from barnabas.wording import counted
-
-RECENT_MS = 60_000
-"""Timestamps younger than this cause no warning about the topic's retention."""
 
 
 @dataclass(slots=True)
@@ -74,7 +65,6 @@ class SendJob:
     _partitions: int = 0
     _taken: int = 0
     _moved: bool = False
-    _oldest_ms: int | None = None
     _in_seconds: bool = False
 
     async def run(self, cluster: Cluster) -> None:
@@ -103,7 +93,6 @@ class SendJob:
             raise Failure(f"The input is wrong{where} {error}.", Exit.USAGE, hint) from None
         finally:
             self.tally.took_ms = clock.monotonic_ms() - begun
-        await self._warn_of_retention(cluster)
 
     async def _produce(self, cluster: Cluster) -> None:
         source = self.source = self.new_input()
@@ -183,31 +172,9 @@ class SendJob:
         return wanted % self._partitions if key is None else None
 
     def _see_timestamp(self, timestamp: int) -> None:
-        if self._oldest_ms is None or timestamp < self._oldest_ms:
-            self._oldest_ms = timestamp
         if not self._in_seconds and looks_like_seconds(timestamp):
             self._in_seconds = True
             note(
                 f"warning: the timestamp {timestamp} looks like seconds. Kafka counts milliseconds, "
-                "so this is in 1970, and retention may delete the record at once."
+                "so this is in 1970."
             )
-
-    async def _warn_of_retention(self, cluster: Cluster) -> None:
-        if self._oldest_ms is None or self._in_seconds:
-            return
-        age = cluster.ports.clock.wall_ms() - self._oldest_ms
-        if age < RECENT_MS:
-            return
-        # The warning is only advice, so errors are ignored.
-        with suppress(AdminError, KafkaError, ClientError, KeyError):
-            resource = ConfigResource(ResourceType.TOPIC, self.topic)
-            found = (await Admin.over(cluster).describe_configs([resource]))[resource]
-            retention = int(found["retention.ms"].value or -1)
-            deletes = "delete" in (found["cleanup.policy"].value or "")
-            own_time = found["message.timestamp.type"].value == "CreateTime"
-            if deletes and own_time and 0 <= retention < age:
-                note(
-                    f"warning: some records are older than retention.ms={retention} and may be "
-                    f"deleted soon. To keep them: barnabas topics alter {self.topic} "
-                    "--set retention.ms=-1"
-                )

@@ -96,7 +96,7 @@ class Flush:
             log.files.replay_bytes = 0
         text = log.epochs.encode()
         self._epochs = text if text != log.files.epochs_written else None
-        self._late = log.late.text if log.late.text != log.late.stored_text else None
+        self._late = None if log.late.is_stored else log.late.text
         taken = (
             [*log.files.snapshots, self.offset]
             if self._snapshot is not None

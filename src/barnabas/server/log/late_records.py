@@ -33,6 +33,11 @@ class LateRecords:
         self._runs: list[LateRun] = []
         self.text = self.stored_text = ""
 
+    @property
+    def is_stored(self) -> bool:
+        """Whether the file has the current runs."""
+        return self.text == self.stored_text
+
     def note(self, start: int, end: int, now_ms: int, retention_ms: int) -> None:
         """Record that late records have arrived at these offsets."""
         runs = [run for run in self._runs if now_ms - run.arrived_ms <= retention_ms]

@@ -290,7 +290,7 @@ class LogMaintenance:
         while left and spent_ns < BACKGROUND_NS:
             log = left.pop()
             usable = log.offline is None and log.access.allows(Work.CHECKPOINT)
-            if usable and log.recovery_point < _settled(log):
+            if usable and (log.recovery_point < _settled(log) or not log.late.is_stored):
                 logs.append(log)
                 spent_ns += disks[log.directory].costs.time_ns(FLUSH_FILES, log.sync.unsynced_bytes)
         return logs
@@ -427,7 +427,12 @@ class LogMaintenance:
 
     def _checkpoint_marks(self) -> None:
         self._manager.checkpoints.write(names.HIGH_WATERMARKS)
-        self._manifests.refresh(self._manager.logs.values(), 8 * SLICE)
+        logs = self._manager.logs.values()
+        self._manifests.refresh(logs, 8 * SLICE)
+        # A recovery can't find late records again that are only in the object store.
+        if tiered := [log for log in logs if log.tiered_start >= 0 and not log.late.is_stored]:
+            rolled = (log for log in logs if (log.topic, log.partition) in self._rolled)
+            self._checkpoint(dict.fromkeys([*tiered, *rolled]))
 
     def _expire_producers(self) -> None:
         now = self._manager.checked_clock.deletion_ms()

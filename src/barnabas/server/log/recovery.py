@@ -340,7 +340,7 @@ class _Opening:
                     is_late = 0 <= batch.base_timestamp < written_ms - expiry_ms
                     if is_late and batch.next_offset > point:
                         late.note(batch.base_offset, batch.next_offset, written_ms, expiry_ms)
-        if late.text != late.stored_text:
+        if not late.is_stored:
             unsynced.replacements[path], late.stored_text = late.text.encode(), late.text
 
     def list_unsynced(self, log: Log, synced_below: int, unsynced: Unsynced) -> None:

@@ -147,6 +147,8 @@ class TieredRetention:
             if replaced == log.files.replaced
             else 0
         )
+        if not log.late.is_stored:  # a recovery would need the segments to find the late records
+            copied = min(copied, log.recovery_point)
         return log.bases[max(0, log.segment_index(max(log.tiered_start, copied)))]
 
     def _expire(self, remote: RemoteLog) -> None:
