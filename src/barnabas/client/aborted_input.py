@@ -15,7 +15,6 @@ from collections.abc import Callable, Mapping
 from weakref import WeakValueDictionary
 
 from barnabas.client.errors import ClientError
-from barnabas.host.background import at_fork
 from barnabas.wire.partitions import TopicPartition
 
 
@@ -70,7 +69,11 @@ class Input:
 
 
 _inputs: WeakValueDictionary[int, Input] = WeakValueDictionary()
-at_fork(_inputs.clear)
+
+
+def forget_inputs() -> None:
+    """Forget all consumers, in a forked process that has only inherited them."""
+    _inputs.clear()
 
 
 def _all_inputs() -> list[Input]:

@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
+from barnabas.client.aborted_input import forget_inputs
 from barnabas.host.background import LoopThread, at_fork, current_thread
 from barnabas.host.clock import monotonic_ms
 from barnabas.host.exit_status import after_exit_handlers, fails_at_exit
@@ -140,6 +141,7 @@ def _close_all() -> None:
 
 
 def _forked() -> None:
+    forget_inputs()
     for runtime in _open:
         runtime.inherited = True
 
