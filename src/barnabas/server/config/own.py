@@ -79,7 +79,7 @@ BROKER: Final[Mapping[str, ConfigKey]] = MappingProxyType(
         RESERVED_USERS: ConfigKey(RESERVED_USERS, "string", "", None),
         SERVICE_USERS: ConfigKey(SERVICE_USERS, "list", "", None),
         SLOW_REQUEST_MS: ConfigKey(SLOW_REQUEST_MS, "int", "1000", ("range", -1, None)),
-        VALIDATION: ConfigKey(VALIDATION, "string", "auto", ("in", ("auto", "header", "full"))),
+        VALIDATION: ConfigKey(VALIDATION, "string", "full", ("in", ("full", "header"))),
         MEMBERS_BYTES: ConfigKey(MEMBERS_BYTES, "long", str(160 << 20), ("range", 1, None)),
         OFFSETS_BYTES: ConfigKey(OFFSETS_BYTES, "long", str(256 << 20), ("range", 1, None)),
         TRANSACTIONS_BYTES: ConfigKey(
