@@ -382,8 +382,7 @@ class Sender:
         if self.warns_of_seconds and has_seconds(batch):
             self.warns_of_seconds = False
             _log.warning(
-                "%s: timestamp %d is in 1970. Timestamps are milliseconds, not seconds; retention may "
-                "delete these records at once",
+                "%s: timestamp %d is in 1970. Timestamps are milliseconds, not seconds",
                 batch.topic,
                 batch.runs[0][1],
             )

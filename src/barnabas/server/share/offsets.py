@@ -12,13 +12,14 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from barnabas.client.errors import ClientError, error_code
+from barnabas.client.errors import error_code
 from barnabas.server.coordinators.core.effects import Effects, Now, Ticket
 from barnabas.server.coordinators.groups.share import partitions
 from barnabas.server.coordinators.groups.share.group import ShareGroup, find_group
 from barnabas.server.coordinators.share.apis import DELETE, INITIALIZE, READ, SUMMARY, R, StateApi
 from barnabas.server.coordinators.share.ranges import FINISHED, NO_OFFSET, from_batches, merge
 from barnabas.server.coordinators.share.shard import NO_EPOCH, ShareKey
+from barnabas.server.replicas.log_offsets import EARLIEST, LATEST, log_offsets
 from barnabas.server.requests.limit_log import LimitLog
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -26,11 +27,9 @@ from barnabas.wire.message import Message
 from barnabas.wire.messages import delete_share_group_state_request as delete_request
 from barnabas.wire.messages import initialize_share_group_state_request as initialize_request
 from barnabas.wire.messages import initialize_share_group_state_response as initialize_response
-from barnabas.wire.messages import list_offsets_request as list_request
 from barnabas.wire.messages import read_share_group_state_request as read_request
 from barnabas.wire.messages import read_share_group_state_summary_request as summary_request
 from barnabas.wire.messages import read_share_group_state_summary_response as summary_response
-from barnabas.wire.messages.list_offsets_response import ListOffsetsResponse
 
 if TYPE_CHECKING:
     from barnabas.server.context import NodeContext
@@ -46,11 +45,7 @@ T = TypeVar("T")
 
 AT_ONCE: Final = 100
 """The most partitions for which one operation calls the share coordinator concurrently."""
-LIST_TIMEOUT_MS: Final = 5_000
 _NO_COORDINATOR: Final = "; check __share_group_state, which needs share.coordinator.state.topic.replication.factor brokers"
-_CONSUMER: Final = -1
-_EARLIEST: Final = -2
-_LATEST: Final = -1
 
 
 class ShareOffsets:
@@ -234,10 +229,10 @@ class ShareOffsets:
 
         A partition is left out if its leader or its share coordinator does not respond.
         """
-        ends = await self._log_offsets(summaries, _LATEST)
+        ends = await log_offsets(self._node, self._hosted, self._peers, summaries, LATEST)
         lags: dict[TopicIdPartition, int] = {}
         purged: dict[TopicIdPartition, Message] = {}
-        firsts = await self._log_offsets(ends, _EARLIEST)
+        firsts = await log_offsets(self._node, self._hosted, self._peers, ends, EARLIEST)
         for name, first in firsts.items():
             start, complete = summaries[name].start_offset, summaries[name].delivery_complete_count
             # The count of finished records (`complete`) may include records that were deleted from
@@ -253,42 +248,6 @@ class ShareOffsets:
                 complete = sum(r.last - r.first + 1 for r in ranges if r.state in FINISHED)
                 lags[name] = max(0, ends[name] - start - complete)
         return lags
-
-    async def _log_offsets(
-        self, names: Iterable[TopicIdPartition], which: int
-    ) -> dict[TopicIdPartition, int]:
-        """Get the partitions' log start offsets or high watermarks, as `which` selects.
-
-        A partition is left out if its leader does not respond.
-        """
-        found: dict[TopicIdPartition, int] = {}
-        remote: dict[int, dict[str, list[list_request.ListOffsetsPartition]]] = {}
-        topics = self._node.image.topics
-        for topic_id, index in names:
-            topic = topics.by_id.get(topic_id)
-            if topic is None or index not in topic.partitions:
-                continue
-            leader = topic.partitions[index].leader
-            if leader != self._node.node_id:
-                wanted = list_request.ListOffsetsPartition(index, -1, which)
-                remote.setdefault(leader, {}).setdefault(topic.name, []).append(wanted)
-            elif not isinstance(hosted := await self._hosted.open(topic.name, index), ErrorCode):
-                first, end = hosted.log.earliest_offset, hosted.replica.high_watermark
-                found[topic_id, index] = end if which == _LATEST else first
-        for leader, by_name in remote.items():
-            listed = [list_request.ListOffsetsTopic(*each) for each in by_name.items()]
-            request = list_request.ListOffsetsRequest(_CONSUMER, 0, listed, LIST_TIMEOUT_MS)
-            try:
-                peer = self._peers.shared_peer(leader, "share-lag")
-                response = await peer.request(
-                    request, ListOffsetsResponse, timeout_ms=LIST_TIMEOUT_MS
-                )
-            except ClientError, KafkaError:
-                continue
-            for each in response.topics:
-                ends = (p for p in each.partitions if not p.error_code)
-                found |= {(topics.by_name[each.name].id, p.partition_index): p.offset for p in ends}
-        return found
 
     async def _call_all(
         self, api: StateApi[R], group_id: str, parts: Mapping[TopicIdPartition, Message]
