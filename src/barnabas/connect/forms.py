@@ -179,6 +179,7 @@ class Mirror(_Table):
 
     bare_client_prefixes = _IN_JAVA  # `consumer.*` counts without `source.` before it
     allows_empty_separator = _IN_JAVA
+    copies_aborted_records = _IF_LOSSY  # unless `isolation.level` is set
 
 
 class RegistryConverter(_Table):

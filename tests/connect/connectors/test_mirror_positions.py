@@ -193,7 +193,7 @@ def test_aborted_records_are_copied_only_if_a_setting_asks(clusters):
         producer.abort_transaction()
     fill(clusters[0], "aborts", b"kept")
     java, asked = {"output.form": "java"}, {"source.consumer.isolation.level": "read_uncommitted"}
-    for more, first in (({}, b"kept"), (java, b"kept"), (java | asked, b"aborted")):
+    for more, first in (({}, b"kept"), (java, b"aborted"), (asked, b"aborted")):
         with mirror(clusters, "aborts", **more) as source:
             assert copied(source)[0] == first
 

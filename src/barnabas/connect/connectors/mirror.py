@@ -48,6 +48,7 @@ from typing import Final
 
 from barnabas import admin
 from barnabas.client.lineage import locate_blocking
+from barnabas.connect import forms
 from barnabas.connect.config import Config, Setting
 from barnabas.connect.connector import Context, Polled
 from barnabas.connect.connectors.mirror_config import (
@@ -141,7 +142,8 @@ class MirrorSource(MirrorConnector):
         self._copied_config = matcher([".*"], self.config["config.properties.exclude"])
         settings = {"auto.offset.reset": "earliest"}
         settings |= self.settings_of("source", "consumer") | {"enable.auto.commit": "false"}
-        settings.setdefault("isolation.level", "read_committed")
+        aborted = forms.Mirror(self.config).copies_aborted_records
+        settings.setdefault("isolation.level", "read_uncommitted" if aborted else "read_committed")
         self._from_latest = settings["auto.offset.reset"] == "latest"
         # If retention has deleted the next record, continue at the oldest one that is left.
         if settings["auto.offset.reset"] != "none":
