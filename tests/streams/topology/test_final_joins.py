@@ -186,11 +186,12 @@ def test_a_held_window_outlives_its_retention_and_a_restart(kind):
         assert driver.metrics["late"] == 0
 
 
-def test_the_driver_does_not_wait_for_an_empty_side_once_the_test_looks(caplog):
-    builder, joined = rates(retention=timedelta(minutes=1))
+def test_the_driver_does_not_wait_for_an_empty_side_once_it_is_idle(caplog):
+    builder, joined = rates(step=lambda s: s.process_values(Parse), retention=timedelta(minutes=1))
     joined.to("out", **JSON)
     with TopologyTestDriver(builder.build()) as driver:
         pipe(driver, "a", ("k", 0), ("end", 9_000))
+        driver.advance_wall_clock(timedelta(seconds=2))
         assert driver.output_topic("out").read() == [("k", [1, None])]
         driver.restart()
         pipe(driver, "b", ("k", 0), ("end", 9_000))
@@ -201,6 +202,7 @@ def test_the_driver_does_not_wait_for_an_empty_side_once_the_test_looks(caplog):
     joined.foreach(lambda *row: seen.append(row))
     with TopologyTestDriver(builder.build()) as driver:
         pipe(driver, "a", ("k", 0), ("end", 9_000))
+        driver.advance_wall_clock(timedelta(seconds=2))
         assert seen == [("k", [1, None])]
 
 
@@ -215,10 +217,11 @@ def test_a_quiet_side_with_an_open_window_follows_as_in_a_real_run(kind, is_regr
         pipe(driver, "a", ("k", 0), ("l", 5_000))
         assert driver.output_topic("out").read() == []
         pipe(driver, "a", ("end", 9_000))
+        driver.advance_wall_clock(timedelta(seconds=2))
         assert driver.output_topic("out").read() == [("k", [1, 1]), ("l", [1, None])]
 
 
-def test_a_quiet_side_follows_for_another_key_of_its_window_once_the_test_looks():
+def test_a_quiet_side_follows_for_another_key_of_its_window_once_it_is_idle():
     (builder, joined), seen = rates(), []
     joined.foreach(lambda *row: seen.append(row))
     joined.to("out", **JSON)
@@ -226,9 +229,11 @@ def test_a_quiet_side_follows_for_another_key_of_its_window_once_the_test_looks(
         pipe(driver, "b", ("k", 0))
         pipe(driver, "a", ("k", 0), ("l", 0), ("m", 1_000))
         pipe(driver, "b", ("k", 1))
+        driver.advance_wall_clock(timedelta(seconds=2))
         assert driver.output_topic("out").read() == [("k", [1, 2]), ("l", [1, None])]
         pipe(driver, "b", ("m", 1_000))
         pipe(driver, "a", ("n", 2_000), ("end", 9_000))
+        driver.advance_wall_clock(timedelta(seconds=2))
         assert seen[2:] == [("m", [1, 1]), ("n", [1, None])]
 
 
