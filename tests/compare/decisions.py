@@ -129,11 +129,6 @@ _SQL = [
         "0.6.0",
         "`Avro` with a schema that differs from the writer's",
         (("avro/long to float/consumer *", "avro/text to uuid/consumer *"), Right()),
-        # 0.6.0 could not write these either, but its error named another value.
-        (
-            _each("avro/{}/consumer */written back", "text to decimal", "decimal to text"),
-            Fails("Mismatch: Row.f0 is '12.50', not decimal"),
-        ),
     ),
     *_row(
         "0.6.0",
@@ -334,4 +329,112 @@ _FILES = [
     ),
 ]
 
-DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS, *_FILES]
+_NODES = [
+    *_row(
+        "0.7.0",
+        "three nodes or more, without `default.replication.factor`",
+        (("unset defaults/*",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "timestamps that are older than a topic's retention",
+        (("kept/an import",), Right()),
+    ),
+    *_row("0.7.0", "retention to drop a queue's waiting jobs", (("kept/a waiting job",), Right())),
+    *_row("0.7.0", "the expiry of unused offsets", (("kept/a group's place",), Right())),
+]
+
+_CLIENTS = [
+    *_row("0.7.0", "a consumer group without `auto.offset.reset`", (("new group",), Right())),
+    *_row(
+        "0.7.0",
+        "a consumer or `barnabas consume` on topics with transactions",
+        (("aborted",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "`ShareConsumer` in a group that `queues create` did not make",
+        (("new worker",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "`send_offsets_to_transaction` after an abort",
+        (("going on after an abort",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "a bootstrap address that goes silent",
+        (("producer/writes to", "consumer/reads from", "admin/describes", "login/is *"), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "a producer without idempotence, or with `retries=0`",
+        (("no idempotence/*", "acks=1/*", "acks=1, no retries/*"), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "a test of a join of final windows",
+        (("*join/* window*/*/read *",), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "a blocking producer in a child process",
+        (("default/ending", "default/stored", "spawn/ending", "spawn/stored"), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "Streams windows without `grace=`",
+        (
+            ("window without grace",),
+            Fails(
+                "TypeError: grace= is required. It says how long a window waits for records that are out of "
+                "order, and later ones are left out. Write TimeWindows(timedelta(seconds=60), "
+                "grace=timedelta(minutes=1)). For the default of release 0.7 and earlier, write "
+                "grace=timedelta(0)."
+            ),
+        ),
+    ),
+    *_row("0.7.0", "Streams on topics that transactions write", (("after an abort",), Right())),
+    *_row(
+        "0.7.0", "Streams with state and no `processing.guarantee`", (("transactions",), Right())
+    ),
+]
+
+_VALUES = [
+    *_row(
+        "0.7.0",
+        "Connect, with nulls in fields that have defaults",
+        (("Java's name/null/unset",), Is([None])),
+    ),
+    *_row(
+        "0.7.0", "A connector under a Java class's name", (("Java's name/digits/unset",), Is([]))
+    ),
+    *_row(
+        "0.7.0",
+        "the `Protobuf` deserializer",
+        (("legal/*/consumer of * records", "protobuf of another type"), Right()),
+    ),
+    *_row(
+        "0.7.0",
+        "`Avro` with a schema that differs from the writer's",
+        (("avro/*/consumer of *",), Right()),
+        (
+            ("avro/date to timestamp/consumer of old records*",),
+            Is([{"f0": "datetime.datetime(2026, 1, 2, 0, 0, tzinfo=datetime.timezone.utc)"}]),
+        ),
+    ),
+    *_row(
+        "0.7.0",
+        "Connect's Protobuf converter, after a column is renamed",
+        (
+            ("captured protobuf/column renamed/extra/values",),
+            FromOld(lambda old: [None] * 3 + old[3:]),
+        ),
+        (
+            ("captured protobuf/column renamed/extra/filter *",),
+            FromOld(lambda old: [each for each in old if int(each.partition(":")[2]) >= 3]),
+        ),
+    ),
+]
+
+DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS, *_FILES, *_NODES, *_CLIENTS, *_VALUES]
