@@ -120,6 +120,14 @@ def test_a_reader_without_rights_awaits_a_number_that_was_drawn_ahead(
         assert ids(source) == [1, 2]
 
 
+@on("postgres")
+def test_a_lock_that_outlasts_its_transaction_delays_no_row(url, begin):
+    sql(url, TABLE, "INSERT INTO t (at) VALUES ('2020-01-01')")
+    begin("SELECT pg_advisory_lock(1)").exec_driver_sql("COMMIT")
+    with polling(url, BY_TIME) as source:
+        assert ids(source) == [1]
+
+
 @on("mariadb", "mysql")
 def test_a_source_that_cannot_see_the_writers_says_so(url, caplog):
     sql(url, TABLE, INSERT)

@@ -185,10 +185,12 @@ WITH locks AS (SELECT * FROM pg_locks), here AS (
 SELECT virtualtransaction, coalesce('process ' || pid, 'a prepared transaction') FROM locks
 WHERE pid IS DISTINCT FROM pg_backend_pid() AND (
   mode = 'RowExclusiveLock' AND database = (TABLE here) AND relation IN (TABLE watched)
-  OR %s AND pid IN (SELECT pid FROM pg_stat_activity WHERE datid = (TABLE here) AND usesysid > 0))"""
+  OR %s AND locktype = 'virtualxid'
+  AND pid IN (SELECT pid FROM pg_stat_activity WHERE datid = (TABLE here) AND usesysid > 0))"""
 """Lists the writers of the tables that this transaction has read, and the users of their sequences.
 
-If the parameter is true, it lists all transactions of the database's clients too.
+If the parameter is true, it lists all transactions of the database's clients too. Each holds a lock
+on its own id. Other locks, such as advisory ones, can outlast their transaction.
 """
 
 
