@@ -25,12 +25,12 @@ def url():
         yield running.url
 
 
-def converter(url, form="java", *, lossy=False, **more):
+def converter(url, form="java", *, lossy=False, part="value", **more):
     """With `lossy`, the config sets the form itself. Otherwise a class name has chosen it."""
     raw = {key.replace("_", "."): str(value) for key, value in more.items()}
     raw |= {"schema.registry.url": url, "output.form": form}
     settings = [each.in_form(form, lossy=lossy) for each in ProtobufConverter.settings]
-    return ProtobufConverter(parsed(settings, raw))
+    return ProtobufConverter(parsed(settings, raw), part)
 
 
 def class_of(url, data):
@@ -124,3 +124,14 @@ def test_a_registered_schema_without_optional_is_used_until_a_null_comes(url, mo
     with pytest.raises(DataError, match=r"field 'b'.*optional\.for\.nullables=false"):
         converter(url, **more).encode(topic, schema, {"b": None})
     assert converter(url, **more, optional_for_nullables=False).encode(topic, schema, {"b": None})
+
+
+def test_a_key_that_was_written_without_optional_keeps_its_bytes(url):
+    topic, schema = unique("t"), Schema.struct({"a": TEXT}, name="Row")
+    earlier = write(url, topic, "a", part="key", optional_for_nullables=False)
+    assert write(url, topic, "a", part="key") == earlier
+    with pytest.raises(DataError, match=r"optional\.for\.nullables"):
+        converter(url, part="key").encode(topic, schema, {"a": None})
+    assert write(url, topic, "a", part="key", optional_for_nullables=True) != earlier
+    data = converter(url, part="key").encode(new := unique("t"), schema, {"a": None})
+    assert converter(url, part="key").decode(new, data)[1] == {"a": None}

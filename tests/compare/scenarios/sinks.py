@@ -9,6 +9,8 @@ from itertools import count, product
 
 import sqlalchemy as sa
 
+from barnabas.registry.server import RegistryThread
+from barnabas.serialization import RegistryClient, Schema
 from barnabas.sync import Producer
 from tests.compare.databases import Database, Tap
 from tests.compare.processes import Node, Worker
@@ -302,6 +304,32 @@ def values_under_javas_name(run):
         run.seen.result(sink.label, [n and float(n) for (n,) in stored])
 
 
+def polled_table(run):
+    """A source polls while an idle session holds an advisory lock, as job queues do.
+
+    Its key's schema is registered already, as Confluent's converter writes it.
+    """
+    run.db.run(
+        "CREATE TABLE polled (id int, at timestamptz NOT NULL)",
+        "INSERT INTO polled VALUES (7, '2020-01-01')",
+    )
+    config = {"connection.url": run.db.jdbc_url()}
+    config |= {"table.whitelist": "polled", "mode": "timestamp", "timestamp.column.name": "at"}
+    config |= {"transforms": "key", "transforms.key.type": "ValueToKey"}
+    config |= {"transforms.key.fields": "id", "poll.interval.ms": 200}
+    config |= {"connector.class": "io.confluent.connect.jdbc.JdbcSourceConnector"}
+    config |= {"key.converter": "io.confluent.connect.protobuf.ProtobufConverter"}
+    run.node.create("polled")
+    with RegistryThread() as registry, run.db.engine.connect() as session:
+        text = 'syntax = "proto3"; message ConnectDefault1 { int32 id = 1; }'
+        RegistryClient(registry.url).register("polled-key", Schema(text, "PROTOBUF"))
+        session.exec_driver_sql("SELECT pg_advisory_lock(1)")
+        run.worker.create("polled", config | {"key.converter.schema.registry.url": registry.url})
+        eventually(lambda: run.node.ends(["polled"])["polled"], run.worker.warnings, pause=0.2)
+    keys = [each.key.hex() for each in run.node.records("polled")]
+    run.seen.checked("polled table/keys", keys, right=["0000000001000807"])
+
+
 def records_as_they_come(seen, chance, url):
     """Keys in each form under each converter, bad records, and the usual settings."""
     with running(seen, chance, url) as run:
@@ -333,3 +361,5 @@ def records_as_they_come(seen, chance, url):
             )
         tables_of_the_sink(run)
         values_under_javas_name(run)
+        if run.db.kind == "postgres":
+            polled_table(run)

@@ -454,6 +454,10 @@ class ProtobufConverter(RegistryConverter):
         may_name = versions and style.logical_names and self.config["connect.meta.data"] is None
         if may_name and find(plain := replace(style, logical_names=False)):
             style = plain
+        # A key contains its schema's id. With a new one, it would go to another partition.
+        is_implied = style.java and self.config["optional.for.nullables"] is None
+        if self.part == "key" and is_implied and (known := find(style)):
+            return known
         if not self.config["auto.register.schemas"]:
             return find(style) or super()._register(topic, schema)
         text = self._described(schema, style, versions)
