@@ -55,7 +55,6 @@ _CAPTURE_STOPS: Final = (
     "can't follow it (skipped.operations=t skips it)"
 )
 _ROUNDS: Final = "a value that must be rounded (value.adjustments=round rounds it)"
-_CONVERTS: Final = "a value that must be converted or rounded (value.adjustments=convert,round)"
 _TOMBSTONE: Final = "a tombstone (behavior.on.null.values=ignore skips it)"
 _NEW_FIELD: Final = "a registry or sink that refuses a column which was left out so far"
 STOPS: Final = {
@@ -63,7 +62,7 @@ STOPS: Final = {
     "MySqlSource": _CAPTURE_STOPS,
     "SqlSource": f"a number that a double can't hold; {_NEW_FIELD}",
     "SqlSink": f"{_ROUNDS}; a delete or TRUNCATE that it can't apply; a null in a NOT NULL column",
-    "IcebergSink": f"{_CONVERTS}; {_TOMBSTONE}; a field without a column; a record without a route",
+    "IcebergSink": f"{_ROUNDS}; {_TOMBSTONE}; a field without a column; a record without a route",
     "ObjectStoreSink": _ROUNDS,
     "OpenSearchSink": _TOMBSTONE,
 }
@@ -150,9 +149,10 @@ class SqlSink(_Table):
 class Iceberg(_Table):
     """The Iceberg sink."""
 
+    java_defaults: ClassVar = {"value.adjustments": ("convert",)}
     java_column_types = _IN_JAVA  # and Java's rules for widening them
     required_columns = _IN_JAVA  # for required fields
-    lenient_by_default = _IF_LOSSY  # skips tombstones; converts, rounds and cuts values
+    lenient_by_default = _IF_LOSSY  # skips tombstones; rounds and cuts values
     skips_unrouted_records = _IF_LOSSY
 
 

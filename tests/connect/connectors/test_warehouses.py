@@ -246,16 +246,6 @@ def test_iceberg_drops_data_only_if_output_form_is_set(tmp_path, lossy):
         assert setting in str(error)
 
 
-@pytest.mark.parametrize("more", [{}, {"value.adjustments": "convert"}, {"output.form": "java"}])
-def test_iceberg_drops_leading_zeros_only_if_a_setting_asks(tmp_path, more):
-    with javas(tmp_path, more) as sink:
-        for value in (1, "2", "007"):
-            sink.put([{"id": value}])
-            sink.commit()
-        assert [row["id"] for row in rows_of(sink)] == ([1, 2, 7] if more else [1, 2])
-    assert ["convert" in str(error) for _, error in sink.reported] == ([] if more else [True])
-
-
 def test_iceberg_requires_nested_fields_for_as_long_as_their_schema_does(tmp_path):
     def record(n, at, name="a", *, optional=False, **added):
         inner = {"x": Schema.INT32.as_optional(optional), "tags": Schema.array(Schema.STRING)}
