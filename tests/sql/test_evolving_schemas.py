@@ -394,6 +394,13 @@ def test_a_number_that_a_transform_has_made_a_time_is_a_time(
     assert rows(session, sql, as_written=True)[0] == {"t": str(number)}
 
 
+def test_a_record_of_a_json_schema_may_have_nan(broker, url, session):
+    schema = Schema('{"properties": {"x": {"type": "number"}}}', "JSON")
+    head = header(RegistryClient(url).register("nan-value", schema))
+    send(broker, "nan", [head + b'{"x": 1}', head + b'{"x": NaN}'])
+    assert rows(session, "select count(x) n, min(x) x from nan") == [{"n": 2, "x": 1}]
+
+
 def test_digits_in_a_string_do_not_become_a_time(broker, session):
     timed = {"type": "int64", "name": "org.apache.kafka.connect.data.Timestamp"}
     values = ({"type": "string"}, "20260101"), ({"type": "int64"}, 5), (timed, 0)

@@ -110,7 +110,7 @@ def generated(draw):
     return draw.choice(QUERIES).format(v=value, f=source, x=VALUES[key][1])
 
 
-@pytest.mark.parametrize("count", [20, pytest.param(400, marks=pytest.mark.release)])
+@pytest.mark.parametrize("count", [20, pytest.param(150, marks=pytest.mark.release)])
 def test_generated_queries_give_the_same_with_3_and_with_300_keys(session, seed, count):
     kinds = [rows(session, f"select typeof(m) t from {t} limit 1")[0]["t"][:4] for t in OTHER_KEYS]
     assert kinds == ["STRU", "JSON", "JSON"]

@@ -13,6 +13,8 @@ from barnabas.rows.envelope import unwrap
 from barnabas.rows.inference import Declaration
 from barnabas.rows.typed_values import planned_json, typed_json
 from barnabas.serialization.base import Context
+from barnabas.serialization.registry.schemas import JSON
+from barnabas.serialization.wire import unframed
 from barnabas.wire import micros_header
 
 
@@ -34,12 +36,17 @@ def as_row(decoder: RecordDecoder, value: bytes, context: Context, form: str) ->
     if form == "json" or (form == "auto" and value.startswith(b"{")):
         with suppress(msgspec.DecodeError):
             return Row(*as_fields(*unwrap(value.removeprefix(codecs.BOM_UTF8), times)), "json")
-    if form in ("auto", "json") and (b"NaN" in value or b"Infinity" in value):
+    if form in ("auto", "json", "registry") and (b"NaN" in value or b"Infinity" in value):
         # Python's `json.dumps` writes these, although JSON has no such numbers.
         with suppress(json.JSONDecodeError, UnicodeError):
-            data, declared = typed_json(json.loads(value.decode("utf-8-sig")))
-            payload, stated = unwrap(data, times)
-            return Row(*as_fields(payload, declared if payload is data else stated), "json")
+            is_framed = form != "json" and names_a_schema(value, context)
+            text = unframed(value, context)[1] if is_framed else value
+            data, declared = typed_json(json.loads(text.decode("utf-8-sig")))
+            if not is_framed and form != "registry":
+                payload, stated = unwrap(data, times)
+                return Row(*as_fields(payload, declared if payload is data else stated), "json")
+            if is_framed and decoder.registry and decoder.describe(value, context).kind == JSON:
+                value = value.removesuffix(text) + data
     found = decoder.decode(value, context, form)
     if found.format == "registry":
         from barnabas.rows.registry_types import plan_for

@@ -128,17 +128,18 @@ class _Numbers(Rewriter):
             if sorts and name in ("quantile_disc", "mode"):
                 own, sorts = sorts, []  # These return the value that WITHIN GROUP orders by.
             returned = own if _RETURNS_OPERAND.fullmatch(name) else []
-            if self._together(returned, trace, _KEYED):
-                is_list = self._is_list(trace(own[0])) and not name.startswith(("list", "array"))
-                several = [
-                    e
-                    for e in arguments(node)[1:]
-                    if name in ("min", "max") or name_of(e) == "list_value"
-                ]
-                self.replace(node, _each(_UNKEYED, bool(is_list or several or "sort" in name)))
             for each in given + sorts:
                 for member in () if any(each is e for e in returned) else members(each):
                     self._together([member], trace, _KEY)
+            if name in ("min", "max") and own and own[0]["class"] != "STAR":
+                if self.hold(self._decimal, fields := trace(own[0])):
+                    self.pick(node, _each(_KEY, self._is_list(fields)))
+            elif self._together(returned, trace, _KEYED):
+                is_list = self._is_list(trace(own[0])) and not name.startswith(("list", "array"))
+                several = (
+                    name.startswith("quantile") and name_of(arguments(node)[-1]) == "list_value"
+                )
+                self.replace(node, _each(_UNKEYED, is_list or several or "sort" in name))
 
     def _together(self, given: Sequence[Node], trace: Trace, template: str) -> bool:
         """Replace all of the values that meet, unless one of them is known to be no number."""
@@ -270,7 +271,7 @@ def _ordered(node: Node) -> list[Node]:
     if re.fullmatch("(list|array)_aggr(egate)?", name) and arguments(node):
         name = str(constant_text(arguments(node)[-1]))
     if _ORDERS_A_LIST.fullmatch(name):
-        return arguments(node)[:1]
+        return operands(node) or arguments(node)[:1]
     is_any = str(node.get("comparison_type")).endswith(INEQUALITIES)
     return [node["child"]] if is_any else operands(node)
 

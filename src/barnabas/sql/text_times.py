@@ -188,10 +188,7 @@ class _Finder(Rewriter):
             elif name not in ("least", "greatest") and not (name and first and each is first[0]):
                 self.changes[id(each)] = key
             elif name in ("min", "max"):
-                more = "".join(f", {expression_sql(self._cursor, e)}" for e in arguments(node)[1:])
-                call = self.filled(f"arg_{name}($1, barnabas_time($1){more})", each)
-                own = ("function_name", "qualified_name", "arguments")
-                self.changes[id(node)] = node | {part: call[part] for part in own if part in call}
+                self.pick(node, "barnabas_time($1)")
             else:  # Leave it, or the function would return the sort key instead of the text.
                 self.unchanged.update(trace(each))
 

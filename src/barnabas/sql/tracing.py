@@ -321,6 +321,14 @@ class Rewriter(Tracer):
         )
         self.replace(item, key.replace("$1", "any_value($1)") if is_grouped else key, value)
 
+    def pick(self, node: Node, key: str) -> None:
+        """Replace a call of min or max by one that picks its value by the sort `key`."""
+        value, *more = arguments(node)
+        rest = "".join(f", {expression_sql(self._cursor, each)}" for each in more)
+        call = self.filled(f"arg_{name_of(node)}($1, {key}{rest})", value)
+        own = ("function_name", "qualified_name", "arguments")
+        self.changes[id(node)] = node | {part: call[part] for part in own if part in call}
+
     def changed(self, tree: Any) -> Any:
         """Return a copy of the tree with the replacements, in which each column keeps its name."""
         if not isinstance(tree, dict):

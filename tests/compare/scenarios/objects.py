@@ -39,7 +39,21 @@ QUERIES = {
 """`<key>` stands for that key of the object."""
 
 
+def uncommon_records(asker, producer):
+    """Lines of text and NaN are counted, binary data is refused, and no name adds a column."""
+    asker.node.create("logs", "damaged")
+    producer.send_many("logs", [b'{"event_type": "a", "x": 1}', b'{"x": NaN}', b"Traceback"])
+    producer.send_many("damaged", [b'{"x": 1}', b"\xff"])
+    producer.flush()
+    asker.sql("uncommon/text and NaN", "select count(*) from logs", plain=pa.table({"n": [3]}))
+    asker.sql("uncommon/binary", "select count(*) from damaged")
+    asker.sql("uncommon/binary, kept", "select count(*) from damaged", keep_unparsed=True)
+    columns = "select count(*) from (describe from logs where event_type = 'a')"
+    asker.sql("uncommon/event_type", columns, plain=pa.table({"n": [7]}), until="2")
+
+
 def free_objects(asker, producer):
+    uncommon_records(asker, producer)
     chance = asker.chance
     cases = list(product(FIELDS, OTHER_KEYS))
     always = cases[:3]

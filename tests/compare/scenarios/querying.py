@@ -44,7 +44,7 @@ def _types(table):
     return list(map(str, table.schema.types))
 
 
-def _newest_first(offsets, _found):
+def newest_first(offsets, _found):
     return [f"0:{each}" for each in reversed(offsets)]
 
 
@@ -61,7 +61,11 @@ class Asker:
         with self.seen.attempt(name, SqlError):
             result = self.session.execute(text, **options)
             found = columns_of(table := result.table())
-            self.seen.warnings(name, result.warnings)
+            # The warning about the values that are kept ends with any one of many reasons.
+            is_kept = options.get("keep_unparsed")
+            self.seen.warnings(
+                name, [e for e in result.warnings if not (is_kept and "_value" in e)]
+            )
             if plain is not None:
                 self.seen.checked(name, found, right=columns_of(plain))
                 self.seen.checked(f"{name}/types", _types(table), right=_types(plain))
@@ -118,7 +122,7 @@ class Asker:
             self.sql(f"{name}/{kind}", text, **known)
         for kind, sign in self.chance.some({"equal": "=", "greater": ">"}.items(), 1):
             offsets = written and oracles.filtered(written, sign, literal)
-            right = None if offsets is None else partial(_newest_first, offsets)
+            right = None if offsets is None else partial(newest_first, offsets)
             where = f"{field} {sign} {literal}"
             self.browse(f"{name}/filter {kind}", topic, right=right, where=where)
 

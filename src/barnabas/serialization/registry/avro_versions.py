@@ -72,7 +72,7 @@ class _Merger:
         # a transform that makes a time of the same width. One that makes a number may choose its unit.
         was_named, is_named = ("connect.name" in each.get("stated", ()) for each in both)
         kinds = {each["type"] for each in both}
-        is_same = not was_named and not (is_named and len(kinds) > 1)
+        is_same = not was_named and not (is_named and (len(kinds) > 1 or unit_of(ours)))
         if is_same and len(units) == 1 and kinds <= {"int", "long"}:
             if ours != theirs:
                 self.assumed.add(field)
