@@ -15,10 +15,19 @@ from barnabas.streams import KafkaStreams, StreamsBuilder, StreamsError
 from barnabas.streams.config import streams_settings
 from barnabas.sync import Consumer, Producer
 from barnabas.testing import Broker
+from barnabas.testing.sim import FaultPlan
 from tests.sim import stream_world
 from tests.sim.stream_run import long
 from tests.streams.running import get
-from tests.streams.simulated import AT_LEAST_ONCE, KEYS, ROUND, copying, counting, failure
+from tests.streams.simulated import (
+    AT_LEAST_ONCE,
+    KEYS,
+    ROUND,
+    copying,
+    counting,
+    expect_counts,
+    failure,
+)
 from tests.support.waiting import eventually
 
 SECOND = timedelta(seconds=1)
@@ -46,6 +55,7 @@ def regrouped(step=lambda value: value):
         (counting, {}, (True, True, 46_000, 200)),
         (counting, AT_LEAST_ONCE, (False, True, 10_000, 10)),
         (counting, {"commit.interval.ms": 30_000}, (True, True, 75_000, 200)),
+        (counting, {"session.timeout.ms": 1_200_000}, (True, True, 900_000, 200)),
         (counting, {"isolation.level": "read_uncommitted"}, (True, False, 46_000, 200)),
         (
             counting,
@@ -84,6 +94,20 @@ def test_kills_change_no_count_that_began_without_transactions(run, seed):
         return dict(await sim.rows("out"))
 
     assert run(scenario, seed) == {b"all": long(9 * len(KEYS))}
+
+
+@pytest.mark.simulated
+def test_a_backlog_on_a_distant_broker_is_not_committed_after_each_fetch():
+    async def scenario(sim):
+        await sim.create("in", 1)
+        for _ in range(40):
+            await sim.send("in", ROUND)
+        app = sim.instance(counting(), {"max.partition.fetch.bytes": 1}).start()
+        await expect_counts(sim, 40)
+        return app.worker.commits
+
+    distant = FaultPlan(latency_us=(60_000, 60_000))
+    assert stream_world.StreamWorld(faults=distant).run(scenario) <= 10
 
 
 @pytest.mark.simulated

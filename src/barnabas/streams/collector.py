@@ -18,7 +18,7 @@ from barnabas.records.kernels.arguments import as_headers
 from barnabas.records.kernels.hashing import murmur2
 from barnabas.records.kernels.sending import CALLER_TIMESTAMP_BYTES, record_size
 from barnabas.records.record import Headers
-from barnabas.streams.config import TRANSACTIONS_ADVICE, Settings
+from barnabas.streams.config import MAX_TIMEOUT_MS, TRANSACTIONS_ADVICE, Settings
 from barnabas.streams.errors import RollbackNeeded, cannot_start, is_recoverable, root_cause
 from barnabas.streams.future_times import FutureTimes
 from barnabas.streams.topology.batches import OutputBatch
@@ -30,8 +30,6 @@ from barnabas.wire.partitions import TopicPartition
 
 CLOSE_MS: Final = 5_000
 PARTITIONS_MAX_AGE_MS: Final = 30_000
-MAX_TIMEOUT_MS: Final = 900_000
-"""The brokers' default `transaction.max.timeout.ms`."""
 _RECORD_ERRORS: Final = frozenset(
     {
         ErrorCode.MESSAGE_TOO_LARGE,

@@ -28,6 +28,8 @@ from barnabas.wire.addresses import DEFAULT, host_port
 
 MAX_COMMIT_INTERVAL_MS: Final = 1_000
 EXACTLY_ONCE_COMMIT_INTERVAL_MS: Final = 100
+MAX_TIMEOUT_MS: Final = 900_000
+"""The brokers' default `transaction.max.timeout.ms`."""
 TRANSACTIONS_ADVICE: Final = (
     "To run without transactions, and accept that a crash can count records twice, set "
     "processing.guarantee=at_least_once."
@@ -167,7 +169,7 @@ class Settings:
             streams = replace(streams, processing_guarantee="exactly_once_v2")
             if extends := "transaction.timeout.ms" not in self.of_producer:
                 needed = streams.commit_interval(behind=True) + consumer.session_timeout_ms
-                timeout = max(producer.transaction_timeout_ms, needed)
+                timeout = max(producer.transaction_timeout_ms, min(needed, MAX_TIMEOUT_MS))
                 producer = replace(producer, transaction_timeout_ms=timeout)
             # What a crash has aborted in a repartition topic must not be counted.
             hides_aborted = consumer.read_committed or not plan.repartition_topics
@@ -382,8 +384,13 @@ def _check(streams: StreamsConfig, consumer: ConsumerConfig, producer: ProducerC
 
 def _conflict(streams: StreamsConfig, producer: ProducerConfig, *, hides_aborted: bool) -> str:
     """Say which setting rules transactions out, or return ""."""
-    if not (producer.enable_idempotence and hides_aborted):
-        return "exactly_once_v2 needs acks=all, enable.idempotence=true and read_committed"
+    if not hides_aborted:
+        return "exactly_once_v2 needs isolation.level=read_committed"
+    if not producer.enable_idempotence:
+        return (
+            "exactly_once_v2 needs acks=all, enable.idempotence=true, retries above 0, and at "
+            "most 5 max.in.flight.requests.per.connection"
+        )
     interval = streams.commit_interval(behind=True)
     if producer.transaction_timeout_ms <= interval:
         return (

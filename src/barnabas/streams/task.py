@@ -574,11 +574,13 @@ class Task:
 
     @property
     def has_input(self) -> bool:
-        """Whether fetched records or due results are waiting to be processed.
+        """Whether records, fetched or not, or due results are waiting to be processed.
 
         Records do not count if they are held up until upstream tasks commit a later watermark.
         """
         executor, reader = None if self._held else self.executor, self._context.inputs
+        if any(reader.lag(name) and not reader.has_queued(name) for name in self.inputs):
+            return True
         return executor is not None and any(
             executor.has_jobs or executor.buffered(topic) or reader.has_queued((topic, number))
             for topic, number in self.inputs

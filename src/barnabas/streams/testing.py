@@ -360,12 +360,12 @@ class TopologyTestDriver:
                 self._flush(task)
 
     def _release_held(self) -> bool:
-        """Stop waiting for good. Return whether that has written results, which the test missed."""
-        before = sum(map(len, self._unread.values()))
+        """Stop waiting for good. Return whether that has released windows, which the test missed."""
+        before = [task.final_joins() for task in self._tasks.values()]
         self._stop_waiting()
-        if has_written := sum(map(len, self._unread.values())) > before:
+        if has_released := before != [task.final_joins() for task in self._tasks.values()]:
             get_logger("barnabas.streams").warning(_HELD.format(self._idle_ms / 1000))
-        return has_written
+        return has_released
 
     def _stop_waiting(self) -> None:
         """Treat the inputs of the joins of final windows as idle."""

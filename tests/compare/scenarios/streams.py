@@ -219,3 +219,8 @@ def defaults(seen, chance):
                 name for name in ("copy", "count") if f"{name}-" in str(admin.list_transactions())
             ]
         seen.checked("transactions", used, right=["count"])
+        patient = {"session_timeout_ms": 1_200_000, "max_poll_interval_ms": 1_800_000}
+        with seen.attempt("long session"):
+            app = KafkaStreams(builder.build(), **node.client, application_id="long", **patient)
+            app.run(until_drained=True)
+            seen.checked("long session", len(node.records("count")), right=2)

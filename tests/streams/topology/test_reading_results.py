@@ -51,3 +51,13 @@ def test_a_test_that_fails_for_a_held_window_is_told_what_to_call(caplog):
         assert driver.output_topic("out").read()
     assert call in failure.value.__notes__[0]
     assert caplog.text.count(call) == 1
+
+
+def test_it_is_told_also_if_the_results_go_to_no_topic():
+    (builder, joined), seen = rates(), []
+    joined.foreach(lambda *row: seen.append(row))
+    driver = TopologyTestDriver(builder.build())
+    pipe(driver, "a", ("k", 0), ("end", 9_000))
+    with pytest.raises(AssertionError) as failure, driver:
+        assert seen
+    assert "advance_wall_clock" in failure.value.__notes__[0]

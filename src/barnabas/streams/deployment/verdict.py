@@ -278,7 +278,10 @@ class Comparison:
             _after_stores(old, stores, self._deployed), _after_stores(store, stores, self._parts)
         )
         if subtracts:
-            problem += " It would also subtract other rows than it has added."
+            problem += (
+                " It would also subtract other rows than it has added. A step has also changed if "
+                "a variable that it uses, or any field of an object that it uses, has a new value."
+            )
             if "table filter" in steps:
                 advice = f"{_FILTER_FIRST} {advice}"
         if subtracts or self._config.deployment_check_strict:

@@ -344,10 +344,10 @@ class TaskExecutor:
                 mark.stamped += max(steps.values(), default=0)
         self._start(self._advance(), now_ms)
 
-    def final_joins(self) -> list[Node]:
-        """Return the joins of final windows."""
+    def final_joins(self) -> dict[Node, int]:
+        """Return the joins of final windows, each with the start of the first that it holds."""
         marks = self._task.watermarks.all
-        return [mark.nodes[0] for mark in marks if mark.hold and mark.hold.stores]
+        return {m.nodes[0]: m.hold.earliest() for m in marks if m.hold and m.hold.stores}
 
     def stop_waiting(self, now_ms: int) -> None:
         """Let the joins of final windows pass the sides that have no open windows."""
