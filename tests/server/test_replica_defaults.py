@@ -16,6 +16,7 @@ from barnabas.server.metadata.image.configs import BROKER
 from barnabas.server.metadata.record_types import ConfigRecord, UnfenceBrokerRecord
 from barnabas.server.metadata.replica_defaults import FACTOR, MIN_ISR, announced
 from barnabas.testing import Cluster
+from barnabas.wire.messages import controller_registration_request as controller
 from barnabas.wire.messages.broker_registration_request import BrokerRegistrationRequest, Feature
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from tests.backup.support import config, on
@@ -74,6 +75,13 @@ def test_the_brokers_files_count_if_the_controllers_has_nothing():
     for node in range(1, 5):
         image = registered(image, node, {FACTOR: "4", MIN_ISR: "3"})
     assert new_topic(image) == (4, "3")
+
+
+def test_the_file_of_a_controller_that_has_left_does_not_set_the_factor():
+    features = [controller.Feature(n, 0, most) for n, most in announced({FACTOR: "3"}).items()]
+    request = controller.ControllerRegistrationRequest(9, bytes(16), False, [], features)
+    image = registered(image_of(ConfigRecord(BROKER, "", MIN_ISR, "1")), 1, {})
+    assert new_topic(after(image, registration.register_controller(image, request))) == (1, "1")
 
 
 @pytest.mark.slow

@@ -40,7 +40,8 @@ def unset_factor(cluster: ClusterImage, usable_nodes: int) -> int:
     if not _all_know(cluster):
         return 1
     usual = REPLICAS if _node_count(cluster) >= REPLICAS else 1
-    return _in_files(cluster, FACTOR) or max(1, min(usual, usable_nodes))
+    # A controller stays registered after it has left the quorum, so only the brokers' files count.
+    return _in_files(cluster.brokers.values(), FACTOR) or max(1, min(usual, usable_nodes))
 
 
 def unset_min_isr(partition: Replicas) -> int:
@@ -94,7 +95,7 @@ def min_isr_records(image: MetadataImage, after: ClusterImage) -> list[Message]:
     stored = image.configs.of(BROKER, "").get(MIN_ISR)
     if stored == "1" and may_lack_min_isr(after) and not may_lack_min_isr(image.cluster):
         return [ConfigRecord(BROKER, "", MIN_ISR, None)]
-    in_files = _in_files(after, MIN_ISR)
+    in_files = _in_files(_registered(after), MIN_ISR)
     if lacks_min_isr(image) and image.features.elr_enabled and not _all_follow(after):
         return [ConfigRecord(BROKER, "", MIN_ISR, str(in_files or 1)), ClearElrRecord("")]
     # A controller without the config in its own file has stored 1 before any broker could tell it.
@@ -117,10 +118,10 @@ def _all_know(cluster: ClusterImage) -> bool:
 
 
 def _all_follow(cluster: ClusterImage) -> bool:
-    return _all_know(cluster) and not _in_files(cluster, MIN_ISR)
+    return _all_know(cluster) and not _in_files(_registered(cluster), MIN_ISR)
 
 
-def _in_files(cluster: ClusterImage, name: str) -> int:
-    """The highest value that a node's file gives to a config, or 0."""
-    found = (each.features.get(FILE_SETS + name) for each in _registered(cluster))
+def _in_files(nodes: Iterable[BrokerRegistration | ControllerRegistration], name: str) -> int:
+    """The highest value that these nodes' files give to a config, or 0."""
+    found = (each.features.get(FILE_SETS + name) for each in nodes)
     return max((each.max for each in found if each), default=0)
