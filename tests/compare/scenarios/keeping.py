@@ -36,7 +36,13 @@ def over_days(seen, _chance):
         seen.result("first run", bill())
         node.advance(600)
         seen.checked("kept/an import", deleted("imported"), right=[0])
-        node.advance(7 * DAY + 3_600)
+        node.create_topic("trickle", configs={"retention.ms": 900_000})
+        for _ in range(6):
+            with Producer(**address) as producer:
+                producer.send("trickle", b"x", timestamp_ms=10**12)
+            node.advance(600)
+        seen.result("a trickle of old records expires", deleted("trickle")[0] > 0)
+        node.advance(7 * DAY)
         seen.result("deleted after a week", deleted("imported", "recent", "orders"))
         seen.checked("kept/a waiting job", deleted("jobs"), right=[0])
         seen.checked("kept/a group's place", bill(), right=0)

@@ -162,6 +162,19 @@ def test_records_that_were_written_without_retention_expire_by_their_timestamps(
     calm(scenario, EAGER)
 
 
+def test_a_trickle_of_records_with_one_old_timestamp_expires_in_few_segments():
+    async def scenario(s):
+        await s.create("t", retention_ms=str(PERIOD))
+        stamp = s.now - DAY
+        for count in range(1, 41):  # ten records a period
+            await s.produce("t", s.batch(b"x", timestamp=stamp))
+            await s.sleep(PERIOD // 10)
+            assert min(count, 9) <= count - start(s) <= 24
+            assert len(s.hosted("t", 0).log.segments) <= 3
+
+    calm(scenario, EAGER)
+
+
 def test_late_records_that_keep_coming_leave_few_runs():
     late = LateRecords()
     for n in range(5_000):

@@ -91,19 +91,27 @@ def delete_old_segments(
         due = max(0, log.segment_index(log.removable_below))
     else:
         due = count_due(log, log.config, now_ms, high_watermark, clock, finished)
-    if not due:
-        return None, False
-    rolled = False
-    if due == len(log.segments):
-        due -= 1
-        if not _active_is_empty(log):
-            log.roll()
-            rolled = True
+    rolled = (due == len(log.segments) or _is_prolonged(log, now_ms)) and not _active_is_empty(log)
+    due = min(due, len(log.segments) - 1)
+    if rolled:
+        log.roll()
     while due and (
         log.bases[due] > log.durable_offset or log.bases[due - 1] >= log.files.settled_base
     ):
         due -= 1
     return (drop_segments(log, due) if due else None), rolled
+
+
+def _is_prolonged(log: Log, now_ms: int) -> bool:
+    """Whether the active segment's first record has expired, and stays for later, late records.
+
+    Their timestamps may never reach `segment.ms`, so a trickle of them would keep it until it is full.
+    """
+    active, expiry_ms = log.segments[-1], log.config.expiry_ms
+    if not (log.late.text and 0 <= expiry_ms < now_ms - active.max_timestamp):
+        return False
+    first = range(active.base_offset, active.base_offset + 1)
+    return not log.late.keeps(first, now_ms, log.now_ms(), expiry_ms)
 
 
 def drop_segments(log: Log, count: int) -> Deletion:
