@@ -182,6 +182,13 @@ def test_a_broker_default_that_differs_between_the_clusters_is_logged(clusters, 
     assert "kept has -1" in warning
 
 
+def test_strict_retention_is_not_copied_since_the_target_may_not_know_it(clusters):
+    configs = {"barnabas.strict.retention": "true", "retention.ms": "900000"}
+    clusters[0].create_topic("strict", configs=configs)
+    with mirror(clusters, "strict"), Admin(bootstrap_servers=clusters[1].bootstrap_servers) as to:
+        assert own_configs(to, "source.strict") == {"retention.ms": "900000"}
+
+
 def test_aborted_records_are_copied_only_if_a_setting_asks(clusters):
     clusters[0].create_topic("aborts")
     with Producer(

@@ -465,8 +465,9 @@ class MirrorSource(MirrorConnector):
                 if (inherited or entry.source == admin.ConfigSource.DYNAMIC_TOPIC_CONFIG)
                 and entry.value is not None
                 and self._copied_config(name)
-                # As an event store, the copy would refuse the mirror's records.
-                and name != events.CONFIG
+                # As an event store, the copy would refuse the mirror's records. Kafka and earlier
+                # releases would refuse the second config, which only says what they do anyway.
+                and name not in (events.CONFIG, "barnabas.strict.retention")
             }
             for resource, entries in found.items()
         }
