@@ -48,6 +48,8 @@ def test_without_a_key_they_are_left_out(node):
     assert f"are left out: {', '.join(SECRET)}." in on(node, "backup create b").err
     assert names() == ["empty", "tasks"]
     assert "--secrets-key-file" in on(node, "backup create c --topic any-name", code=1).err
+    assert "left out: any-name." in on(node, "backup create d --topic any-name --topic tasks").err
+    assert [topic.name for topic in repository_at("d").find().topics] == ["tasks"]
     backup("restore", "b", "--data", "data")
 
 

@@ -463,7 +463,7 @@ class _Backup:
                 self.secret.add(topic)
             is_in_memory = before.get(topic) is copies[name]
             if topic in self.secret and not has_key:
-                if topic in self._options.topics:
+                if self._options.topics and self.secret.issuperset(self._options.topics):
                     raise BackupError(f"{topic} has passwords, so it needs --secrets-key-file.")
                 del copies[name], configs[topic]
             elif topic in self.secret or not (ends[name] or copies[name].end):
