@@ -73,6 +73,28 @@ def test_the_first_connection(config):
     play(scenario, config)
 
 
+@pytest.mark.parametrize("silent", [1, 3])
+def test_every_bootstrap_address_is_tried_within_a_short_limit(silent):
+    world = SimWorld(1)
+    client, hosts = world.host("client"), [world.host(f"node{n}") for n in range(silent + 1)]
+    nodes = [FakeNode(host.address, n) for n, host in enumerate(hosts)]
+
+    async def connect():
+        addresses = [(host.address, PORT) for host in hosts]
+        async with Cluster(client.ports, addresses, producer(max_block_ms=0).client) as cluster:
+            assert (await cluster.any_connection()).address == addresses[-1]
+
+    async def main():
+        for host, node in zip(hosts, nodes, strict=True):
+            node.mute = node is not nodes[-1]
+            await host.spawn(node.start(host.ports))
+        await client.spawn(connect())
+        for node in nodes:
+            node.stop()
+
+    world.run(main())
+
+
 def test_a_start_does_not_wait_long_for_what_only_other_clients_need(monkeypatch):
     def send(connection, response, version=None):
         answer(connection, response, version)

@@ -26,7 +26,7 @@ from barnabas.client.known_nodes import known_nodes
 from barnabas.client.metadata import MetadataCache, TopicState
 from barnabas.client.reachability import Reachability
 from barnabas.client.retry_log import RetryLog
-from barnabas.client.staggered import first_success, in_background
+from barnabas.client.staggered import STAGGER_MS, first_success, in_background
 from barnabas.client.timeout import within
 from barnabas.client.watchdog import Awaited, Watchdog
 from barnabas.host import HostPorts
@@ -231,17 +231,19 @@ class Cluster:
             return connection
         if self._closed:
             raise CannotConnect("the client is closed")
+        limit_ms = max(self.config.api_timeout_ms, _LEAST_MS)
         task = self._opening.get(_ANY)
         if task is None or task.done():
-            task = self._opening[_ANY] = in_background(self._open_any())
-        limit_ms = max(self.config.api_timeout_ms, _LEAST_MS)
+            # Every bootstrap address gets its turn within the limit.
+            stagger_ms = min(STAGGER_MS, limit_ms / max(len(self._bootstrap), 1))
+            task = self._opening[_ANY] = in_background(self._open_any(stagger_ms))
         with suppress(TimeoutError):
             async with within(self.ports.clock, limit_ms):
                 return await shield(task)
         given = ", ".join(f"{host}:{port}" for host, port in self._bootstrap)
         raise CannotConnect(f"{given} did not answer within {limit_ms / 1000:g} s")
 
-    async def _open_any(self) -> Connection:
+    async def _open_any(self, stagger_ms: float) -> Connection:
         """Try the client's own addresses, and only when all have failed, those of `KnownNodes`.
 
         An address that is only slow may lead to another cluster by now, and the former one must get
@@ -282,7 +284,7 @@ class Cluster:
         try:
             with suppress(CannotConnect):
                 if (first := another()) is not None:
-                    self._seed = await first_success(first, another)
+                    self._seed = await first_success(first, another, stagger_ms)
                     opened.remove(self._seed)
                     return self._seed
         finally:

@@ -8,7 +8,7 @@ from barnabas.client.channel import OVERDUE_MS
 from barnabas.client.errors import ClientError
 
 Result = TypeVar("Result")
-_STAGGER_S: Final = 1.1 * OVERDUE_MS / 1000
+STAGGER_MS: Final = 1.1 * OVERDUE_MS
 
 
 def in_background(work: Awaitable[Result]) -> asyncio.Task[Result]:
@@ -19,17 +19,21 @@ def in_background(work: Awaitable[Result]) -> asyncio.Task[Result]:
 
 
 async def first_success(
-    first: Awaitable[Result], another: Callable[[], Awaitable[Result] | None]
+    first: Awaitable[Result],
+    another: Callable[[], Awaitable[Result] | None],
+    stagger_ms: float = STAGGER_MS,
 ) -> Result:
     """Return the result of the first attempt that succeeds, and cancel the others.
 
     `another` may return one more attempt. It is called after each `ClientError`, and whenever the
-    attempts have been silent for just over `OVERDUE_MS`. If all fail, the error of `first` is raised.
+    attempts have been silent for `stagger_ms`. If all fail, the error of `first` is raised.
     """
     tasks = [in_background(first)]
     try:
         while running := [each for each in tasks if not each.done()]:
-            await asyncio.wait(running, timeout=_STAGGER_S, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(
+                running, timeout=stagger_ms / 1000, return_when=asyncio.FIRST_COMPLETED
+            )
             for each in running:
                 if each.done() and not isinstance(each.exception(), ClientError):
                     return each.result()

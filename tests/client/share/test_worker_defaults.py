@@ -5,9 +5,9 @@ from itertools import count
 
 import pytest
 
-from barnabas import ClientError
+from barnabas import ClientError, ErrorCode
 from barnabas.admin import AclBinding, AclResourceType, Operation
-from barnabas.client.share import engine, plain_brokers
+from barnabas.client.share import engine, membership, plain_brokers
 from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker
 from tests.client.share.jobs import SECURED, configure, take
@@ -68,6 +68,16 @@ def test_it_needs_only_the_right_to_read():
             admin.create_acls([AclBinding(k, "*", "User:alice", Operation.READ) for k in kinds])
         with worker(broker, name, login("alice", "b")) as queue:
             assert take(queue, 1)[0].value == b"early"
+
+
+@pytest.mark.parametrize("api", ["DescribeConfigs", "IncrementalAlterConfigs"])
+def test_it_warns_and_starts_if_a_plain_broker_refuses_its_defaults(api, monkeypatch, caplog):
+    monkeypatch.setattr(membership, "encode_tag", lambda _: b"")  # so the node acts as Kafka does
+    with Broker(FAST) as broker:
+        name = topic_with_jobs(broker, b"job")
+        broker.faults.fail(api, ErrorCode.POLICY_VIOLATION)
+        with worker(broker, name):
+            assert "POLICY_VIOLATION" in caplog.text
 
 
 @pytest.mark.parametrize("limit", [None, 5])

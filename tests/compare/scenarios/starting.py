@@ -1,5 +1,6 @@
 """What readers with no settings get from a topic that has a history."""
 
+import socket
 from contextlib import suppress
 
 from barnabas import ClientError
@@ -35,6 +36,10 @@ def readers(seen, _chance):
         with ShareConsumer("t", client, group_id="workers") as worker:
             worker.process(jobs.append, until_empty=True)
         seen.checked("new worker", _values(jobs), right=["a", "b"])
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            servers = f"127.0.0.1:{silent.getsockname()[1]},{broker.bootstrap_servers}"
+            with Producer(bootstrap_servers=servers, max_block_ms=1_000) as producer:
+                seen.result("silent first address", producer.partitions_for("t"))
 
 
 def _values(events):

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import GROUP_RESOURCE
-from barnabas.client.errors import ClientError, broker_error, is_denial, only
+from barnabas.client.errors import ClientError, broker_error, only
 from barnabas.client.share.plain_brokers import back_off_ms
 from barnabas.client.share.records import RELEASE, ShareEvent
 from barnabas.client.share.verdicts import Verdict, postponed
@@ -67,7 +67,8 @@ class GroupFacts(NamedTuple):
 async def prepare_group(cluster: Cluster, group_id: str) -> GroupFacts:
     """Set the group's `WORKER_DEFAULTS` where it has none, and return its facts.
 
-    Without the ACLs for that, it warns. Raises `KafkaError` or `ClientError` for other failures.
+    If the broker refuses, as by an ACL or a policy, it warns. Raises `KafkaError` or `ClientError`
+    for a failure that may pass, because a group that starts at the end has skipped its jobs for good.
     """
     facts = GroupFacts()
     try:
@@ -77,17 +78,18 @@ async def prepare_group(cluster: Cluster, group_id: str) -> GroupFacts:
         if missing := unset & WORKER_DEFAULTS.keys():
             await cluster.retrying(lambda: _set(cluster, group_id, missing))
     except KafkaError as error:
-        if not is_denial(error):
+        if error.code.retriable:
             raise
         _log.warning(
             "share group %r needs the configs %s, or it skips waiting jobs and gets aborted ones. "
-            "This worker lacks the ACLs DescribeConfigs and AlterConfigs to see to that",
-            *(group_id, " and ".join(map("=".join, WORKER_DEFAULTS.items()))),
+            "This worker may not set them, which needs the ACLs DescribeConfigs and AlterConfigs: %s",
+            *(group_id, " and ".join(map("=".join, WORKER_DEFAULTS.items())), error),
         )
     if facts.drops_jobs:
         _log.warning(
             "share group %r has no dead letters, so this broker drops a job after %d stops or "
-            "crashes of workers that hold it. To keep it, run `barnabas queues create`",
+            "crashes of workers that hold it. On Apache Kafka, a job that always fails also stops "
+            "its partition. To prevent both, run `barnabas queues create`",
             *(group_id, facts.delivery_limit),
         )
     return facts
