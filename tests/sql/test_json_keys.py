@@ -142,6 +142,9 @@ def test_a_key_has_the_common_type_of_a_union(broker, session):
     send(broker, "wholes", [{"m": {"n": 2, "": 0}}])
     both = "select m from wholes union all select m from reals"
     assert rows(session, f"select sum(m.n) s from ({both})") == [{"s": 2.5}]
+    boxes = "select m.box, count(*) from (select m from {} union all select m from few) group by all order by 1"
+    right = rows(session, boxes.format("few"))
+    assert rows(session, boxes.format("many")) == rows(session, boxes.format("cased")) == right
 
 
 def test_a_peek_reads_on_if_a_later_value_could_change_a_keys_type(broker, session, monkeypatch):

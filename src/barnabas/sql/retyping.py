@@ -101,6 +101,9 @@ class _Keys(Rewriter):
         fields = [each for each in map(self.field, paths) if each]
         if len(fields) == len(paths) and any(each.kind == "JSON" for each in fields):
             macros, name = [self._typed(path, key) for path in paths], literal(key)
+            first, *others = (e and e.kind for e in (self.field((*p, key)) for p in paths))
+            if not isinstance(first, str) and all(each == first for each in others):
+                del macros[1:]  # The cast below would refuse an object that lacks a field.
             # Objects from several fields, as after a union, give the key their common type.
             kinds = ", ".join(f"{each}($1, {name})" for each in macros)
             united = (
