@@ -1,5 +1,6 @@
 """What a topic gets when nobody has set its replication factor or min.insync.replicas."""
 
+import asyncio
 import random
 
 import pytest
@@ -14,14 +15,17 @@ from barnabas.server.metadata.controller.topics import create_topics
 from barnabas.server.metadata.features import supported_features
 from barnabas.server.metadata.image.configs import BROKER
 from barnabas.server.metadata.record_types import ConfigRecord, UnfenceBrokerRecord
-from barnabas.server.metadata.replica_defaults import FACTOR, MIN_ISR, announced
+from barnabas.server.metadata.replica_defaults import FACTOR, MIN_ISR, announced, broker_defaults
 from barnabas.testing import Cluster
 from barnabas.wire.messages import controller_registration_request as controller
 from barnabas.wire.messages.broker_registration_request import BrokerRegistrationRequest, Feature
 from barnabas.wire.messages.create_topics_request import CreatableTopic, CreateTopicsRequest
 from tests.backup.support import config, on
 from tests.server.metadata.cluster import CLUSTER_ID, after, directory, image_of, replayed, settings
+from tests.server.metadata_store.stories import Story
 from tests.server.replicas.replicated import admin, configure, hosted, load, produce
+from tests.sim.cluster_hosts import BROKER as BROKER_ROLE
+from tests.sim.cluster_hosts import CONTROLLER
 from tests.support.waiting import eventually
 
 ALL = ConfigResource(ResourceType.BROKER, "")
@@ -77,11 +81,54 @@ def test_the_brokers_files_count_if_the_controllers_has_nothing():
     assert new_topic(image) == (4, "3")
 
 
-def test_the_file_of_a_controller_that_has_left_does_not_set_the_factor():
+def test_the_file_of_a_controller_does_not_set_the_factor_of_another():
     features = [controller.Feature(n, 0, most) for n, most in announced({FACTOR: "3"}).items()]
     request = controller.ControllerRegistrationRequest(9, bytes(16), False, [], features)
     image = registered(image_of(ConfigRecord(BROKER, "", MIN_ISR, "1")), 1, {})
-    assert new_topic(after(image, registration.register_controller(image, request))) == (1, "1")
+    assert new_topic(after(image, registration.register_controller(image, request, [9]))) == (
+        1,
+        "1",
+    )
+
+
+@pytest.mark.simulated
+@pytest.mark.parametrize("who_removes", ["another", "itself"])
+def test_an_old_controller_counts_only_while_it_is_a_voter(monkeypatch, who_removes):
+    old = set()
+    monkeypatch.setattr(
+        "barnabas.server.controller.lifecycle.announced",
+        lambda file: {} if int(file["node.id"]) in old else announced({}),
+    )
+
+    @Story((CONTROLLER,) * 3 + (BROKER_ROLE,) * 3, dynamic=True)
+    async def _(s):
+        def defaults():
+            return {tuple(broker_defaults(each.store.image).values()) for each in s.brokers}
+
+        async def restart():
+            await machine.stop()
+            machine.start()
+            await s.healthy()
+
+        await s.up()
+        machine = s.followers()[0]
+        old.add(s.key(machine).id)
+        await restart()
+        assert await s.until(lambda: defaults() == {("1", "1")})
+        while who_removes == "itself" and (leader := s.active) is not machine:
+            await leader.stop()
+            await s.other_leader(leader)
+            leader.start()
+            await s.healthy()
+        assert not (await s.ask(s.operator.remove_voter(s.key(machine)))).error_code
+        assert await s.until(lambda: defaults() == {("3", "2")})
+        await restart()
+        await asyncio.sleep(2)
+        assert defaults() == {("3", "2")}
+        assert not (await s.add(machine)).error_code
+        # It can be elected now, so it must find the minimum that the leaders use.
+        assert s.active.store.image.configs.of(BROKER, "")[MIN_ISR] == "1"
+        assert await s.until(lambda: defaults() == {("1", "1")})
 
 
 @pytest.mark.slow

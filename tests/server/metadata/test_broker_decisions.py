@@ -315,11 +315,11 @@ def test_controllers_register_from_3_7_on() -> None:
         listeners=[controller_registration_request.Listener("CONTROLLER", "h", 9093, 0)],
         features=[controller_registration_request.Feature("kraft.version", 0, 1)],
     )
-    decision = register_controller(image_of(), asked)
+    decision = register_controller(image_of(), asked, [1])
     image = replayed(image_of(), decision.records)
     assert image.cluster.controllers[1].endpoints[0].name == "CONTROLLER"
     with pytest.raises(KafkaError):
-        register_controller(image_of(level=14), asked)
+        register_controller(image_of(level=14), asked, [1])
 
 
 def test_producer_ids_come_in_blocks_of_a_thousand() -> None:

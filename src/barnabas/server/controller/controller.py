@@ -50,6 +50,7 @@ from barnabas.server.metadata.controller.log_comparison import decode_log_ends
 from barnabas.server.metadata.controller.producer_ids import allocate_producer_ids
 from barnabas.server.metadata.controller.registration import (
     fence_stale,
+    mark_voters,
     register_broker,
     register_controller,
 )
@@ -201,7 +202,7 @@ class Controller:
             case "BrokerRegistration":
                 return partial(self._register, request, version)
             case "ControllerRegistration":
-                return lambda image: register_controller(image, request)
+                return lambda image: register_controller(image, request, self._store.voter_ids)
             case "AllocateProducerIds":
                 return lambda image: allocate_producer_ids(image, request)
             case "AssignReplicasToDirs":
@@ -352,6 +353,13 @@ class Controller:
         self._token_expiry.start_if_needed()
         self.fast_fencing.check_unconnected()
         self._schedule(image)
+        # The former controller may have removed itself, or be one that marks no voters.
+        if mark_voters(image, self._store.voter_ids).records:
+            node.spawn(self._mark_voters())
+
+    async def _mark_voters(self) -> None:
+        with suppress(KafkaError):  # if deposed, the next controller repeats the check
+            await self._submit(lambda image: mark_voters(image, self._store.voter_ids))
 
     def _committed(self, old: MetadataImage, new: MetadataImage, delta: MetadataDelta) -> None:
         if delta.cluster is not None:

@@ -40,6 +40,8 @@ SHARES_CONFIGS = "barnabas.shares.configs"
 REPLICA_DEFAULTS = "barnabas.replica.defaults"
 #: They announce this, followed by a config of those rules, with their file's value as its level.
 FILE_SETS = "barnabas.file."
+#: The active controller adds this to the registration of a controller that is not a voter.
+NO_VOTE = "barnabas.no.vote"
 #: The controller finalises this while extra brokers are registered. No node announces it.
 EXTRA_BROKERS = "barnabas.extra.brokers"
 

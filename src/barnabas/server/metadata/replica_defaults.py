@@ -6,7 +6,11 @@ in sync, and one with fewer needs one, so that it can still spare a replica.
 A leader and the controller must agree on that minimum, or the controller would take a replica for
 an eligible leader (KIP-966) although it lacks records. So the rules read only the metadata: each
 node announces in its registration that it knows them, and which of the two configs its file sets.
-While a node of Kafka or of an earlier release is registered, Kafka's defaults apply.
+While a broker or a voter is Kafka's or an earlier release's, Kafka's defaults apply.
+
+Only a voter can become the active controller, but a controller stays registered after it has left
+the quorum. So the active controller marks the registrations of those without a vote (`NO_VOTE`),
+and the rules skip them. In the log, the mark follows a voter's removal, and goes before its return.
 
 A new cluster stores `min.insync.replicas=1`, as Kafka does. The controller removes that value at
 the moment when the cluster becomes fit for the rule, and at no other, so a 1 that an operator
@@ -17,7 +21,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from barnabas.placement.replicas import Replicas, replication_factor
-from barnabas.server.metadata.features import FILE_SETS, REPLICA_DEFAULTS
+from barnabas.server.metadata.features import FILE_SETS, NO_VOTE, REPLICA_DEFAULTS
 from barnabas.server.metadata.image import BrokerRegistration, ClusterImage, MetadataImage
 from barnabas.server.metadata.image.cluster import ControllerRegistration
 from barnabas.server.metadata.image.configs import BROKER, TOPIC
@@ -40,7 +44,6 @@ def unset_factor(cluster: ClusterImage, usable_nodes: int) -> int:
     if not _all_know(cluster):
         return 1
     usual = REPLICAS if _node_count(cluster) >= REPLICAS else 1
-    # A controller stays registered after it has left the quorum, so only the brokers' files count.
     return _in_files(cluster.brokers.values(), FACTOR) or max(1, min(usual, usable_nodes))
 
 
@@ -106,7 +109,7 @@ def min_isr_records(image: MetadataImage, after: ClusterImage) -> list[Message]:
 
 def _registered(cluster: ClusterImage) -> Iterator[BrokerRegistration | ControllerRegistration]:
     yield from cluster.brokers.values()
-    yield from cluster.controllers.values()
+    yield from (each for each in cluster.controllers.values() if NO_VOTE not in each.features)
 
 
 def _node_count(cluster: ClusterImage) -> int:

@@ -220,9 +220,9 @@ class MetadataFold:
         await self.settled()
         return response
 
-    def append_now(self, decision: Decision[None]) -> None:
+    def append_now(self, decide: Callable[[MetadataImage], Decision[None]]) -> None:
         """Append a decision without waiting for its commit. Raises the same errors as `submit`."""
-        finish(self._decide(lambda _: decision))
+        finish(self._decide(decide))
 
     async def settled(self) -> None:
         """Wait until all batches that this leader has appended are committed and applied.

@@ -18,6 +18,8 @@ from barnabas.server.metadata.features import (
     MV_CONTROLLER_REGISTRATION,
     MV_CONTROLLER_UNREGISTRATION,
     MV_DIRECTORY_ASSIGNMENT,
+    NO_VOTE,
+    LevelRange,
 )
 from barnabas.server.metadata.image import BrokerRegistration, MetadataImage
 from barnabas.server.metadata.image.cluster import ControllerRegistration
@@ -37,6 +39,7 @@ from barnabas.server.metadata.records.register_controller_record import (
 from barnabas.server.metadata.replica_defaults import min_isr_records
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.message import Message
 from barnabas.wire.messages.broker_registration_request import BrokerRegistrationRequest
 from barnabas.wire.messages.broker_registration_response import BrokerRegistrationResponse
 from barnabas.wire.messages.controller_registration_request import ControllerRegistrationRequest
@@ -171,7 +174,7 @@ def fence_stale(
 
 
 def register_controller(
-    image: MetadataImage, request: ControllerRegistrationRequest
+    image: MetadataImage, request: ControllerRegistrationRequest, voters: Collection[int]
 ) -> Decision[ControllerRegistrationResponse]:
     """Register a controller process. Raises KafkaError UNSUPPORTED_VERSION."""
     if image.features.version < MV_CONTROLLER_REGISTRATION:
@@ -198,10 +201,28 @@ def register_controller(
             for f in request.features
         ],
     )
-    added = {record.controller_id: ControllerRegistration.from_record(record)}
-    after = image.cluster._replace(controllers={**image.cluster.controllers, **added})
-    records = [*min_isr_records(image, after), record]
+    records = _registering(image, [_marked(ControllerRegistration.from_record(record), voters)])
     return Decision(records, ControllerRegistrationResponse(error_message=None))
+
+
+def mark_voters(image: MetadataImage, voters: Collection[int]) -> Decision[None]:
+    """Make the controllers' registrations say which of them have no vote (`replica_defaults.py`)."""
+    controllers = image.cluster.controllers.values()
+    changed = [new for each in controllers if (new := _marked(each, voters)) != each]
+    return Decision(_registering(image, changed) if changed else (), None)
+
+
+def _marked(controller: ControllerRegistration, voters: Collection[int]) -> ControllerRegistration:
+    features = {name: each for name, each in controller.features.items() if name != NO_VOTE}
+    if controller.id not in voters:
+        features[NO_VOTE] = LevelRange(0, 1)
+    return controller._replace(features=features)
+
+
+def _registering(image: MetadataImage, new: Collection[ControllerRegistration]) -> list[Message]:
+    controllers = {**image.cluster.controllers, **{each.id: each for each in new}}
+    after = image.cluster._replace(controllers=controllers)
+    return [*min_isr_records(image, after), *(each.record() for each in new)]
 
 
 def unregister_controller(

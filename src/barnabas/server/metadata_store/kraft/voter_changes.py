@@ -23,8 +23,8 @@ from typing import Any
 from barnabas.records.control import ControlType, read_control
 from barnabas.records.record import read_records
 from barnabas.server.internode import Connector
-from barnabas.server.metadata.controller.decision import Decision
 from barnabas.server.metadata.controller.node_rules import voter_refusal
+from barnabas.server.metadata.controller.registration import mark_voters
 from barnabas.server.metadata.features import KRAFT_VERSION, supported_features
 from barnabas.server.metadata.snapshot import BATCH_LIMIT
 from barnabas.server.metadata_store.fold import MetadataFold
@@ -250,7 +250,10 @@ class VoterChanges:
 
     def _append(self, voters: list[Voter]) -> None:
         control = [(ControlType.KRAFT_VOTERS, VotersRecord(voters=voters))]
-        self._fold.append_now(Decision((), None, control=control))
+        ids = {self._node.own.id, *(voter.voter_id for voter in voters)}
+        # No prefix of the log may mark a controller as without a vote while it has one.
+        self._fold.append_now(lambda image: mark_voters(image, {*ids, *self._node.voters.voters}))
+        self._fold.append_now(lambda image: mark_voters(image, ids)._replace(control=control))
 
     async def _committed(self, timeout_ms: int) -> None:
         offset = self._history.latest.offset
