@@ -59,6 +59,9 @@ OFFSET_RANGE: Final = Struct(">qq")
 #: On an AlterShareGroupOffsets request, with no payload. Only partitions without a start offset get
 #: one, and the group may have members.
 ONLY_NEW: Final = 16_111
+#: On a group in a broker's DescribeShareGroupOffsets, with no payload. In the response, it holds the
+#: ids of all topics in which the group may have state, 16 bytes each.
+TOPIC_IDS: Final = 16_112
 #: The prefix of the consumer groups whose offsets record which dead-letter records have been
 #: re-driven (sent again). Barnabas keeps these offsets as long as their topic exists. If they
 #: expired, old dead-letter records would be sent again.

@@ -9,17 +9,18 @@ from barnabas.records.builder import build_batch
 from barnabas.server.log.late_records import RUNS_PER_PERIOD, LateRecords
 from barnabas.server.monitoring.metrics.coordinators import queues
 from barnabas.server.monitoring.metrics.storage import logs
+from barnabas.server.share.state_client import StateClient
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.messages.delete_groups_request import DeleteGroupsRequest
 from barnabas.wire.messages.delete_groups_response import DeleteGroupsResponse
 from barnabas.wire.messages.find_coordinator_request import FindCoordinatorRequest
 from barnabas.wire.messages.find_coordinator_response import FindCoordinatorResponse
-from tests.server.calm import calm
+from tests.server.calm import Session, calm
 from tests.server.config.group_requests import configure
 from tests.server.other_broker import TOPIC
 from tests.server.other_broker import configure as alter
 from tests.server.share.member import DEAD_LETTERS, SMALL, group, queue, reset
-from tests.server.storage.replicated import EAGER
+from tests.server.storage.replicated import EAGER, create_replicated, in_cluster, log_of
 from tests.sim.replica_faults import SEGMENT_BYTES
 from tests.sim.tier_cluster import tiered
 
@@ -258,3 +259,40 @@ def test_a_partition_without_state_is_kept_if_its_topic_is_a_queues(known_by):
         assert (start(s, index=1), s.hosted("t", 1).log.end_offset) == (0, 1)
 
     calm(scenario, ONE_NODE)
+
+
+@pytest.mark.parametrize("coordinator", ["today's", "0.7's"])
+def test_a_replica_asks_only_the_queues_of_its_topic(monkeypatch, coordinator):
+    asked, call = set(), StateClient.call
+
+    def noted(self, api, key, part):
+        asked.add(key.topic_id)
+        return call(self, api, key, part)
+
+    monkeypatch.setattr(StateClient, "call", noted)
+    if coordinator == "0.7's":
+        monkeypatch.setattr("barnabas.server.handlers.describe_share_group_offsets.TOPIC_IDS", -1)
+
+    async def scenario(cluster, s):
+        def starts(topic):
+            return [log_of(each, topic).earliest_offset for each in cluster.machines]
+
+        await s.ask(FindCoordinatorRequest(coordinator_keys=["g"]), FindCoordinatorResponse)
+        for topic in ("t", "other"):
+            await create_replicated(cluster, s, topic, retention_ms="1000")
+        leader = s.broker.image.topics.by_name["__consumer_offsets"].partitions[0].leader
+        at_group = Session(s.world, cluster[leader])
+        # As after `create_queue`, no config names the topic.
+        assert not await configure(s, "barnabas.share.dead.letter.whole.record", "true")
+        assert not await reset(at_group, 0)
+        for topic in ("t", "other"):
+            await s.produce(topic, s.batch(b"job"))
+        await s.sleep(4_000)
+        assert (starts("t"), starts("other")) == ([0] * 3, [1] * 3)
+        assert (s.ids["other"] in asked) == (coordinator == "0.7's")
+        assert not await reset(at_group, 1)
+        await s.sleep(3_000)
+        assert starts("t") == [1] * 3
+        at_group.hang_up()
+
+    in_cluster(scenario, ONE_NODE)

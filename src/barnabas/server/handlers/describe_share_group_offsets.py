@@ -2,6 +2,7 @@
 
 v1 adds the lag (KIP-1226). That is the number of offsets still in the log that the group has not
 finished, or -1 if it is unknown. A partition that does not exist has the start offset -1.
+A broker, which has ClusterAction, may ask only for a group's topics (`TOPIC_IDS`).
 
 Errors for each group: UNSUPPORTED_VERSION, GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, and
 coordinator errors such as NOT_COORDINATOR. Errors for each partition: TOPIC_AUTHORIZATION_FAILED,
@@ -25,7 +26,8 @@ from barnabas.wire.messages.describe_share_group_offsets_response import (
     DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 )
-from barnabas.wire.share_tags import encode_given_up, find_given_up
+from barnabas.wire.private_tags import encode_tag, find_tag
+from barnabas.wire.share_tags import TOPIC_IDS, encode_given_up, find_given_up
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -44,7 +46,12 @@ async def handle(
     async for wanted in broker.slices.each(message.groups):
         group = DescribeShareGroupOffsetsResponseGroup(wanted.group_id)
         try:
-            group.topics = await _describe(broker, request, wanted)
+            is_tagged = find_tag(wanted.unknown_tags, TOPIC_IDS) is not None
+            if is_tagged and broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
+                ids = await broker.shares.offsets.topic_ids(wanted.group_id)
+                group.unknown_tags = encode_tag(TOPIC_IDS, b"".join(ids))
+            else:
+                group.topics = await _describe(broker, request, wanted)
         except KafkaError as error:
             group.error_code, group.error_message = error.code, error.message
         groups.append(group)

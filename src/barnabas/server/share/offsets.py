@@ -94,6 +94,15 @@ class ShareOffsets:
             raise KafkaError(result.code, result.message)
         return result
 
+    async def topic_ids(self, group_id: str) -> list[bytes]:
+        """The topics in which the share coordinator may have state for the group."""
+
+        def read(state: GroupsState, *_: object) -> list[bytes]:
+            group = state.groups.get(group_id)
+            return group.partitions.topic_ids if isinstance(group, ShareGroup) else []
+
+        return await self.decide(group_id, read)
+
     def initialize_soon(self, group_id: str) -> None:
         """Start a task that initializes the group's new partitions, if it has any.
 

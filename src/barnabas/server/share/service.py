@@ -41,5 +41,5 @@ class ShareService:
         dead_letters = DeadLetterWriter(node, logs.partitions, peers, channel)
         reader = partial(LogReader, logs=logs, executor=node.executor, tiers=tiers)
         self.sessions = ShareSessions(node, reader, state, dead_letters)
-        self.retention = QueueRetention(node, state)
         self.offsets = ShareOffsets(node, coordinators, state, logs.partitions, peers)
+        self.retention = QueueRetention(node, state, self.offsets, peers)
