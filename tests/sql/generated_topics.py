@@ -17,7 +17,7 @@ QUERIES = (
     "select a::text, typeof(a) from {} order by _offset",
     "select b::text, typeof(b), c::text from {} order by _offset",
     "select columns('^[^_]|^_[^t]|_ti')::text, typeof(columns('^[^_]')) from {} order by _offset",
-    "select _value::json->'a', length(_value) from {} order by _offset",
+    "select try_cast(_value as json)->'a', length(_value) from {} order by _offset",
 )
 # The last value of each type is rare, because it may change the type of a column.
 AVRO = [
