@@ -437,4 +437,66 @@ _VALUES = [
     ),
 ]
 
-DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS, *_FILES, *_NODES, *_CLIENTS, *_VALUES]
+_TO_TIME = ("avro/long to Connect's timestamp", "avro/int to Connect's date")
+_BOTH = (
+    "{} {} is text, because its schema has changed between a number and a time, and it holds both; "
+    "the numbers are compared as text"
+)
+_LEFT_OUT = "{} N {} {} not JSON and left out (see partition N, offset N; "
+_NO_TIME = (
+    "{} {} is compared as text, not as a time; convert the other side with `(…)::timestamptz` or "
+    "strptime, or write `(…)::text` to keep this order"
+)
+_NO_SUM_OF = (
+    "SqlError: Binder Error: No function matches the given name and argument types 'sum({})'. You "
+    "might need to add explicit type casts."
+)
+_QUERIES = [
+    *_row("0.7.0", "SQL on a key of a `JSON` column", (("objects/*",), Right())),
+    *_row(
+        "0.7.0",
+        "a query or filter that orders numbers in text",
+        ((*_ordered(("*",)), "*/filter greater", "conditions/*/price *"), Right()),
+        ((*_ordered(("*",)), "conditions/sql/price *"), NoLongerWarns(_AS_TEXT)),
+    ),
+    *_row(
+        "0.7.0",
+        "SQL on a number that has become one of Connect's times",
+        (_each("{}/*", *_TO_TIME), Right()),
+        (_types(_TO_TIME[:1], "F"), Is(["timestamp[us, tz=UTC]"])),
+        (_types(_TO_TIME[1:], "F"), Is(["date32[day]"])),
+        (_each("{}/*", *_TO_TIME), Warns(_SAME_NUMBER + _AS_WRITTEN)),
+        (_each("{}/*", *_TO_TIME), NoLongerWarns(_BOTH)),
+        (_each("{}/*", *_TO_TIME), NoLongerWarns(_AS_TEXT)),
+        (_each("{}/F/greater", *_TO_TIME), NoLongerWarns(_NO_TIME)),
+        ((f"{_TO_TIME[0]}/F/sum",), Fails(_NO_SUM_OF.format("TIMESTAMP WITH TIME ZONE"))),
+        ((f"{_TO_TIME[1]}/F/sum",), Fails(_NO_SUM_OF.format("DATE"))),
+    ),
+    *_row(
+        "0.7.0",
+        "SQL on records that are not JSON, or can't be decoded",
+        (("uncommon/text and NaN", "uncommon/event_type"), Right()),
+        (
+            ("uncommon/text and NaN", "uncommon/event_type"),
+            NoLongerWarns(_LEFT_OUT + "text; the value format `text` makes it the column value)"),
+        ),
+        (
+            ("uncommon/text and NaN",),
+            Warns(
+                "{} the column _value has the text of N record without fields (see partition N, offset N)"
+            ),
+        ),
+        (
+            ("uncommon/binary",),
+            Fails(
+                "SqlError: damaged: 1 record cannot be decoded (see partition 0, offset 1; binary data; "
+                "choose a value format). Read another range or value format, or count such records as "
+                "rows without fields: pass --keep-unparsed (`keep_unparsed=True` in Python, "
+                '"Keep undecoded" in the console).'
+            ),
+        ),
+    ),
+]
+
+_SINCE_0_7 = [*_FILES, *_NODES, *_CLIENTS, *_VALUES, *_QUERIES]
+DECISIONS = [*_SQL, *_PROGRAMS, *_SINKS, *_OPERATIONS, *_SINCE_0_7]

@@ -16,8 +16,8 @@ from google.protobuf import message_factory
 
 from barnabas.serialization import Avro, Context, Protobuf, RegistryClient, Schema, header
 from barnabas.sync import Producer
-from tests.compare.scenarios import objects, readers, schema_changes
-from tests.compare.scenarios.querying import asking
+from tests.compare.scenarios import objects, oracles, readers, schema_changes
+from tests.compare.scenarios.querying import asking, newest_first
 from tests.compare.scenarios.versions import FORMATS, Version, avro, named, protobuf_version
 from tests.console import generated_filters
 from tests.sql import generated_topics
@@ -135,6 +135,8 @@ def ask_about(asker, label, change, topic, place, written):
         own, literal = named(field, place), named(text, place)
         values = None if change == "bytes to text" else values_of(written, own)
         is_kept = change not in schema_changes.CONVERTED
+        if change in schema_changes.NUMBER_TO_TIME:
+            values, is_kept = oracles.as_times(values), True
         asker.probe(f"{name}/{field}", topic, own, literal, values, is_kept=is_kept)
     if change in schema_changes.NUMBER_TO_TIME:
         since = f"select count(*) from {topic} where f{place} >= '2026-01-01'"
@@ -207,7 +209,7 @@ def without_a_registry(asker):
 
 GENERATED = (
     "select columns('^[^_]')::text, typeof(columns('^[^_]')) from {} order by _offset",
-    "select _key::text, _value::json->'a', length(_value) from {} order by _offset",
+    "select _key::text, try_cast(_value as json)->'a', length(_value) from {} order by _offset",
 )
 
 
@@ -218,7 +220,7 @@ def generated_types(asker):
         made = writers(asker.chance, asker.registry)
         generated_topics.fill(asker.node.address, label, asker.chance, made)
         for number, text in enumerate(GENERATED):
-            asker.sql(f"generated types/{label}/{number}", text.format(label))
+            asker.sql(f"generated types/{label}/{number}", text.format(label), keep_unparsed=True)
 
 
 DIGITS_BOTH_WAYS = ("price = '9' or price > 12", "price > '12' and n > 9")
@@ -227,7 +229,7 @@ DIGITS_BOTH_WAYS = ("price = '9' or price > 12", "price > '12' and n > 9")
 
 def conditions(asker, producer):
     asker.node.create("objects")
-    for each in generated_filters.objects(asker.chance):
+    for each in (sent := generated_filters.objects(asker.chance)):
         producer.send("objects", json.dumps(each).encode())
     producer.flush()
     drawn = dict(
@@ -237,8 +239,11 @@ def conditions(asker, producer):
     drawn |= {text: text for text in DIGITS_BOTH_WAYS}
     for text, sql in drawn.items():
         name = text.replace("/", "|")
-        asker.browse(f"conditions/filter/{name}", "objects", where=text)
-        asker.sql(f"conditions/sql/{name}", f"select _offset from objects where {sql} order by 1")
+        plain = oracles.by_price(sql, sent)
+        right = None if plain is None else partial(newest_first, plain[0].to_pylist())
+        asker.browse(f"conditions/filter/{name}", "objects", where=text, right=right)
+        query = f"select _offset from objects where {sql} order by 1"
+        asker.sql(f"conditions/sql/{name}", query, plain=plain)
 
 
 def _right_page(matching, late, found):
