@@ -20,7 +20,7 @@ from barnabas.cli.records import consume
 from barnabas.console.records import Browse, Browser, Locate
 from barnabas.gateway import limits
 from barnabas.serialization import Bytes, Json, otlp, otlp_logs
-from barnabas.sql import Session
+from barnabas.sql import Session, SqlError
 from barnabas.streams import StreamsBuilder
 from barnabas.streams.testing import TopologyTestDriver
 from tests.gateway.logs import JSON, PROTOBUF, as_json, pairs, request, texts, value
@@ -217,27 +217,27 @@ def collected(broker):
 
 def test_sql_has_a_row_for_each_log(broker, collected):
     with Session(bootstrap_servers=broker.bootstrap_servers) as session:
+        query = f"select body, _offset, _key from {collected}"
+        with pytest.raises(SqlError, match=r"cannot be decoded \(see partition 0, offset 3"):
+            session.execute(query, value_format="otlp-logs")
         for _ in range(2):
-            result = session.execute(
-                f"select body, _offset, _key from {collected}", value_format="otlp-logs"
-            )
+            result = session.execute(query, value_format="otlp-logs", keep_unparsed=True)
             found = [tuple(each.values()) for each in result.table().to_pylist()]
             assert found == [
                 ("a", 0, "k"),
                 ("b", 0, "k"),
                 (None, 2, "k"),
+                (None, 3, "k"),
                 ("c", 4, "k"),
                 ("d", 4, "k"),
             ]
             assert result.unparsed == {collected: 1}
-        assert rows(session, f"select body from {collected} limit 1", value_format="otlp-logs") == [
-            {"body": "a"}
-        ]
-        for span in ({"until": "1"}, {"start": "4"}):
-            assert (
-                "otlp-logs"
-                in session.execute(f"select count(*) from {collected}", **span).warnings[0]
-            )
+        first = f"select body from {collected} limit 1"
+        assert rows(session, first, value_format="otlp-logs", until="3") == [{"body": "a"}]
+        query = f"select count(*) from {collected}"
+        with pytest.raises(SqlError, match="such as otlp-logs"):
+            session.execute(query, until="1")
+        assert "otlp-logs" in session.execute(query, start="4").warnings[0]
 
 
 def test_consume_and_streams_have_a_row_for_each_log(broker, web, collected):

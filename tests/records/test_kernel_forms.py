@@ -37,7 +37,7 @@ def test_a_node_serves_records_in_each_kernel_form(
             codes = {
                 produce(client, "bad", b).error_code for b in malformed_batches(three).values()
             }
-            assert codes == {ErrorCode.INVALID_RECORD if form == "compiled" else ErrorCode.NONE}
+            assert codes == {ErrorCode.INVALID_RECORD}
         with node.connect() as client:  # it hangs up while batches wait for their check
             for number, value in enumerate(values):
                 batch = build_batch([(None, value, now_ms(), ())], codec=Codec(number % 5))

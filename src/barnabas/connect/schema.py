@@ -154,3 +154,12 @@ for _type in TYPES[:9]:
 Schema.DATE = Schema("int32", name=DATE_NAME, version=1)
 Schema.TIME = Schema("int32", name=TIME_NAME, version=1)
 Schema.TIMESTAMP = Schema("int64", name=TIMESTAMP_NAME, version=1)
+
+
+def replaces_null(schema: Schema, use_defaults: bool | None) -> bool:
+    """Return whether a null of `schema` becomes its default.
+
+    `use_defaults` is the user's choice. Without one, a null stays wherever the schema allows it.
+    """
+    wanted = not schema.optional if use_defaults is None else use_defaults
+    return wanted and schema.default is not None

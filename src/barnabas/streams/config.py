@@ -34,6 +34,8 @@ TRANSACTIONS_ADVICE: Final = (
     "To run without transactions, and accept that a crash can count records twice, set "
     "processing.guarantee=at_least_once."
 )
+_BY_PLAN: Final = frozenset({"transaction.timeout.ms", "linger.ms"})
+"""The producer's settings whose defaults depend on the topology."""
 _HANDLERS: Final = {"log_and_fail": log_and_fail, "log_and_continue": log_and_continue}
 _PREFIXES: Final = ("consumer.", "main.consumer.", "restore.consumer.", "producer.", "admin.")
 _MANAGED: Final = {
@@ -136,7 +138,7 @@ class Settings:
     implies_time_limit: bool = False
     """Whether `task.timestamp_after_max_ms` comes from a handler (see `_task_config`)."""
     of_producer: frozenset[str] = frozenset()
-    """The names of the producer's settings that the user has given."""
+    """The names among `_BY_PLAN` that the user has given."""
     extends_timeout: bool = False
     """Whether the transaction timeout is raised after a step has outlasted it."""
 
@@ -368,7 +370,7 @@ def _with_clients(
         ConsumerSettings(restore.client, restore.config),
         producer.client,
         producer.producer,
-        of_producer=frozenset([*writing, *scoped["producer."]]),
+        of_producer=_BY_PLAN.intersection([*writing, *scoped["producer."]]),
     )
 
 

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from barnabas.host import open_ports
+from barnabas.host.clock import wall_ms
 from barnabas.records.builder import build_batch
 from barnabas.server.config.broker import BrokerConfig, default_properties
 from barnabas.server.datapath import COMPILED
@@ -90,7 +91,7 @@ def in_node(path: Path, work: Callable[[Wire, bytes], Any]) -> None:
 
 
 def produce_request(topic_id: bytes, partitions: int = 1) -> ProduceRequest:
-    batch = bytes(build_batch([(None, b"x" * 100, 1, ())]))
+    batch = bytes(build_batch([(None, b"x" * 100, wall_ms(), ())]))
     data = TopicProduceData(
         topic_id=topic_id,
         partition_data=[PartitionProduceData(at, batch) for at in range(partitions)],

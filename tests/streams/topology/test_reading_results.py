@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from barnabas.streams import TopologyTestDriver
-from tests.streams.topology.test_final_joins import JSON, Joins, name_of, pipe, rates
+from tests.streams.topology.final_joins import JSON, Joins, name_of, pipe, rates
 
 
 @pytest.mark.parametrize("seed", range(20))

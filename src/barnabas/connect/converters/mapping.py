@@ -20,6 +20,7 @@ from barnabas.connect.schema import (
     TIME_NAME,
     TIMESTAMP_NAME,
     Schema,
+    replaces_null,
 )
 
 Convert: TypeAlias = Callable[[Any], Any]
@@ -118,15 +119,6 @@ def _integer(kind: str) -> Convert:
         raise DataError(f"the number is out of range for {kind}")
 
     return convert
-
-
-def replaces_null(schema: Schema, use_defaults: bool | None) -> bool:
-    """Return whether a null of `schema` becomes its default.
-
-    `use_defaults` is the user's choice. Without one, a null stays wherever the schema allows it.
-    """
-    wanted = not schema.optional if use_defaults is None else use_defaults
-    return wanted and schema.default is not None
 
 
 class Translator:

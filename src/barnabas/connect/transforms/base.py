@@ -6,12 +6,11 @@ from collections.abc import Callable, Sequence
 from typing import Any, ClassVar, Final, TypeVar
 
 from barnabas.connect.config import REQUIRED, Config, Setting, SettingType
-from barnabas.connect.converters.mapping import replaces_null
 from barnabas.connect.converters.quoted_keys import check_key
 from barnabas.connect.errors import DataError
 from barnabas.connect.forms import USE_DEFAULTS
 from barnabas.connect.records import Record
-from barnabas.connect.schema import Schema
+from barnabas.connect.schema import Schema, replaces_null
 
 F = TypeVar("F", bound=Callable[..., Any])
 _CACHED_SCHEMAS: Final = 10_000

@@ -95,25 +95,30 @@ def _tls(prefix: str) -> list[Setting]:
     ]
 
 
+_CONNECTION: Final = (
+    Setting(URL, "list", doc="The servers. If one fails, the next is tried.", check=addresses),
+    Setting("connection.username", default=None, doc="The user name for basic authentication."),
+    Setting("connection.password", "password", None, "The user's password."),
+    Setting(API_KEY, "password", None, "Elasticsearch's encoded API key, instead of a user."),
+    Setting("connection.compression", "boolean", False, "Compress requests with gzip."),
+    Setting("connection.timeout.ms", "int", 1000, "The timeout for connecting.", minimum=0),
+    Setting(
+        "read.timeout.ms",
+        "int",
+        3000,
+        "The timeout for a response. It doubles each time it expires, up to two minutes.",
+        minimum=0,
+    ),
+    Setting("proxy.host", default=None, doc="An HTTP proxy."),
+    Setting("proxy.port", "int", 8080, "The proxy's port.", minimum=1, maximum=65535),
+    Setting("proxy.username", default=None, doc="The user name for the proxy."),
+    Setting("proxy.password", "password", None, "The password for the proxy."),
+)
+
+
 def _shared(*, java_nulls: str, method: str) -> list[Setting]:
     return [
-        Setting(URL, "list", doc="The servers. If one fails, the next is tried.", check=addresses),
-        Setting("connection.username", default=None, doc="The user name for basic authentication."),
-        Setting("connection.password", "password", None, "The user's password."),
-        Setting(API_KEY, "password", None, "Elasticsearch's encoded API key, instead of a user."),
-        Setting("connection.compression", "boolean", False, "Compress requests with gzip."),
-        Setting("connection.timeout.ms", "int", 1000, "The timeout for connecting.", minimum=0),
-        Setting(
-            "read.timeout.ms",
-            "int",
-            3000,
-            "The timeout for a response. It doubles each time it expires, up to two minutes.",
-            minimum=0,
-        ),
-        Setting("proxy.host", default=None, doc="An HTTP proxy."),
-        Setting("proxy.port", "int", 8080, "The proxy's port.", minimum=1, maximum=65535),
-        Setting("proxy.username", default=None, doc="The user name for the proxy."),
-        Setting("proxy.password", "password", None, "The password for the proxy."),
+        *_CONNECTION,
         Setting("batch.size", "int", 2000, "The most records in a bulk request.", minimum=1),
         Setting(
             "bulk.size.bytes", "long", 5 << 20, "A request's size limit; -1 for none.", minimum=-1
