@@ -93,6 +93,9 @@ def test_lines_of_text_are_rows(broker, session):
     assert "3 records without fields" in result.warnings[0]
     assert rows(session, "from logs where _offset = 1")[0]["_value"] == "{oops"
     assert "_value" not in rows(session, "from logs", start="5")[0]
+    send(broker, "clean_logs", [{"a": 4}, b"42"])
+    both = "select sum(a) a from (from clean_logs union all from logs)"
+    assert rows(session, both) == [{"a": 7}]
 
 
 def test_json_with_nan_has_its_fields(broker, session):

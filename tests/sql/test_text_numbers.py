@@ -8,6 +8,7 @@ from random import Random
 import duckdb
 import pytest
 
+from barnabas.console.filters import Filter
 from barnabas.serialization import RegistryClient, Schema, header
 from barnabas.sql import Session
 from tests.serialization.registry import unchecked_registry
@@ -151,6 +152,7 @@ ORDERS = [
     "select p from prices where p between '9.50' and '100' order by n",
     "select p from prices where (p, n) > ('9.50', -1) order by n",
     "select p from prices where p > (select min(p) from prices where n < 2) order by n",
+    "select p from prices where (select max(p) from prices where n < 2) > '50' order by n",
     "select b.p from prices a join prices b on a.p < b.p where a.n = 0 order by b.n",
 ]
 
@@ -171,6 +173,17 @@ def test_numbers_in_text_have_the_order_of_a_decimal_column(fresh_kafka):
         assert summary == {"min": "-25.00"}
         assert rows(session, "select max(p::text) p from prices") == [{"p": "9007199254740993"}]
         assert rows(session, "select min(p) p from prices where p like '%.__'") == [{"p": "-3.25"}]
+
+
+@pytest.mark.parametrize("clock", ["", "103000", "103000250"])
+def test_a_compact_date_is_compared_with_a_bound_of_another_length_as_text(fresh_kafka, clock):
+    days = [{"day": day + clock} for day in ("20251231", "20260115", "20260220")]
+    send(fresh_kafka, "days", days)
+    within = "day >= '2026' and day < '202602010000'"
+    with Session({"bootstrap.servers": fresh_kafka.bootstrap_servers}) as session:
+        result = session.execute(f"select day from days where {within}")
+        assert (result.table().to_pylist(), result.warnings) == ([days[1]], [])
+    assert [each for each in days if Filter(within).holds(json.dumps(each))] == [days[1]]
 
 
 def test_the_advice_gives_the_order_of_numbers_or_ends_the_warning(numbers):

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from barnabas.client.positions import time_zone
 from barnabas.console.errors import ConsoleError
 from barnabas.console.fields import Fields, members, unquoted
-from barnabas.rows.comparisons import CODE, NUMBER, instant_ns
+from barnabas.rows.comparisons import CODE, COMPACT_TIME, NUMBER, instant_ns
 
 _TESTS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     **dict.fromkeys(("=", "==", "contains"), operator.eq),
@@ -90,7 +90,8 @@ class _Condition(NamedTuple):
             return self.text in (members(found) if found.startswith("{") else text)
         if self.number is not None and (number := _number(text)) is not None:
             is_numeric = not is_text or (not self.is_quoted and _PLAIN_NUMBER.fullmatch(self.text))
-            is_code = re.match(CODE, text) or re.match(CODE, self.text)
+            is_time = re.fullmatch(COMPACT_TIME, text) and re.match(r"(19|20)\d\d", self.text)
+            is_code = is_time or re.match(CODE, text) or re.match(CODE, self.text)
             is_numeric = is_numeric or (self.sign in _ORDERS and not is_code)
             return test(number, self.number) if is_numeric else test(text, self.text)
         if self.instant is not None and (instant := instant_ns(text, self.zone)) is not None:

@@ -13,6 +13,8 @@ from zoneinfo import ZoneInfo
 NUMBER: Final = r"\s*[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?\s*"
 CODE: Final = r"^(0\d|\+)"
 """How a `NUMBER` begins that is no quantity, such as '007' or a telephone number."""
+COMPACT_TIME: Final = r"(19|20)\d\d(0[1-9]|1[0-2])[0-3]\d(\d\d){0,3}(\d{3})?"
+"""A date or time such as '20260131'. It is ordered as text, so that '202602' is a later bound."""
 DAY: Final = r"\d{4}-\d\d?-\d\d?"
 _ZONE: Final = r" ?([Zz]|[+-][\d:]+)(\[\S+\]| [A-Z\d+-]+( m=\S+)?)?| UTC| \w+/\w+"
 _CLOCK: Final = rf"[Tt ](\d\d?:\d\d[\d:]*)[.,]?(\d*)({_ZONE})?"

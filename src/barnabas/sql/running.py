@@ -198,7 +198,7 @@ class Query:
         if wide is None and source is None:
             self.cursor.register(tail_name(spool), spool.tail())
         name, types = identifier(spool.topic), field_types(spool, self.names, wide)
-        if self.has_value or (self.names is None and self._has_text(spool)):
+        if self.has_value:
             types[VALUE] = "VARCHAR"
         if "_type" in self._words or (self.names is None and len(spool.schema.type_names) > 1):
             types[TYPE] = "VARCHAR"
@@ -215,8 +215,7 @@ class Query:
         return rows
 
     def _has_text(self, spool: Spool) -> bool:
-        rows = stored_rows(spool, self.times, None) if spool.has_unparsed() else ""
-        return _found(self.cursor, spool, rows)[0] > 0
+        return spool.has_unparsed() and _found(self.cursor, spool, self._show(spool))[0] > 0
 
     def _fetch(self, copies: list[Copy], found: Peek | None) -> tuple[list[Spool], Rows | None]:
         """Fetch the records that the query needs.
@@ -228,6 +227,8 @@ class Query:
             for each in copies:
                 each.fetch(step)
             spools = [each.sample(self.names) for each in copies]
+            if self.names is None:  # All topics gain `_value` together, so that a union still fits.
+                self.has_value = self.has_value or any(map(self._has_text, spools))
             if found is None or all(each.is_complete for each in copies):
                 return spools, None
             for spool in (spools := self._retyped(spools)):

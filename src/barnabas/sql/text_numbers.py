@@ -17,7 +17,7 @@ from typing import Any, Final
 
 import duckdb
 
-from barnabas.rows.comparisons import NUMBER
+from barnabas.rows.comparisons import COMPACT_TIME, NUMBER
 from barnabas.rows.inference import FieldPath
 from barnabas.sql.fields import ITEM
 from barnabas.sql.spool import Spool
@@ -60,6 +60,7 @@ _KEY, _KEYED, _UNKEYED = (
 _RETURNS_OPERAND: Final = re.compile(
     r"((list|array)_)?(min|max|median|(reverse_)?sort|aggr(egate)?)|least|greatest|mode|quantile(_disc)?"
 )
+_NO_TIME: Final = f"not regexp_full_match(v, '{COMPACT_TIME}')"
 _NUMBER: Final = re.compile(NUMBER, re.ASCII)
 _COMPUTED: Final = ""
 """In place of a topic, this begins a path whose next step is the SQL of an expression."""
@@ -100,17 +101,31 @@ class _Numbers(Rewriter):
         self._decimals: dict[FieldPath, str | None] = {}
         self._unsorted: set[int] = set()
         """The `id` of each item of an ORDER BY that stands for numbers in unknown expressions."""
+        self._results: dict[int, list[Column]] = {}
 
     def _decimal(self, path: FieldPath) -> str | None:
         if path not in self._decimals:
             field = self.field(path[: len(path) - (path[-1] == LISTED)])
             field = field and (field.inner(ITEM) or field)
-            is_text = field and field.path and field.kind == "VARCHAR"
-            self._decimals[path] = field.decimal(self._cursor) if field and is_text else None
+            self._decimals[path] = None
+            if (
+                field
+                and field.path
+                and field.kind == "VARCHAR"
+                and field.has(self._cursor, _NO_TIME)
+            ):
+                self._decimals[path] = field.decimal(self._cursor)
         return self._decimals[path]
 
     def _is_list(self, fields: tuple[FieldPath, ...]) -> bool:
         return any(each[-1] == LISTED or self.field((*each, ITEM)) for each in fields)
+
+    def computed(self, node: Node, trace: Trace) -> tuple[FieldPath, ...]:
+        """Follow a scalar subquery too, once it has been visited."""
+        if node.get("subquery_type") != "SCALAR":
+            return super().computed(node, trace)
+        result = self._results.get(id(first_query(node["subquery"])))
+        return result[0].fields if result else ()
 
     def compare(self, node: Node, trace: Trace) -> None:
         """Replace the operands that are numbers, and those that are compared with them."""
@@ -179,6 +194,7 @@ class _Numbers(Rewriter):
     def query(self, node: Node, ctes: Ctes, outer: list[Column]) -> list[Column]:
         """Sort in an outer query if the expressions are unknown, as after a union or for `all`."""
         result, kinds = super().query(node, ctes, outer), [e["type"] for e in node["modifiers"]]
+        self._results[id(node)] = result
         items = [each for modifier in node["modifiers"] for each in modifier.get("orders", ())]
         if self._unsorted.isdisjoint(id(each["expression"]) for each in items) or any(
             each.get("distinct_on_targets") for each in node["modifiers"]
@@ -259,7 +275,7 @@ def _texts_in(cursor: Any, name: str, values: str) -> Iterator[tuple[str, str]]:
 
 def _holds_numbers(cursor: Any, sample: str) -> bool:
     """Whether most of the texts are numbers, or the few that are would be out of order."""
-    texts = [text for (text,) in cursor.execute(sample).fetchall()]
+    texts = [e for (e,) in cursor.execute(sample).fetchall() if not re.fullmatch(COMPACT_TIME, e)]
     numbers = sorted(each for each in texts if _NUMBER.fullmatch(each))
     plain = [float(each) for each in numbers if "e" not in each.lower()]  # '12e4' may be a hash.
     return 2 * len(numbers) > len(texts) or plain != sorted(plain)

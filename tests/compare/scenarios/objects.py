@@ -50,6 +50,11 @@ def uncommon_records(asker, producer):
     asker.sql("uncommon/binary, kept", "select count(*) from damaged", keep_unparsed=True)
     columns = "select count(*) from (describe from logs where event_type = 'a')"
     asker.sql("uncommon/event_type", columns, plain=pa.table({"n": [7]}), until="2")
+    asker.node.create("days")
+    producer.send_many("days", [b'{"day": "20260115"}', b'{"day": "20260220"}'])
+    producer.flush()
+    later = "select count(*) from days where day > '202602'"
+    asker.sql("uncommon/compact dates/greater", later, plain=pa.table({"n": [1]}))
 
 
 def free_objects(asker, producer):
