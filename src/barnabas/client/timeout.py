@@ -1,18 +1,28 @@
 """A timeout that runs on the client's clock, so that the simulator controls it."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager
+from functools import partial
+from typing import Any
 
 from barnabas.ports import Clock
 
 
-@asynccontextmanager
-async def within(clock: Clock, limit_ms: int) -> AsyncIterator[None]:
+def within(clock: Clock, limit_ms: int) -> AbstractAsyncContextManager[None, None]:
     """Cancel the block after `limit_ms`. Raises `TimeoutError` then, as `asyncio.timeout` does."""
-    async with asyncio.timeout(None) as scope:
-        timer = clock.call_later(limit_ms, lambda: scope.reschedule(0))
-        try:
-            yield
-        finally:
-            timer.cancel()
+    return _Within(clock, limit_ms)
+
+
+class _Within:
+    """It is no generator, since a loop that stops closes those before the blocks that they guard."""
+
+    def __init__(self, clock: Clock, limit_ms: int) -> None:
+        self._clock, self._limit_ms, self._scope = clock, limit_ms, asyncio.timeout(None)
+
+    async def __aenter__(self) -> None:
+        await self._scope.__aenter__()
+        self._timer = self._clock.call_later(self._limit_ms, partial(self._scope.reschedule, 0))
+
+    async def __aexit__(self, *exception: Any) -> None:
+        self._timer.cancel()
+        await self._scope.__aexit__(*exception)
