@@ -344,7 +344,33 @@ _NODES = [
     *_row("0.7.0", "the expiry of unused offsets", (("kept/a group's place",), Right())),
 ]
 
+_OLD_EVENT = (
+    "Event(topic='NAME', partition=N, offset=N, timestamp=N, key=None, value=b'old', headers=())"
+)
+_STARTS_AT_THE_END = (
+    "group 'NAME' starts at the end, and skips up to N records of 'NAME'. To read them, pass "
+    'auto_offset_reset="earliest" and a new group_id, since a group keeps the position that it '
+    'commits. To skip them silently, pass auto_offset_reset="latest".'
+)
 _CLIENTS = [
+    *_row(
+        "0.7.0",
+        "a consumer group without `auto.offset.reset`",
+        (("consumer/with defaults",), NoLongerWarns(_STARTS_AT_THE_END)),
+        # This scenario counts all that a program prints as warnings.
+        (("consumer/with defaults",), NoLongerWarns("[]")),
+        (("consumer/with defaults",), Warns(f"[{', '.join([_OLD_EVENT] * 3)}]")),
+    ),
+    *_row(
+        "0.7.0",
+        "a queue that gets jobs from transactions",
+        (
+            ("apply/export/printed",),
+            _replaced(
+                ("count.limit: 3}", "count.limit: 3, share.isolation.level: read_committed}")
+            ),
+        ),
+    ),
     *_row("0.7.0", "a consumer group without `auto.offset.reset`", (("new group",), Right())),
     *_row(
         "0.7.0",
@@ -400,7 +426,13 @@ _CLIENTS = [
     ),
 ]
 
+_IDS_ACL = "- {user: registry, operations: [create, read, write], topic: __barnabas_schema_ids}"
 _VALUES = [
+    *_row(
+        "0.7.0",
+        "a registry whose user has ACLs",
+        (("files/logins.yaml",), _replaced(("topic: _schemas}", f"topic: _schemas}}\n{_IDS_ACL}"))),
+    ),
     *_row(
         "0.7.0",
         "Connect, with nulls in fields that have defaults",

@@ -34,5 +34,7 @@ def test_every_part_resumes_without_a_gap_or_a_repeat(release, unused, tmp_path)
         assert rows(dev) == [*FIRST, 4, 5]
         for word in ("invoice", "counted"):
             assert re.findall(rf"(?m){word} (\d+)$", dev.output) == ["4", "5"]
-        assert not dev.count(r"^dev +\| [+~-] "), "the file has been applied already"
+        # The file has been applied already, and a queue has had one more default since.
+        (change,) = re.findall(r"(?m)^dev +\| ([+~-] .*)", dev.output)
+        assert re.fullmatch(r"~ queue .*: share.isolation.level read_committed", change)
         assert not (tmp_path / unused).exists(), "the state stays in place"

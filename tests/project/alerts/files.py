@@ -15,7 +15,19 @@ TARGET_LABELS = {"job", "instance", "cluster"}
 
 _LIST = r"\b(by|on) \(([^)]*)\)"
 _SELECTOR = re.compile(r"(?<![\w:.$])([a-zA-Z_][\w:]*+)(?!\s*\()(?:\{([^}]*)\})?")
-_WORDS = {"and", "or", "unless", "offset", "group_right", "sum", "min", "max", "count", "group"}
+_WORDS = {
+    "and",
+    "or",
+    "unless",
+    "offset",
+    "group_left",
+    "group_right",
+    "sum",
+    "min",
+    "max",
+    "count",
+    "group",
+}
 
 
 def load(name):

@@ -37,19 +37,24 @@ def with_tls(store, identity):
 
 @contextmanager
 def busy_node(folder):
-    """Its address, and a scrape with TLS, a tiered topic, groups, a rejected job and an open transaction."""
+    """Its address, and a scrape with TLS, tiers, groups, a rejected job, an old one and a transaction."""
     settings = SMALL | ON | with_tls(folder / "node.pem", issue(make_authority("ca"), "node"))
     settings["remote.log.storage.system.enable"] = True
     settings["remote.log.manager.task.interval.ms"] = 50
     settings["barnabas.remote.url"] = (folder / "tier").as_uri()
+    settings |= {"log.retention.check.interval.ms": 200, "log.initial.task.delay.ms": 0}
+    wanted = ("remotecopylagbytes{", "barnabas_queue_held_bytes{")
     with Broker(settings) as broker:
         address = broker.bootstrap_servers
         broker.create_topic("t", configs={"remote.storage.enable": "true"})
+        broker.create_topic("old", configs={"retention.ms": "1"})
         with Admin(bootstrap_servers=address) as admin:
+            admin.create_queue("old")
             admin.alter_consumer_group_offsets('a "group"\\\n', {("t", 0): 0})
             admin.alter_share_group_offsets('a "queue"', {("t", 0): 0})
         with Producer(bootstrap_servers=address) as producer:
             producer.send("t", b"job")
+            producer.send("old", b"job")
         options = {"transactional_id": "x", "transaction_timeout_ms": 600_000}
         with Producer(bootstrap_servers=address, **options) as producer:
             producer.init_transactions()
@@ -57,5 +62,5 @@ def busy_node(folder):
                 producer.send("t", b"x").result()
                 with ShareConsumer("t", bootstrap_servers=address, group_id='a "queue"') as queue:
                     queue.reject(eventually(queue.get_many)[0])
-                text = eventually(lambda: "remotecopylagbytes{" in (t := scrape(broker)) and t)
+                text = eventually(lambda: all(map((t := scrape(broker)).count, wanted)) and t)
         yield address, text
