@@ -360,13 +360,17 @@ groups:
             max by (cluster, group, topic, partition) (barnabas_queue_finished_offsets{job="barnabas-node"})
           )
 
+      - record: instance_topic:barnabas_held_per_usable_bytes:ratio
+        expr: |
+          sum by (cluster, instance, topic) (barnabas_queue_held_bytes{job="barnabas-node"})
+          / on (cluster, instance) group_left
+          min by (cluster, instance) (barnabas_log_directory_usable_bytes{job="barnabas-node"})
+
       # Retention deletes no unfinished job. The second case is one old job that holds many finished ones.
       - alert: BarnabasQueueGrowing
         expr: |
           group_topic:barnabas_unfinished_jobs:sum > group_topic:barnabas_unfinished_jobs:sum offset 30m
-          or sum by (cluster, instance, topic) (barnabas_queue_held_bytes{job="barnabas-node"})
-            > on (cluster, instance) group_left
-            0.25 * min by (cluster, instance) (barnabas_log_directory_usable_bytes{job="barnabas-node"})
+          or instance_topic:barnabas_held_per_usable_bytes:ratio > 0.25
         for: 1h
         keep_firing_for: 5m
         labels: {severity: warning}
