@@ -50,8 +50,7 @@ def test_from_postgres_to_sql_with_a_schema_change() -> None:
             assert site.call(f"GET /subjects/{topic}-value/versions") == [1, 2]
             with Session(bootstrap_servers=site.address, schema_registry=site.call.url) as session:
                 rows = session.execute(f'select id, note from "{topic}" order by id').table()
-            default = "" if "Protobuf" in converter else None
-            assert rows.to_pylist() == [{"id": 1, "note": default}, {"id": 2, "note": "new"}]
+            assert rows.to_pylist() == [{"id": 1, "note": None}, {"id": 2, "note": "new"}]
 
 
 @pytest.mark.release
