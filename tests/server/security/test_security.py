@@ -492,12 +492,12 @@ def test_security_settings_change_while_the_node_runs(tmp_path, monkeypatch, cap
     renewed = issue(other, "node", ["127.0.0.1"])
     with Broker(node("SASL_SSL")) as broker, sync.Admin(client(broker)) as admin:
 
-        def alter(settings, prefix="listener.name.plaintext."):
+        def alter(settings, prefix="listener.name.plaintext.", by=admin):
             changes = [
                 ConfigChange(prefix + name, AlterOp.SET, str(value))
                 for name, value in settings.items()
             ]
-            admin.incremental_alter_configs({ConfigResource(ResourceType.BROKER, "1"): changes})
+            by.incremental_alter_configs({ConfigResource(ResourceType.BROKER, "1"): changes})
 
         keys = {
             "ssl.keystore.key": renewed.key,
@@ -524,14 +524,18 @@ def test_security_settings_change_while_the_node_runs(tmp_path, monkeypatch, cap
                 "ssl.cipher.suites": suite,
             }
         )
-        alter(
-            {
-                "sasl.enabled.mechanisms": "PLAIN",
-                "plain.sasl.jaas.config": f'M required username=bob password=x user_bob="{PASSWORD}";',
-            }
-        )
+        users = f'M required username=bob password=x user_bob="{PASSWORD}"'
+        both = f'{users} user_admin="{PASSWORD}";'
+        alter({"sasl.enabled.mechanisms": "PLAIN", "plain.sasl.jaas.config": both})
         bob = client(broker, "bob", ssl_key_pem=NODE.key, ssl_certificate_pem=NODE.certificate)
         eventually(lambda: connects(bob))
+        with sync.Admin(bob) as successor:  # The first user's connection ends with that user.
+            alter({"plain.sasl.jaas.config": f"{users};"}, by=successor)
+            outward = {
+                "sasl.mechanism.inter.broker.protocol": "PLAIN",
+                "ssl.endpoint.identification.algorithm": "",
+            }
+            alter(outward, "", successor)
         for change in (
             {"sasl.username": "admin"},
             {"ssl.key.pem": None, "ssl.certificate.pem": None},
@@ -541,13 +545,6 @@ def test_security_settings_change_while_the_node_runs(tmp_path, monkeypatch, cap
             eventually(lambda wrong=bob | change: not connects(wrong))
         with pytest.raises(AuthenticationFailed, match="does not offer"):
             connect(bob | {"sasl.mechanism": "SCRAM-SHA-256"})
-        alter(
-            {
-                "sasl.mechanism.inter.broker.protocol": "PLAIN",
-                "ssl.endpoint.identification.algorithm": "",
-            },
-            "",
-        )
         outgoing = broker._node.broker.connector._client_config("PLAINTEXT", "test").security
         assert (outgoing.sasl.username, outgoing.tls.check_hostname) == ("bob", False)
 
