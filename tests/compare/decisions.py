@@ -431,7 +431,10 @@ _VALUES = [
     *_row(
         "0.7.0",
         "a registry whose user has ACLs",
-        (("files/logins.yaml",), _replaced(("topic: _schemas}", f"topic: _schemas}}\n{_IDS_ACL}"))),
+        (
+            ("files/logins.yaml",),
+            _replaced(("configs], topic: _schemas}", f"configs], topic: _schemas}}\n{_IDS_ACL}")),
+        ),
     ),
     *_row(
         "0.7.0",
