@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from barnabas.cli import gateway as cli
 from barnabas.gateway import limits
-from barnabas.operations.apply.webhooks import read_webhooks
+from barnabas.operations.apply.application import read_application
 from barnabas.operations.exits import Failure
 from barnabas.security.webhook_signatures import SCHEMES, BadSignature, signing_key, verify
 from barnabas.sync import Admin
@@ -38,7 +38,7 @@ def hooks(tmp_path, monkeypatch):
     def read(*entries):
         text = "".join(f"\n  {each}" for each in entries).replace("$", "secret: {env: HOOK_SECRET}")
         (path := tmp_path / "barnabas.yaml").write_text(f"webhooks:{text}\n")
-        return read_webhooks(str(path), passwords=True)
+        return read_application(str(path)).webhooks
 
     return read
 

@@ -2,8 +2,7 @@
 
 from pathlib import Path
 
-from barnabas.launch.dev.session import read_file
-from barnabas.operations.apply.spec import read_spec
+from barnabas.operations.apply.application import read_application
 from barnabas.operations.exits import Failure
 
 FAMILY = "keys of barnabas.yaml"
@@ -22,8 +21,7 @@ def refusal(place, key, folder):
     """What `apply` or `dev` says about a file that has this key, or else nothing."""
     (path := Path(folder, "barnabas.yaml")).write_text(PLACES[place] % f"{{{key}: 1}}")
     try:
-        read_spec(str(path), lambda _: None)
-        read_file(str(path))
+        read_application(str(path))
     except Failure as error:
         return str(error)
     return ""

@@ -111,7 +111,7 @@ def command(
     from barnabas.gateway.config import GatewayConfig
     from barnabas.gateway.producing import DEFAULTS
     from barnabas.gateway.server import serving
-    from barnabas.operations.apply.webhooks import read_webhooks
+    from barnabas.operations.apply.application import read_application
 
     check_tls(tls, tls_key)
     if cluster_logins and login:
@@ -120,7 +120,8 @@ def command(
     defaults = {"client.id": "barnabas-gateway"}
     producer = client_settings(bootstrap, "producer", {**defaults, **DEFAULTS})
     has_users = "SASL" in str(producer.get("security.protocol")).upper()
-    hooks = read_webhooks(webhooks, passwords=has_users) if webhooks else []
+    file = read_application(webhooks, sections=["webhooks"], logins=has_users) if webhooks else None
+    hooks = file.webhooks if file else []
     if webhooks and not hooks:
         raise Failure(f"{webhooks} lists nothing under `webhooks`.", Exit.USAGE)
     config = GatewayConfig(

@@ -25,7 +25,7 @@ from barnabas.connect.runtime.task import FAILED, TaskRunner
 from barnabas.connect.runtime.topics import missing_text
 from barnabas.connect.runtime.worker_config import WorkerConfig
 from barnabas.host.background import LoopThread
-from barnabas.operations.apply.application import has_connectors, read_connectors
+from barnabas.operations.apply.application import has_connectors, read_application
 from barnabas.operations.exits import Exit
 from barnabas.operations.properties_file import MAX_FILE_BYTES, parse_properties
 from barnabas.wire.lineage import LINEAGE_TOPIC
@@ -113,7 +113,8 @@ class ConnectWorker:
             documents = documents_in(path, read_text(path, MAX_FILE_BYTES), properties)
             name = Path(path).stem
             if has_connectors(documents):
-                documents = [{**each.config} for each in read_connectors(path)]
+                connectors = read_application(path, sections=["connectors"]).connectors
+                documents = [{**each.config} for each in connectors]
         for document in documents:
             self._call(self._add(connector_in(document, name)[0]))
 

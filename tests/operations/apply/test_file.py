@@ -3,7 +3,7 @@
 import pytest
 
 from barnabas.operations.apply import document
-from barnabas.operations.apply.spec import read_spec
+from barnabas.operations.apply.application import read_application
 from barnabas.operations.exits import Exit, Failure
 from barnabas.server.config.dynamic import key_of
 
@@ -23,7 +23,7 @@ def test_scalars_stay_text_and_anchors_merge(tmp_path, encoding):
     text += "users: {007: {password: {file: secret}}}\n"
     (tmp_path / "file").write_text(text, encoding, newline="\r\n")
     (tmp_path / "secret").write_text(" é \n", encoding, newline="\r\n")
-    spec = read_spec(str(tmp_path / "file"), key_of)
+    spec = read_application(str(tmp_path / "file"), key_of).spec
     assert spec.topics == dict.fromkeys(words, (10, 1))
     assert [*spec.configs.values()] == [
         {"a": w, "b": "1:30", "c": None, "d": "null"} for w in words
@@ -76,7 +76,7 @@ def test_a_mistake_is_named_without_quoting_secrets(tmp_path, monkeypatch, text,
     monkeypatch.chdir(tmp_path)
     (tmp_path / "file").write_text(text)
     with pytest.raises(Failure) as raised:
-        read_spec("file", key_of)
+        read_application("file", key_of)
     assert raised.value.code == Exit.USAGE
     assert expected in str(raised.value)
     assert "hunter" not in str(raised.value)

@@ -14,7 +14,6 @@ from barnabas.admin import AclBindingFilter
 from barnabas.client.errors import is_denial
 from barnabas.operations.apply.application import read_application
 from barnabas.operations.apply.rights import least_rights, line_to_add
-from barnabas.operations.apply.spec import read_spec
 from barnabas.operations.exits import Failure
 from barnabas.security.acls import Acl, PatternType, Permission
 from barnabas.security.operations import Operation, ResourceType
@@ -247,7 +246,8 @@ def test_an_application_of_another_file_under_the_prefix_is_reported(
 def rights_in(tmp_path, document):
     text = document if isinstance(document, str) else yaml.dump(document)
     (path := tmp_path / "barnabas.yaml").write_text(text)
-    return least_rights(read_spec(str(path), lambda _: None), read_application(str(path)))
+    application = read_application(str(path))
+    return least_rights(application.spec, application)
 
 
 def test_the_authorizer_allows_what_generated_files_say_and_no_more(tmp_path, seed):
@@ -390,7 +390,7 @@ def test_the_line_that_a_refusal_names_gives_the_right(tmp_path, refused):
         file["acls"] = line
     else:
         file["programs"]["p"] |= line
-    acls = rights_in(tmp_path, file)["n.p"] | read_spec(path, lambda _: None).acls
+    acls = rights_in(tmp_path, file)["n.p"] | read_application(path).spec.acls
     authorizer = StandardAuthorizer([], allow_if_no_acl=False)
     authorizer.load([stored(each) for each in acls])
     on_another_machine = name.replace("574e", "0000")

@@ -6,7 +6,6 @@ import subprocess
 import pytest
 
 from barnabas.operations.apply.application import read_application
-from barnabas.operations.apply.spec import read_spec
 from barnabas.operations.apply.variables import default_file, read_dotenv
 from barnabas.operations.exits import Failure
 
@@ -84,7 +83,7 @@ def test_the_environment_wins_over_dotenv_and_that_over_the_default(tmp_path, mo
 def test_a_password_has_no_default(tmp_path):
     (file := tmp_path / "a.yaml").write_text("users: {a: {password: {env: A, default: b}}}")
     with pytest.raises(Failure, match="line 1: a secret can't have a default"):
-        read_spec(str(file), lambda _: None)
+        read_application(str(file))
 
 
 def test_the_other_ending_is_found(tmp_path):

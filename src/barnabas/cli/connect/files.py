@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from barnabas.connect.config_files import connector_in, documents_in, flatten
 from barnabas.connect.errors import ConnectError
-from barnabas.operations.apply.application import has_connectors, read_connectors
+from barnabas.operations.apply.application import has_connectors, read_application
 from barnabas.operations.exits import Exit, Failure
 from barnabas.operations.properties_file import parse_properties, read_text
 
@@ -56,7 +56,8 @@ def connectors_in(path: str, documents: list[dict[str, Any]] | None = None) -> l
     name is named after the file. The file may also be an application's barnabas.yaml.
     """
     if has_connectors(documents := documents or read_documents(path)):
-        return [ConnectorFile(*each, None) for each in read_connectors(path)]
+        connectors = read_application(path, sections=["connectors"]).connectors
+        return [ConnectorFile(each.place, each.config, None) for each in connectors]
     found = []
     for document in documents:
         config, initial = connector_in(document, Path(path).stem)

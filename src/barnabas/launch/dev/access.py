@@ -22,7 +22,7 @@ from barnabas.operations.apply.logins import client_file, grant, with_login
 from barnabas.operations.apply.rights import least_rights, line_to_add, login_of
 from barnabas.operations.apply.spec import Spec
 from barnabas.operations.apply.webhook_topic import stored_webhooks, write_webhooks
-from barnabas.operations.apply.webhooks import Webhook, read_webhooks
+from barnabas.operations.apply.webhooks import Webhook
 from barnabas.operations.properties_file import load_properties
 from barnabas.properties import dump
 from barnabas.security.operations import Operation, ResourceType
@@ -43,7 +43,6 @@ class Access:
         self.admin_file = self._folder / ADMIN_FILE
         self.connectors_file = self._folder / "connectors.json"
         self._passwords: dict[str, str] = {}
-        self._webhooks: list[Webhook] = []
 
     def node_arguments(self, port: int) -> list[str]:
         """The options of `barnabas start`. Raises `Failure`."""
@@ -73,9 +72,8 @@ class Access:
     def grant(self, spec: Spec, application: Application) -> None:
         """Add the application's logins and their rights to `spec`. Raises `Failure`."""
         if self._secure:
-            self._webhooks = read_webhooks(spec.path, passwords=True)
             rights = least_rights(spec, application)
-            # A password follows from the admin's. So it is the same in every run, without a store.
+            # Passwords are derived from the admin's, so they are the same in every run.
             key = self.admin[JAAS].encode()
             grant(spec, rights, {n: hmac.digest(key, n.encode(), "sha256").hex() for n in rights})
             self._passwords = {n: password for n in rights if (password := spec.users[n].password)}
@@ -96,7 +94,7 @@ class Access:
             configs.append(with_login(config, login, password) if password else config)
         write_private(self.connectors_file, json.dumps(configs))
         hooks: dict[str, Webhook | None] = dict.fromkeys(await stored_webhooks(cluster))
-        for hook in self._webhooks:
+        for hook in application.webhooks:
             password = self._passwords.get(login := login_of(application, hook.name, "webhook"))
             hooks[hook.name] = replace(hook, user=login, password=password) if password else hook
         await write_webhooks(cluster, hooks)

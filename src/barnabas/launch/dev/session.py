@@ -37,7 +37,7 @@ from barnabas.launch.dev.sources import sources_of, stamps
 from barnabas.launch.dev.tasks import failed_connector, restart_failed
 from barnabas.operations.apply.application import OWN_LABELS, Application, read_application
 from barnabas.operations.apply.execution import AFTER_A_FAILURE, Applier, explained
-from barnabas.operations.apply.spec import CONFIG_SECTIONS, Spec, read_spec
+from barnabas.operations.apply.spec import CONFIG_SECTIONS, Spec
 from barnabas.operations.apply.variables import read_dotenv
 from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit, Failure
@@ -87,7 +87,8 @@ def read_file(path: str, *, secure: bool = False) -> tuple[Spec, Application]:
 
     The same file may describe a production cluster, so what needs more nodes or logins is left out.
     """
-    spec = read_spec(path, key_of, without=() if secure else ("users", "acls"))
+    application = read_application(path, key_of, logins=secure)
+    spec = application.spec
     for name in filter(spec.left_out.__contains__, ("users", "acls")):
         spec.warnings.append(f"`{name}` is left out, because this node has no logins.")
     sizes = [each.replication_factor for each in spec.topics.values()]
@@ -105,7 +106,6 @@ def read_file(path: str, *, secure: bool = False) -> tuple[Spec, Application]:
                 f"{resource.name} is not tiered here, as there is no object store."
             )
             del configs[_TIERED]
-    application = read_application(path)
     if secure and application.name is None:
         hint = "Add a line such as `name: shop`."
         raise Failure(f"--secure makes logins from a name, which {path} lacks.", Exit.USAGE, hint)

@@ -1,15 +1,24 @@
-"""Reads the sections that `barnabas.yaml` adds to the file of `apply`. docs/dev.md has the format."""
+"""Reads `barnabas.yaml`, for every command that takes it. docs/dev.md has the format."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import PurePath
 from typing import Final, Literal, NamedTuple
 
 from yaml import MappingNode, Node
 
 from barnabas.operations.apply.document import Document, is_null
-from barnabas.operations.apply.spec import ALL_SECTIONS, is_reference, read_value
+from barnabas.operations.apply.spec import (
+    ALL_SECTIONS,
+    DEV_SECTIONS,
+    KeyOf,
+    Spec,
+    is_reference,
+    read_value,
+    spec_in,
+)
 from barnabas.operations.apply.webhooks import Webhook, webhooks_in
+from barnabas.operations.exits import Exit, Failure
 
 OWN_LABELS: Final = ("dev", "node", "console", "registry", "gateway", "connect")
 """The labels of our own output, which a program cannot have as its name."""
@@ -50,8 +59,9 @@ class Needs(NamedTuple):
 
 
 class Application(NamedTuple):
-    """What a file runs. `needs` also has the programs without a command, which run elsewhere."""
+    """All that a file says. `needs` also has the programs without a command, which run elsewhere."""
 
+    spec: Spec
     programs: dict[str, Program]
     connectors: list[Connector]
     webhooks: list[Webhook]
@@ -65,27 +75,70 @@ class Application(NamedTuple):
     """These three are as in `Document`."""
 
 
-def read_application(path: str, *, deploying: bool = False) -> Application:
-    """Read a file's programs, connectors and webhooks. Raises `Failure`, which names the line.
+def read_application(
+    path: str,
+    key_of: KeyOf = lambda _: None,
+    *,
+    sections: Collection[str] = ALL_SECTIONS,
+    deploying: bool = False,
+    logins: bool = True,
+) -> Application:
+    """Parse a file, and read the variables and files that it refers to.
 
-    `deploying` needs the webhooks' passwords, and not the variables of the programs.
+    A part that is left out is not checked either, so its variables and files may be missing.
+
+    Args:
+        path: The file. It may be a pipe.
+        key_of: Looks up a broker's config by name. Only the server's package has those definitions.
+        sections: The sections to read.
+        deploying: Leave out the programs' commands, and all that runs if the file has no `name`.
+        logins: False leaves out `users`, `acls` and the webhooks' passwords.
+
+    Raises:
+        Failure: The file has a mistake. The message names its line.
     """
     file = Document(path)
-    sections = file.fields(file.root(), ALL_SECTIONS)
-    name = file.text(sections["name"]) if "name" in sections else None
-    if name is not None and not re.fullmatch(r"[A-Za-z0-9_-]{1,40}", name):
-        raise file.error(sections["name"], "the name has 1 to 40 of a-z, A-Z, 0-9, '_' and '-'.")
+    try:
+        found = {k: v for k, v in file.fields(file.root(), ALL_SECTIONS).items() if not is_null(v)}
+        without = {*DEV_SECTIONS} if deploying and "name" not in found else set()
+        without |= set() if logins else {"users", "acls"}
+        given = {k: v for k, v in found.items() if k in sections and k not in without}
+        spec = spec_in(file, {k: v for k, v in given.items() if k not in DEV_SECTIONS}, key_of)
+        spec.left_out = [name for name in found if name not in spec.sections]
+        # A topic's config may happen to have the same value as a connector's setting.
+        file.local_values, file.secrets = {}, set()
+        name = _name(file, found["name"]) if "name" in found else None
+        return _application(file, spec, name, given, deploying=deploying, logins=logins)
+    except RecursionError:
+        raise Failure(f"{path} is nested too deeply, or contains itself.", Exit.USAGE) from None
+
+
+def _name(file: Document, node: Node) -> str:
+    if not re.fullmatch(r"[A-Za-z0-9_-]{1,40}", name := file.text(node)):
+        raise file.error(node, "the name has 1 to 40 of a-z, A-Z, 0-9, '_' and '-'.")
+    return name
+
+
+def _application(
+    file: Document,
+    spec: Spec,
+    name: str | None,
+    sections: Mapping[str, Node],
+    *,
+    deploying: bool,
+    logins: bool,
+) -> Application:
     programs, needs = {}, {}
     for program, node in file.mapping(sections.get("programs")).items():
         given = _fields(file, program, node, is_named=name is not None)
         needs[program] = _needs(file, f"the program {program}", node, given)
         if "command" in given and not deploying:
             programs[program] = _program(file, node, given)
-    connectors, of_connectors = _connectors(file, sections)
-    webhooks = webhooks_in(file, sections.get("webhooks"), passwords=deploying)
+    connectors, of_connectors = _connectors(file, sections.get("connectors"), is_named=bool(name))
+    webhooks = webhooks_in(file, sections.get("webhooks"), passwords=logins)
     # To hide a value as short as "1" would only garble messages.
     read = file.fallbacks, file.local_values, {each for each in file.secrets if len(each) > 3}
-    return Application(programs, connectors, webhooks, name, needs, of_connectors, *read)
+    return Application(spec, programs, connectors, webhooks, name, needs, of_connectors, *read)
 
 
 def has_connectors(documents: Sequence[Mapping[str, object]]) -> bool:
@@ -93,12 +146,6 @@ def has_connectors(documents: Sequence[Mapping[str, object]]) -> bool:
     return (
         isinstance(documents[0].get("connectors"), dict) and "connector.class" not in documents[0]
     )
-
-
-def read_connectors(path: str) -> list[Connector]:
-    """Read only the connectors, so that the other sections' secrets are not needed."""
-    file = Document(path)
-    return _connectors(file, file.fields(file.root(), ALL_SECTIONS))[0]
 
 
 def _fields(file: Document, name: str, node: Node, *, is_named: bool) -> dict[str, Node]:
@@ -165,11 +212,11 @@ def _program(file: Document, node: Node, given: Mapping[str, Node]) -> Program:
 
 
 def _connectors(
-    file: Document, sections: Mapping[str, Node]
+    file: Document, section: Node | None, *, is_named: bool
 ) -> tuple[list[Connector], dict[str, Needs]]:
     # In a file without a name, these two may be settings of the user's own connector.
-    keys, found, needs = ("reads", "writes") if "name" in sections else (), [], {}
-    for name, node in file.mapping(sections.get("connectors")).items():
+    keys, found, needs = ("reads", "writes") if is_named else (), [], {}
+    for name, node in file.mapping(section).items():
         given = {key: each for key, each in file.mapping(node).items() if key in keys}
         needs[name] = _needs(file, f"the connector {name}", node, given)
         found.append(Connector(needs[name].place, _config(file, name, node, keys)))

@@ -1,9 +1,9 @@
-"""Reads the file of `barnabas apply` into a `Spec`. docs/command-line.md has the format."""
+"""Reads what a file asks of the cluster into a `Spec`. docs/command-line.md has the format."""
 
 import math
 import os
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from itertools import product
 from typing import Final, NamedTuple, Protocol, TypeAlias
@@ -15,7 +15,7 @@ from barnabas.client.admin.configs import ConfigResource, ResourceType
 from barnabas.client.admin.queues import NewQueue
 from barnabas.operations.acl_names import operation_name, operations_on, principal_of
 from barnabas.operations.apply.document import Document, is_null, key_name
-from barnabas.operations.exits import Exit, Failure
+from barnabas.operations.exits import Failure
 from barnabas.operations.properties_file import read_text
 from barnabas.security.acls import CLUSTER_NAME, PatternType, Permission
 from barnabas.security.operations import ResourceType as AclResourceType
@@ -33,8 +33,9 @@ CONFIG_SECTIONS: Final = {
 }
 SECTIONS: Final = (*CONFIG_SECTIONS, "users", "acls", "quotas")
 DEV_SECTIONS: Final = ("connectors", "programs", "webhooks")
-"""The sections that `application.py` reads. `apply` deploys them only if the file has a `name`."""
-ALL_SECTIONS: Final = ("name", *SECTIONS, "queues", "event_stores", *DEV_SECTIONS)
+"""The sections that say what runs. `apply` deploys them only if the file has a `name`."""
+CLUSTER_SECTIONS: Final = ("name", *SECTIONS, "queues", "event_stores")
+ALL_SECTIONS: Final = (*CLUSTER_SECTIONS, *DEV_SECTIONS)
 ACL_RESOURCES: Final = {
     "topic": AclResourceType.TOPIC,
     "group": AclResourceType.GROUP,
@@ -98,6 +99,7 @@ class Spec:
     path: str
     sections: frozenset[str]
     left_out: list[str] = field(default_factory=list)
+    """The file's other sections."""
     topics: dict[str, Topic] = field(default_factory=dict)
     configs: dict[ConfigResource, dict[str, str | None]] = field(default_factory=dict)
     users: dict[str, User] = field(default_factory=dict)
@@ -138,35 +140,31 @@ class Spec:
         return f"{self.path}, line {lines[key]}: {text}"
 
 
-def read_spec(path: str, key_of: KeyOf, *, without: Collection[str] = ()) -> Spec:
-    """Read and check a file, and the secrets that it refers to. Raises `Failure`.
-
-    `key_of` looks up a broker's config by name. Only the server's package has those definitions.
-    The sections in `without` are not read, although `Spec.left_out` names them.
-    """
-    file = Document(path)
-    try:
-        found = {k: v for k, v in file.fields(file.root(), ALL_SECTIONS).items() if not is_null(v)}
-        given = {k: v for k, v in found.items() if k not in (*without, *DEV_SECTIONS)}
-        spec = Spec(path, frozenset(given), [name for name in found if name not in given])
-        for section, kind in CONFIG_SECTIONS.items():
-            for name, node in file.mapping(given.get(section)).items():
-                _add_resource(spec, file, ConfigResource(kind, name), node, key_of)
-        for name, node in file.mapping(given.get("event_stores")).items():
-            _add_event_store(spec, file, name, node, key_of)
-        for name, node in file.mapping(given.get("queues")).items():
-            _add_queues(spec, file, name, node)
-        for name, node in file.mapping(given.get("users")).items():
-            spec.users[name] = _user(file, name, node)
-            _warn_of_name(spec, name)
-        for node in file.items(given.get("acls")):
-            spec.acls.update(_acls(file, node))
-        for node in file.items(given.get("quotas")):
-            _add_quotas(spec, file, node)
-    except RecursionError:
-        raise Failure(f"{path} is nested too deeply, or contains itself.", Exit.USAGE) from None
-    spec.fallbacks = file.fallbacks
+def spec_in(file: Document, given: Mapping[str, Node], key_of: KeyOf) -> Spec:
+    """Read these sections of a parsed file, and the secrets that they refer to."""
+    spec = Spec(file.path, frozenset(given), fallbacks=file.fallbacks)
+    for section, kind in CONFIG_SECTIONS.items():
+        for name, node in file.mapping(given.get(section)).items():
+            _add_resource(spec, file, ConfigResource(kind, name), node, key_of)
+    for name, node in file.mapping(given.get("event_stores")).items():
+        _add_event_store(spec, file, name, node, key_of)
+    for name, node in file.mapping(given.get("queues")).items():
+        _add_queues(spec, file, name, node)
+    for name, node in file.mapping(given.get("users")).items():
+        spec.users[name] = _user(file, name, node)
+        _warn_of_name(spec, name)
+    for node in file.items(given.get("acls")):
+        spec.acls.update(_acls(file, node))
+    for node in file.items(given.get("quotas")):
+        _add_quotas(spec, file, node)
     return spec
+
+
+def read_spec(path: str, key_of: KeyOf) -> Spec:
+    """Read what a file asks of the cluster."""
+    from barnabas.operations.apply.application import read_application
+
+    return read_application(path, key_of, sections=CLUSTER_SECTIONS).spec
 
 
 def _add_resource(

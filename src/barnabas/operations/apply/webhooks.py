@@ -7,7 +7,7 @@ from typing import Final
 from yaml import MappingNode, Node
 
 from barnabas.operations.apply.document import Document
-from barnabas.operations.apply.spec import ALL_SECTIONS, read_secret
+from barnabas.operations.apply.spec import read_secret
 from barnabas.security.scram import MECHANISMS
 from barnabas.security.webhook_signatures import SCHEMES, signing_key
 
@@ -35,18 +35,8 @@ class Webhook:
     """The name of the file that has deployed it."""
 
 
-def read_webhooks(path: str, *, passwords: bool) -> list[Webhook]:
-    """Read only the webhooks, with their secrets. Raises `Failure`, which names the line.
-
-    A cluster without logins needs no `passwords`, so their variables and files may be missing.
-    """
-    file = Document(path)
-    section = file.fields(file.root(), ALL_SECTIONS).get("webhooks")
-    return webhooks_in(file, section, passwords=passwords)
-
-
 def webhooks_in(file: Document, section: Node | None, *, passwords: bool) -> list[Webhook]:
-    """Like `read_webhooks`, for a file that is already parsed."""
+    """Read the webhooks, with their secrets. A cluster without logins needs no `passwords`."""
     return [_webhook(file, name, node, passwords) for name, node in file.mapping(section).items()]
 
 
