@@ -120,6 +120,11 @@ class Cluster:
         return self._dialer.login_error
 
     @property
+    def refusal(self) -> AuthenticationFailed | None:
+        """Like `login_error`, but from the first refusal on."""
+        return self._dialer.refusal
+
+    @property
     def connections_opened(self) -> int:
         """The total number of connections that this client has opened."""
         return self._dialer.opened
@@ -241,7 +246,9 @@ class Cluster:
             async with within(self.ports.clock, limit_ms):
                 return await shield(task)
         given = ", ".join(f"{host}:{port}" for host, port in self._bootstrap)
-        raise CannotConnect(f"{given} did not answer within {limit_ms / 1000:g} s")
+        raise CannotConnect(
+            f"{given} did not answer within {limit_ms / 1000:g} s{self.config.origin}"
+        )
 
     async def _open_any(self, stagger_ms: float) -> Connection:
         """Try the client's own addresses, and only when all have failed, those of `KnownNodes`.
@@ -266,7 +273,7 @@ class Cluster:
                 opened.append(connection := await self._dial(*address))
             except CannotConnect as error:
                 refused = refused or isinstance(error, AuthenticationFailed)
-                failures.append(str(error))
+                failures.append(str(error).removesuffix(self.config.origin))
                 raise
             # Only other clients gain by the last own address's answer, so it must not delay this one.
             is_last = address in own and not set(addresses).intersection(own)
@@ -292,7 +299,7 @@ class Cluster:
             for connection in opened:
                 connection.close()
         kind = AuthenticationFailed if refused else CannotConnect
-        raise kind("; ".join(failures) or "no bootstrap address")
+        raise kind(("; ".join(failures) or "no bootstrap address") + self.config.origin)
 
     async def _identify(self, connection: Connection, wait_s: float | None) -> str | None:
         """Learn a node's cluster. Return its id, or None after a failure or after `wait_s`."""

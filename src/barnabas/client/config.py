@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from barnabas.records.compression import Codec
 from barnabas.security.settings import ClientSecurity
+from barnabas.security.target import ADDRESS, origin_of
 
 PARTITION_FETCH_BYTES = 1_048_576
 """Kafka's default of max.partition.fetch.bytes."""
@@ -31,6 +32,12 @@ class ClientConfig:
     max_response_bytes: int = 128 * 1024 * 1024
     """A larger response closes the connection. Kafka's clients have no such limit."""
     security: ClientSecurity = ClientSecurity()  # noqa: RUF009 (frozen)
+
+    @property
+    def origin(self) -> str:
+        """The end of a connection error's message, which says where the address came from."""
+        address = self.security.source.get(ADDRESS)
+        return "" if address is None else f" (address from {origin_of(address)})"
 
 
 @dataclass(frozen=True, slots=True)

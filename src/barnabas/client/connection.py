@@ -17,13 +17,18 @@ from barnabas.client.errors import (
 )
 from barnabas.client.exchange import fallback_version
 from barnabas.client.old_brokers import must_split, send_split
+from barnabas.host.credentials.environment import current_security
 from barnabas.ports import Ports, StreamProtocol
 from barnabas.security.errors import LoginFailed, SecurityConfigError
+from barnabas.security.settings import ClientSecurity
+from barnabas.security.target import ADDRESS, file_of
 from barnabas.wire.addresses import Address
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.message import Message
 from barnabas.wire.messages.api_versions_request import ApiVersionsRequest
 from barnabas.wire.messages.api_versions_response import ApiVersionsResponse
+from barnabas.wire.messages.metadata_request import MetadataRequest
+from barnabas.wire.messages.metadata_response import MetadataResponse
 
 Response = TypeVar("Response", bound=Message)
 #: The fraction of a SASL session's lifetime after which the next request triggers a new login.
@@ -31,6 +36,8 @@ REAUTHENTICATE_AFTER: Final = 0.85
 #: The timeout of a login request that is queued behind other requests. It is long because one of
 #: those may be a JoinGroup, which can take minutes.
 QUEUED_LOGIN_TIMEOUT_MS: Final = 600_000
+#: How often a connection that is in use checks whether the program's file names another user.
+FILE_CHECK_MS: Final = 1_000
 
 
 def _pending() -> tuple[asyncio.Future[Message], Callback]:
@@ -60,6 +67,10 @@ class Connection(Channel):
     _setup: asyncio.Timeout | None = None
     """The time limit of `open`, while that runs."""
     _is_slow_to_open = False
+    _security: ClientSecurity
+    """The TLS settings and the login. They differ from the config's after its file has changed."""
+    _session_ends_ms: int | None = None
+    """When the connection must log in again, if its session expires."""
 
     @classmethod
     async def open(
@@ -77,6 +88,7 @@ class Connection(Channel):
         gets the connection before it has a socket.
         """
         self = cls(ports, config, host, port)
+        self._security = current_security(config.security)
         if created is not None:
             created(self)
         setup_s = (
@@ -91,9 +103,9 @@ class Connection(Channel):
                 await self._log_in()
         except (LoginFailed, SecurityConfigError) as error:
             self.close()
-            raise AuthenticationFailed(f"{host}:{port}: {error}") from None
-        except AuthenticationFailed:
-            raise
+            raise AuthenticationFailed(f"{host}:{port}: {error}{config.origin}") from None
+        except AuthenticationFailed as error:
+            raise AuthenticationFailed(f"{error}{config.origin}") from None
         except TimeoutError:
             why = self._error or f"{host}:{port} did not answer within {setup_s:g} s"
             self.close()
@@ -147,37 +159,57 @@ class Connection(Channel):
 
     async def _secured(self) -> StreamProtocol:
         """Return the socket's protocol: this connection, wrapped in TLS if configured."""
-        settings = self._config.security.tls
+        settings = self._security.tls
         if settings is None:
             return self
         from barnabas.host.credentials.keystores import client_context
         from barnabas.host.net.tls import TlsStream
 
-        context = self._config.security.tls_context
+        context = self._security.tls_context
         if context is None:
             context = await self._ports.executor.run(partial(client_context, settings))
         return TlsStream(self, context, self.host, partial(setattr, self, "peer_certificate"))
 
     async def _log_in(self) -> None:
-        settings = self._config.security.sasl
+        settings = self._security.sasl
         if settings is None:
             return
         from barnabas.client.sasl import Login
 
-        def ask(request: Message, response: type[Message]) -> Awaitable[Message]:
-            future, settle = _pending()
-            self._send(
-                request,
-                response,
-                settle,
-                QUEUED_LOGIN_TIMEOUT_MS if self._exchange.outstanding else None,
-                None,
-            )
-            return future
-
-        lifetime_ms = await Login(self._ports, settings, self.host, ask).run()
+        lifetime_ms = await Login(self._ports, settings, self.host, self._ask).run()
         due_ms = self._clock.monotonic_ms() + int(lifetime_ms * REAUTHENTICATE_AFTER)
-        self._reauthenticate_ms = due_ms if lifetime_ms > 0 else None
+        self._session_ends_ms = due_ms if lifetime_ms > 0 else None
+        self._plan_login()
+
+    def _ask(self, request: Message, response: type[Message]) -> Awaitable[Message]:
+        """Send a request ahead of those that wait for the login."""
+        future, settle = _pending()
+        timeout_ms = QUEUED_LOGIN_TIMEOUT_MS if self._exchange.outstanding else None
+        self._send(request, response, settle, timeout_ms, None)
+        return future
+
+    def _plan_login(self) -> None:
+        due_ms = self._session_ends_ms
+        if file_of(self._config.security.source.get(ADDRESS)):
+            check_ms = self._clock.monotonic_ms() + FILE_CHECK_MS
+            due_ms = min(due_ms or check_ms, check_ms)
+        self._reauthenticate_ms = due_ms
+
+    async def _renew_login(self) -> None:
+        """Log in again if the session ends, and close if the program's file names another user.
+
+        A connection cannot change its user or mechanism, and the old user may soon lose its rights.
+        """
+        old, self._security = self._security.sasl, current_security(self._config.security)
+        new, ends_ms = self._security.sasl, self._session_ends_ms
+        if old and new and (old.username, old.mechanism) != (new.username, new.mechanism):
+            # Responses come in order, so every earlier request has its own after this one.
+            await self._ask(MetadataRequest(topics=[]), MetadataResponse)
+            self._fail(ConnectionLost(f"{self.host}:{self.port}: the client has a new login"))
+        elif ends_ms is not None and ends_ms <= self._clock.monotonic_ms():
+            await self._log_in()
+        else:
+            self._plan_login()
 
     def _start_login(self) -> asyncio.Task[None]:
         def ended(task: asyncio.Task[None]) -> None:
@@ -189,7 +221,7 @@ class Connection(Channel):
 
     async def _reauthenticate(self) -> None:
         try:
-            await self._log_in()
+            await self._renew_login()
         except (LoginFailed, OSError, ClientError, KafkaError, ValueError) as error:
             # Only close this connection. The next one logs in again, and reports the error if it
             # persists.
@@ -228,6 +260,7 @@ class Connection(Channel):
             raise AuthenticationFailed(
                 f"{self.host}:{self.port} needs a login: set security.protocol={protocol}, "
                 f"sasl.mechanism to one of {answer.mechanisms[:10]}, and the credentials"
+                f"{self._config.origin}"
             )
 
     async def _negotiate(self) -> None:

@@ -1,12 +1,14 @@
 """Opens connections, with a backoff between attempts at an address that can't be reached."""
 
 from collections.abc import Callable, Container
+from copy import copy
 from functools import partial
 from typing import Final, TypeAlias
 
 from barnabas.client.config import ClientConfig
 from barnabas.client.connection import Connection
 from barnabas.client.errors import AuthenticationFailed, CannotConnect, ClientError
+from barnabas.host.credentials.environment import followed
 from barnabas.ports import Ports
 from barnabas.telemetry import get_logger
 from barnabas.wire.backoff import backoff_ms
@@ -27,6 +29,10 @@ class Dialer:
     def __init__(self, ports: Ports, config: ClientConfig) -> None:
         self._ports = ports
         self._config = config
+        self._file = followed(config.security.source)
+        """Held while the client is open; see `ClientFile`."""
+        self.refusal: AuthenticationFailed | None = None
+        """The last refused login, as long as any address refuses logins."""
         self.opened = 0
         self._connections: list[Connection] = []
         self._closed = False
@@ -69,7 +75,7 @@ class Dialer:
 
     def close(self) -> None:
         """Close every connection, whoever holds it and even if it is still opening. Open no more."""
-        self._closed = True
+        self._closed, self._file = True, None
         for connection in self._connections:
             connection.close()
 
@@ -114,7 +120,7 @@ class Dialer:
         return connection
 
     def _login_refused(self, address: tuple[str, int], error: AuthenticationFailed) -> None:
-        now_ms = self._ports.clock.monotonic_ms()
+        self.refusal, now_ms = copy(error), self._ports.clock.monotonic_ms()
         if now_ms - self._login_refused_ms.setdefault(address, now_ms) < LOGIN_GRACE_MS:
             return
         if not self._login_errors:
@@ -125,6 +131,8 @@ class Dialer:
     def _login_over(self, address: tuple[str, int]) -> None:
         self._login_refused_ms.pop(address, None)
         self._login_errors.pop(address, None)
+        if not self._login_refused_ms:
+            self.refusal = None
 
     async def _check_login(self, connection: Connection) -> None:
         """Check whether the listener requires a login that the client is not configured for.

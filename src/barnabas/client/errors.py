@@ -26,6 +26,8 @@ class CannotConnect(ClientError):
 class AuthenticationFailed(CannotConnect):
     """TLS or SASL failed for a reason that a retry cannot fix, such as a wrong CA or password."""
 
+    _refuses_login = True
+
 
 class ConnectionLost(ClientError):
     """The connection closed before the response arrived. The request may have been executed."""

@@ -2,7 +2,7 @@
 
 import os
 
-from barnabas.serialization.properties_file import MAX_BYTES, load_properties, read_text
+from barnabas.host.credentials.properties_file import MAX_BYTES, load_properties, read_text
 
 __all__ = ["MAX_BYTES", "load_logins", "load_properties", "read_text"]
 

@@ -8,12 +8,12 @@ MAX_FILE_BYTES = 64 * 1024 * 1024
 
 
 def read_text(path: str, code: Exit = Exit.USAGE, *, is_properties: bool = False) -> str:
-    """Read a small text file, as `serialization/properties_file.py` describes.
+    """Read a small text file, as `host/credentials/properties_file.py` describes.
 
     Raises `Failure`. Its exit code is `code` if the file can be opened but is not text.
     """
     # Imported late, so that `barnabas --help` does not load the package `host`.
-    from barnabas.serialization import properties_file
+    from barnabas.host.credentials import properties_file
 
     try:
         return properties_file.read_text(path, MAX_FILE_BYTES, is_properties=is_properties)
@@ -30,7 +30,7 @@ def load_properties(path: str, code: Exit = Exit.CANNOT_START) -> dict[str, str]
 
 def parse_properties(path: str, text: str, code: Exit) -> dict[str, str]:
     """Parse the text of a .properties file. Raises `Failure` with the exit code `code`."""
-    from barnabas.serialization import properties_file
+    from barnabas.host.credentials import properties_file
 
     try:
         return properties_file.parse_properties(path, text)

@@ -74,6 +74,13 @@ class ClientSecurity:
 
     The stores' files may have changed since the context was built.
     """
+    source: Mapping[str, object] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
+    """The address and the security settings of a public client, as `target.py` has marked them.
+
+    `replace` leaves it out, so that a login which was put in on purpose follows no file.
+    """
 
 
 _TLS: Final = {

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Mapping
 from functools import lru_cache
 from typing import Final, TypeVar
 
+from barnabas.host.credentials.properties_file import load_properties
 from barnabas.security.layers import merged
 from barnabas.security.registry_settings import REGISTRY_NAMES, URL
 from barnabas.security.settings import CLIENT_NAMES
-from barnabas.serialization.properties_file import load_properties
 from barnabas.telemetry import get_logger
 from barnabas.wire.addresses import parse_addresses
 

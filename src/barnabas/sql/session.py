@@ -27,8 +27,8 @@ from barnabas.client.positions import time_zone as zone_named
 from barnabas.client.producer.settings import setting_name
 from barnabas.client.record_formats import RecordDecoder
 from barnabas.host.clock import wall_ms
+from barnabas.host.credentials.environment import completed
 from barnabas.security.layers import merged
-from barnabas.serialization.default_cluster import with_default_cluster
 from barnabas.serialization.registry.schemas import RegistryError
 from barnabas.sql import views
 from barnabas.sql.copying import Progress
@@ -115,7 +115,7 @@ class Session:
         **options: object,
     ) -> None:
         given = {setting_name(name): value for name, value in options.items()}
-        self._settings = reader_settings(with_default_cluster(merged(settings or {}, given)))
+        self._settings = reader_settings(completed(merged(settings or {}, given)))
         self._decoder = RecordDecoder(schema_registry, self._settings)
         self._only_used_columns, self._has_files = only_used_columns, external_access
         self._keep_columns = keep_columns

@@ -13,6 +13,7 @@ from barnabas.sync import Admin, Producer, ShareConsumer
 from barnabas.testing import Broker, Cluster
 from tests.compare.observations import steady
 from tests.compare.processes import SMALL, Node
+from tests.compare.scenarios.targets import sources_of_addresses
 
 EXIT_S = 20
 """A program that has not ended this long after its last line counts as hung."""
@@ -186,3 +187,4 @@ def addresses(seen, _chance):
             cluster.kill(1)
             check("killed, while a client has the same address")
         check("killed")
+    sources_of_addresses(seen)

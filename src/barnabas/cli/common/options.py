@@ -1,10 +1,9 @@
 """Options that several commands share, parsers for their values, and examples for help texts."""
 
-import os
 import re
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import click
 
@@ -12,6 +11,9 @@ from barnabas.cli.common.output import note
 from barnabas.operations.addresses import DEFAULT_BOOTSTRAP
 from barnabas.operations.exits import Exit, Failure
 from barnabas.operations.properties_file import load_properties
+
+if TYPE_CHECKING:
+    from barnabas.security.target import Layer, Target
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 BOOTSTRAP_SERVERS = "bootstrap.servers"
@@ -28,12 +30,13 @@ def non_empty(text: str) -> str:
 class GivenSettings:
     """The client settings given to the running command.
 
-    `file` has those from --command-config, and `flags` those from -X. `defaults` has those from the
-    file of BARNABAS_CLIENT_CONFIG, if the command was given no other cluster.
+    `file` has those from --command-config, `flags` those from -X, and `option` the address after -b.
+    `defaults` has all settings of the target, if that is the cluster of BARNABAS_CLIENT_CONFIG.
     """
 
     file: dict[str, str] = field(default_factory=dict)
     flags: dict[str, str] = field(default_factory=dict)
+    option: dict[str, str] = field(default_factory=dict)
     file_from_environment: bool = False
     path: str | None = None
     defaults: dict[str, str] = field(default_factory=dict)
@@ -43,23 +46,39 @@ class GivenSettings:
         """The value of a setting, or None. -X overrides the file."""
         return self.flags.get(name, self.file.get(name, self.defaults.get(name)))
 
-    def overriding(self, own: Container[str]) -> dict[str, str]:
-        """The settings that override those of a Connect worker or a Streams application.
+    def target(self, *own: Layer, is_program: bool = False) -> Target:
+        """Resolve these settings, with the `own` layers of a worker or a Streams program.
 
-        `own` has the names of the settings that the worker or application sets itself. If the
-        settings file was named only by BARNABAS_COMMAND_CONFIG, it does not override these
-        settings, and it is ignored entirely if `own` includes `security.protocol`. Without this
-        rule, a worker would run with the login of the administrator whose shell started it.
+        Raises `Failure`.
         """
-        file = self.file
+        # Imported late, so that `barnabas --help` stays quick.
+        from barnabas.host.credentials.environment import find_target
+        from barnabas.security.target import Layer, Rank
+
+        file = Layer(Rank.COMMAND_CONFIG, f"--command-config {self.path}", self.file)
         if self.file_from_environment:
-            file = (
-                {}
-                if "security.protocol" in own
-                else {k: v for k, v in file.items() if k not in own}
-            )
+            file = Layer(Rank.COMMAND_VARIABLE, f"BARNABAS_COMMAND_CONFIG={self.path}", self.file)
+        layers = [Layer(Rank.OPTION, "-b", self.option), Layer(Rank.FLAGS, "-X", self.flags), file]
+        file_rank = Rank.PROGRAM_FILE if is_program else Rank.COMMAND_FILE
+        try:
+            target = find_target([*layers, *own], file_rank, is_command=True)
+        except ValueError as error:
+            raise Failure(f"{error}.", Exit.USAGE) from None
+        if target.warning:
+            self.warn_once(f"warning: {target.warning}", note)
+        if target.layer.rank is file_rank:
+            self.defaults = target.settings
+        return target
+
+    def overriding(self, own: Container[str]) -> dict[str, str]:
+        """The settings that override those of a Connect worker."""
         from barnabas.security.layers import merged
 
+        file = self.file
+        if self.file_from_environment:
+            file = {
+                k: v for k, v in file.items() if k not in own and "security.protocol" not in own
+            }
         return merged(file, self.flags)
 
     def warn_once(self, text: str, warn: Callable[[str], None]) -> None:
@@ -90,47 +109,17 @@ def _keep_file(context: click.Context, _option: click.Parameter, path: str | Non
         given_settings().file_from_environment = source is click.core.ParameterSource.ENVIRONMENT
 
 
-def add_default_cluster(context: click.Context) -> None:
-    """Read the file of BARNABAS_CLIENT_CONFIG, unless the command was given another cluster.
-
-    BARNABAS_BOOTSTRAP names no other cluster if it has the file's address, as under `barnabas dev`.
-    """
-    given = given_settings()
-    is_named = context.get_parameter_source("bootstrap") is click.core.ParameterSource.COMMANDLINE
-    if is_named or context.resilient_parsing or not os.environ.get("BARNABAS_CLIENT_CONFIG"):
-        return
-    from barnabas.serialization import default_cluster as default
-
-    own = given.file | given.flags
-    variable, address = "BARNABAS_BOOTSTRAP", os.environ.get("BARNABAS_BOOTSTRAP")
-    if has_address := default.names_an_address(own):
-        if default.names_an_address(given.flags) or not given.file_from_environment:
-            return
-        variable, address = "BARNABAS_COMMAND_CONFIG", own.get(BOOTSTRAP_SERVERS)
-    try:
-        found = default.with_default_cluster({} if has_address else own)
-    except ValueError as error:
-        if address:
-            return
-        raise Failure(f"{error}.", Exit.USAGE) from None
-    if address and address != found[BOOTSTRAP_SERVERS]:
-        # Both variables are out of sight, and one of the clusters may be production.
-        text = f"warning: {variable} wins over {default.VARIABLE}, so this goes to {address}."
-        given.warn_once(text, note)
-    elif not has_address:
-        given.defaults = {name: value for name, value in found.items() if name not in own}
-
-
-def _bootstrap(context: click.Context, _option: click.Parameter, value: str) -> str:
-    """Choose the bootstrap address.
-
-    The order of precedence is -b, then the setting bootstrap.servers, then BARNABAS_BOOTSTRAP, then
-    the file of BARNABAS_CLIENT_CONFIG.
-    """
-    add_default_cluster(context)
+def _keep_option(context: click.Context, _option: click.Parameter, value: str) -> None:
     if context.get_parameter_source("bootstrap") is click.core.ParameterSource.COMMANDLINE:
+        given_settings().option[BOOTSTRAP_SERVERS] = value
+
+
+def _bootstrap(context: click.Context, option: click.Parameter, value: str) -> str:
+    """Return the address of the command's target."""
+    if context.resilient_parsing:
         return value
-    return given_settings().get(BOOTSTRAP_SERVERS) or value
+    _keep_option(context, option, value)
+    return cast(str, given_settings().target().settings.get(BOOTSTRAP_SERVERS, value))
 
 
 def settings_options(command: Command) -> Command:
@@ -157,8 +146,11 @@ def settings_options(command: Command) -> Command:
     )(command)
 
 
-def bootstrap_option(command: Command) -> Command:
-    """Add the connection options: -b/--bootstrap (passed as `bootstrap`), -X and --command-config."""
+def bootstrap_option(command: Command, *, has_own_settings: bool = False) -> Command:
+    """Add the connection options: -b/--bootstrap (passed as `bootstrap`), -X and --command-config.
+
+    A command with `has_own_settings` gets no `bootstrap`, and calls `GivenSettings.target` itself.
+    """
     return click.option(
         "-b",
         "--bootstrap",
@@ -169,7 +161,8 @@ def bootstrap_option(command: Command) -> Command:
         show_default=True,
         show_envvar=True,
         metavar="HOST:PORT[,...]",
-        callback=_bootstrap,
+        callback=_keep_option if has_own_settings else _bootstrap,
+        expose_value=not has_own_settings,
         help="The address of one or more nodes of the cluster.",
     )(settings_options(command))
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from barnabas.cli.common.options import Command, add_default_cluster, given_settings
+from barnabas.cli.common.options import Command, given_settings
 from barnabas.operations.addresses import DEFAULT_BOOTSTRAP
 from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit, Failure, sentence
@@ -29,8 +29,8 @@ def _url(context: click.Context, _option: click.Parameter, value: str | None) ->
     if context.get_parameter_source("schema_registry") is click.core.ParameterSource.COMMANDLINE:
         return value
     given = given_settings()
-    if "bootstrap" not in context.params:
-        add_default_cluster(context)
+    if "bootstrap" not in context.params and not context.resilient_parsing:
+        given.target()
     return (given.file | given.flags).get(URL) or value or given.defaults.get(URL)
 
 

@@ -6,7 +6,6 @@ import click
 
 from barnabas.cli.common.options import (
     BOOTSTRAP_SERVERS,
-    add_default_cluster,
     examples,
     given_settings,
     output_option,
@@ -21,6 +20,7 @@ from barnabas.operations.doctor.findings import Finding, Level
 from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit
 from barnabas.operations.properties_file import load_properties
+from barnabas.security.target import Rank
 
 _COLOURS = {Level.OK: "green", Level.NOTE: "blue", Level.WARNING: "yellow", Level.ERROR: "red"}
 _CODES = {Level.WARNING: Exit.DOCTOR_WARNS, Level.ERROR: Exit.DOCTOR_FINDS_ERRORS}
@@ -80,9 +80,13 @@ def command(
 
     The exit code is 9 if there are errors, 8 if there are only warnings, and otherwise 0.
     """
-    if not (bootstrap or config or data or overrides):
-        add_default_cluster(click.get_current_context())
-        bootstrap = given_settings().get(BOOTSTRAP_SERVERS)
+    if bootstrap or not (config or data or overrides):
+        given_settings().option.update({BOOTSTRAP_SERVERS: bootstrap} if bootstrap else {})
+        if (target := given_settings().target()).layer.rank not in (
+            Rank.BOOTSTRAP_VARIABLE,
+            Rank.DEFAULT,
+        ):
+            bootstrap = target.settings.get(BOOTSTRAP_SERVERS)
     if bootstrap is not None:
         from barnabas.operations.doctor.running import judge_cluster
         from barnabas.operations.doctor.survey import look_at_cluster

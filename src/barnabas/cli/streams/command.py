@@ -8,6 +8,7 @@ application's internal topics.
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -50,8 +51,8 @@ def command() -> None:
 @click.option("--processes", type=click.IntRange(1), metavar="N", help="Use N cores.")
 @click.option("--state-dir", metavar="DIR", help="Where local state is kept.")
 @click.option("--http", metavar="[HOST:]PORT", help="Serve store queries, /metrics and /health.")
-@bootstrap_option
-def run(program: str, bootstrap: str, **options: object) -> None:
+@partial(bootstrap_option, has_own_settings=True)
+def run(program: str, **options: object) -> None:
     """Run an application until Ctrl-C or SIGTERM.
 
     PROGRAM is FILE.py or MODULE. It must define a KafkaStreams, a Topology or a StreamsBuilder.
@@ -60,7 +61,7 @@ def run(program: str, bootstrap: str, **options: object) -> None:
     """
     options["http_listener"] = options.pop("http")
     with _explained():
-        _application(program, bootstrap, options, may_start=True).run()
+        _application(program, options, may_start=True).run()
 
 
 @command.command(
@@ -76,9 +77,9 @@ def run(program: str, bootstrap: str, **options: object) -> None:
     is_flag=True,
     help="Also refuse the program if a function upstream of a store has changed.",
 )
-@bootstrap_option
+@partial(bootstrap_option, has_own_settings=True)
 @output_option
-def check(program: str, bootstrap: str, output: str, strict: bool, **options: object) -> None:
+def check(program: str, output: str, strict: bool, **options: object) -> None:
     """Check whether a program can safely replace the deployed version.
 
     The command runs the program's top-level code, but does not start its topology. The exit code is
@@ -86,7 +87,7 @@ def check(program: str, bootstrap: str, output: str, strict: bool, **options: ob
     same as for `run`.
     """
     with _explained():
-        verdict = _application(program, bootstrap, options).check(strict=strict)
+        verdict = _application(program, options).check(strict=strict)
     warnings = list(dict.fromkeys(verdict.warnings))
     if output != "table":
         emit({"refusals": verdict.refusals, "warnings": warnings}, output)
@@ -100,20 +101,17 @@ def check(program: str, bootstrap: str, output: str, strict: bool, **options: ob
 
 
 def _application(
-    program: str, bootstrap: str, options: dict[str, object], *, may_start: bool = False
+    program: str, options: dict[str, object], *, may_start: bool = False
 ) -> KafkaStreams:
     from barnabas.cli.streams.program import load
-    from barnabas.serialization.default_cluster import names_an_address
+    from barnabas.security.target import Layer, Rank
     from barnabas.streams import KafkaStreams, StreamsError
 
     found = load(program, may_start=may_start)
     own = found.config if isinstance(found, KafkaStreams) else {}
-    config: dict[str, object] = dict(given_settings().overriding(own))
+    layer = Layer(Rank.OWN, BOOTSTRAP_SERVERS, own)
+    config = given_settings().target(layer, is_program=True).settings
     config |= {name.replace("_", "."): v for name, v in options.items() if v is not None}
-    source = click.get_current_context().get_parameter_source("bootstrap")
-    is_default = given_settings().defaults and not names_an_address(own)
-    if source is not click.core.ParameterSource.DEFAULT and not is_default:
-        config[BOOTSTRAP_SERVERS] = bootstrap
     if not isinstance(found, KafkaStreams) and "application.id" not in config:
         raise Failure("The program has no application id.", Exit.USAGE, "Add --application-id ID.")
     try:

@@ -12,6 +12,7 @@ from barnabas.client.admin.settings import AdminSettings, admin_settings
 from barnabas.client.cluster import Cluster
 from barnabas.client.options import ClientOptions
 from barnabas.host import HostPorts, open_ports
+from barnabas.host.credentials.environment import completed
 from barnabas.wire.addresses import DEFAULT
 
 
@@ -43,7 +44,7 @@ class Admin(Queues, Lags):
         self, config: Mapping[str, object] | None = None, /, **options: Unpack[ClientOptions]
     ) -> None:
         """Raises `ValueError` for an unknown or invalid setting."""
-        self._settings: AdminSettings | None = admin_settings(config, options)
+        self._settings: AdminSettings | None = admin_settings(completed(config, options), options)
         self._ports: HostPorts | None = None
         self._cluster: Cluster | None = None
         self._made: Calls | None = None
@@ -55,7 +56,7 @@ class Admin(Queues, Lags):
         Example:
             admin = Admin.over(cluster)
         """
-        self = cls({"bootstrap.servers": DEFAULT})  # An address keeps the default cluster out.
+        self = cls({"bootstrap.servers": DEFAULT})  # An address keeps the environment out.
         self._settings = None
         self._made = Calls(cluster, AdminConfig())
         return self

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from barnabas.client.errors import ClientError
+from barnabas.security.errors import is_refused_login
 from barnabas.wire import uuids
 from barnabas.wire.errors import KafkaError
 
@@ -25,6 +26,10 @@ class AdminError(Exception):
         super().__init__(failures, results)
         self.failures = dict(failures)
         self.results = dict(results)
+
+    @property
+    def _refuses_login(self) -> bool:
+        return any(map(is_refused_login, self.failures.values()))
 
     def __str__(self) -> str:
         lines = [f"{item_text(item)}: {error}" for item, error in self.failures.items()]

@@ -16,6 +16,7 @@ from barnabas.client.health import Health
 from barnabas.client.open_consumers import OpenConsumer
 from barnabas.client.options import ConsumerOptions
 from barnabas.client.producer.settings import warn_once, without_none
+from barnabas.host.credentials.environment import completed
 from barnabas.metrics.names import COORDINATOR, FETCH
 from barnabas.metrics.prometheus import Metrics
 from barnabas.serialization.base import Deserializer
@@ -50,7 +51,7 @@ class ConsumerBase(Generic[K, V]):
         serdes = without_none(
             key_deserializer=key_deserializer, value_deserializer=value_deserializer
         )
-        self._setup = consumer_settings(config, {**options, **serdes})
+        self._setup = consumer_settings(completed(config, options), {**options, **serdes})
         self._listener = listener
         if listener is not None:
             check_listener(listener, RebalanceListener)

@@ -15,6 +15,7 @@ from barnabas.client.options import ClientOptions
 from barnabas.client.producer.validation import check_topic
 from barnabas.host import HostPorts, open_ports
 from barnabas.host.background import process_id
+from barnabas.host.credentials.environment import completed
 
 
 class EventStore:
@@ -59,7 +60,7 @@ class EventStore:
         """Parse the settings, without connecting."""
         self._prepare(topic, Layout(create, partitions, replication_factor))
         self._encoding = Encoding(topic, serializer, deserializer)
-        self._settings = admin_settings(config, options)
+        self._settings = admin_settings(completed(config, options), options)
         if "retries" in {*(config or ()), *options}:
             raise ValueError("retries: an event store retries until default.api.timeout.ms")
 

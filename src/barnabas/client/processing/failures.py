@@ -12,6 +12,10 @@ from barnabas.wire.backoff import backoff_ms
 
 OUTAGE_PAUSE_MS = 1_000
 """The pause after a failure that is not the record's fault."""
+LOGIN_PATIENCE_MS = 30_000
+"""How long `process` repeats records whose handlers meet a refused login, before it ends."""
+_REFUSALS_APART_MS = 300_000
+"""A longer pause ends a series of refusals. A producer reports one only every two minutes."""
 
 
 class Reject(Exception):
@@ -91,6 +95,19 @@ def as_failure(raised: BaseException) -> Exception:
     failure = ClientError(f"the handler raised {type(raised).__name__}")
     failure.__cause__ = raised
     return failure
+
+
+class Refusals:
+    """Times the refused logins of handlers. A restart may bring the new password that a wait can't."""
+
+    _first_ms = _last_ms = -math.inf
+
+    def is_lasting(self, now_ms: int) -> bool:
+        """Note a refusal, and return whether its series began `LOGIN_PATIENCE_MS` ago."""
+        if now_ms - self._last_ms > _REFUSALS_APART_MS:
+            self._first_ms = now_ms
+        self._last_ms = now_ms
+        return now_ms - self._first_ms >= LOGIN_PATIENCE_MS
 
 
 @dataclass(frozen=True, slots=True)

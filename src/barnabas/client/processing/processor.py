@@ -49,6 +49,7 @@ from barnabas.client.processing.dlq_writer import DlqWriter
 from barnabas.client.processing.failures import (
     OUTAGE_PAUSE_MS,
     HandlerDidNotRun,
+    Refusals,
     Reject,
     RetryAfter,
     RetryLater,
@@ -75,6 +76,7 @@ from barnabas.context_variables import without_connections
 from barnabas.host import open_ports
 from barnabas.host.subprocesses.protocol import NotStarted
 from barnabas.ports import Timer
+from barnabas.security.errors import is_refused_login
 from barnabas.serialization.base import DeserializationError
 from barnabas.telemetry import get_logger
 from barnabas.wire.errors import ErrorCode, KafkaError
@@ -130,6 +132,7 @@ class Processor(Stoppable[None]):
         self._commit_not_before = 0
         self._cancelled: set[WorkItem] = set()
         self._ended_calls = 0
+        self._refusals = Refusals()
         on_loop = plan.is_asyncio or runs_on_loop(plan.handler)
         self._hook = None if plan.on_error is None else ErrorHook(plan.on_error, on_loop=on_loop)
 
@@ -344,11 +347,14 @@ class Processor(Stoppable[None]):
             self._cancelled.discard(work)
             self._scheduler.again(work, 0)
             return
-        error = as_failure(error)
+        is_refused, error = is_refused_login(error), as_failure(error)
+        if is_refused and self._refusals.is_lasting(self._clock.monotonic_ms()):
+            self._fail(error)
         is_outage = isinstance(error, NotStarted) or (
             isinstance(error, DeserializationError) and error.retriable
         )
-        if is_outage and self._dlq is not None:  # a sound record must not become a dead letter
+        # A sound record must not become a dead letter.
+        if is_refused or (is_outage and self._dlq is not None):
             _log.warning("%s-%d at offset %d cannot run yet", *work.event[:3], exc_info=error)
             work.attempts -= 1
             self._scheduler.again(work, self._clock.monotonic_ms() + OUTAGE_PAUSE_MS)

@@ -8,6 +8,7 @@ from barnabas.client.errors import CannotConnect
 from barnabas.client.options import ProducerOptions
 from barnabas.client.producer.sender import Sender
 from barnabas.client.producer.settings import producer_settings, without_none
+from barnabas.host.credentials.environment import completed
 from barnabas.metrics.names import PRODUCER
 from barnabas.metrics.prometheus import Metrics
 from barnabas.ports import Buffer
@@ -37,7 +38,7 @@ class ProducerBase(Generic[K, V]):
     ) -> None:
         """Parse the settings. Raises `ValueError` for an unknown or invalid one."""
         serdes = without_none(key_serializer=key_serializer, value_serializer=value_serializer)
-        self._settings = producer_settings(config, {**options, **serdes})
+        self._settings = producer_settings(completed(config, options), {**options, **serdes})
         self._counters = ProducerCounters()
         try:
             self._begin()

@@ -109,7 +109,8 @@ class BlockingDelivery(Delivery):
         Raises `TimeoutError` after `timeout` seconds.
         """
         if not self.wait(timeout):
-            raise TimeoutError(f"the record is still on its way after {timeout:g} s")
+            text = f"the record is still on its way after {timeout:g} s"
+            raise TimeoutError(text) from self._engine.cluster.refusal
         return super().exception()
 
     def result(self, timeout: float | None = None) -> RecordMetadata:
@@ -176,7 +177,8 @@ class BlockingDeliveries(Deliveries):
         if not self.done():
             self._engine.check_caller()
             if not self._engine.wait(self.pieces, timeout):
-                raise TimeoutError(f"records are still on their way after {timeout:g} s")
+                text = f"records are still on their way after {timeout:g} s"
+                raise TimeoutError(text) from self._engine.cluster.refusal
         if called := getattr(self, "_called", None):
             self._engine.callbacks.wait_for(called, timeout)
         return super().result()
@@ -369,7 +371,8 @@ class Engine:
             self.put(AwaitCapacity(latch))
             if latch.wait(timeout_ms / 1000):
                 return
-        raise BufferFull(f"buffer.memory was used up for {timeout_ms / 1000:g} s")
+        text = f"buffer.memory was used up for {timeout_ms / 1000:g} s"
+        raise BufferFull(text) from self.cluster.refusal
 
     def check_caller(self) -> None:
         """Raise `RuntimeError` in the engine's thread, where a blocking call would deadlock."""

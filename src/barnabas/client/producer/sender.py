@@ -16,7 +16,7 @@ from barnabas.client.cluster import Cluster
 from barnabas.client.config import ProducerConfig
 from barnabas.client.connection import Connection
 from barnabas.client.counters import ProducerCounters
-from barnabas.client.errors import CannotConnect, ClientError
+from barnabas.client.errors import CannotConnect, ClientError, DeliveryFailed
 from barnabas.client.metadata import TopicState
 from barnabas.client.producer.awaiting_metadata import AwaitingMetadata, PendingRecord
 from barnabas.client.producer.batches import ProducerBatch
@@ -379,6 +379,9 @@ class Sender:
 
     def settled(self, batch: ProducerBatch) -> None:
         """Called when a batch is delivered or has failed."""
+        if isinstance(batch.error, DeliveryFailed) and (refusal := self._cluster.refusal):
+            # A batch can expire without an attempt of its own, or in the pause between two logins.
+            batch.error.__cause__ = refusal
         if self.warns_of_seconds and has_seconds(batch):
             self.warns_of_seconds = False
             _log.warning(

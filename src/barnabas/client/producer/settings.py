@@ -11,6 +11,7 @@ from barnabas.client.producer.encoding import Encoder
 from barnabas.client.producer.partitioner import HASHES
 from barnabas.records.compression import Codec
 from barnabas.security.settings import CLIENT_NAMES, client_security
+from barnabas.security.target import of_connections
 from barnabas.security.unused import unused_by_client
 from barnabas.serialization.conversion import conversion
 from barnabas.serialization.default_cluster import with_default_cluster
@@ -232,6 +233,7 @@ def named(
         elif name not in unsupported_configs.PROVIDERS_FILE:
             raise ValueError(_unknown(name, dotted))
     security = client_security(found)
+    object.__setattr__(security, "source", {_BOOTSTRAP: DEFAULT, **of_connections(found)})
     for sentence in unused_by_client(found, security):
         warn_once(sentence)
     found = {name: value for name, value in found.items() if name not in CLIENT_NAMES}

@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, TypeVar, Unpack
 
 from barnabas.client.consumer.decoding import Decoder, SchemaLookupNeeded
 from barnabas.client.consumer.records import Event, K, V
+from barnabas.client.consumer.settings import topics_and_config
 from barnabas.client.counters import ShareCounters
 from barnabas.client.errors import ClientError
 from barnabas.client.health import Health, Monitor
@@ -32,6 +33,7 @@ from barnabas.client.share.settings import ShareSettings, share_settings
 from barnabas.client.share.verdicts import with_error
 from barnabas.host import open_ports
 from barnabas.host.background import LoopThread, process_id
+from barnabas.host.credentials.environment import completed
 from barnabas.metrics.names import SHARE_FETCH
 from barnabas.metrics.prometheus import Metrics
 from barnabas.serialization.base import DeserializationError, Deserializer
@@ -245,7 +247,10 @@ class ShareConsumerBase(Generic[K, V]):
         serdes = without_none(
             key_deserializer=key_deserializer, value_deserializer=value_deserializer
         )
-        self._setup = share_settings(what, {**options, **serdes})
+        topics, config = topics_and_config(what)
+        self._setup = share_settings(
+            [topics or (), completed(config, options)], {**options, **serdes}
+        )
         self._running: ShareRuntime | None = None
         self._counters = ShareCounters()
         self._begin()

@@ -36,6 +36,7 @@ from barnabas.connect.runtime.counters import Counters
 from barnabas.connect.runtime.pipeline import KEY, VALUE, Failure
 from barnabas.connect.runtime.topics import create_topic
 from barnabas.host.clock import monotonic_ms, wall_ms
+from barnabas.security.errors import is_refused_login
 from barnabas.sync import Producer
 from barnabas.telemetry import get_logger, message_of
 from barnabas.wire.backoff import delays_ms
@@ -129,9 +130,14 @@ class BadRecords:
         return None
 
     def handle(self, record: Record, failure: Failure) -> None:
-        """Handle one bad record. Unless `errors.tolerance=all` skips it, raise `BadRecord`."""
+        """Handle one bad record. Unless `errors.tolerance=all` skips it, raise `BadRecord`.
+
+        A refused login makes no record bad, and raises `RetriableError`.
+        """
         error = failure.error
         reason = message_of(error)
+        if is_refused_login(error):
+            raise RetriableError(self._secrets.redact(reason)) from error
         if not isinstance(error, ConnectError):
             reason = f"{type(error).__name__}: {reason}"
         place = f"a record for {record.topic}"

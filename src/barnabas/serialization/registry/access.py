@@ -8,11 +8,12 @@ import ssl
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from barnabas.host.credentials.environment import renewed
 from barnabas.host.credentials.keystores import client_context
 from barnabas.security.errors import SecurityConfigError
 from barnabas.security.registry_settings import PREFIX, URL
 from barnabas.security.settings import client_security, tls_settings
-from barnabas.serialization.registry.requests import parse_urls
+from barnabas.serialization.registry.requests import authorization, parse_urls
 
 
 class Access(NamedTuple):
@@ -56,6 +57,12 @@ def access_of(settings: Mapping[str, object], url: str | None = None) -> Access 
         None if has_login else _token(settings),
         context,
     )
+
+
+def current_login(settings: Mapping[str, object]) -> str | None:
+    """Return the Authorization header for settings whose registry is that of a followed file."""
+    settings = renewed(settings)
+    return authorization(_login(settings), _token(settings))
 
 
 def _login(settings: Mapping[str, object]) -> str | None:

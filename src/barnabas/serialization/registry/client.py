@@ -1,9 +1,10 @@
 """`RegistryClient`: queries a schema registry and caches its responses."""
 
 import ssl
-from collections.abc import Callable, Collection, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
@@ -11,9 +12,10 @@ import msgspec
 
 from barnabas.host.background import Lock
 from barnabas.host.clock import monotonic_ms
+from barnabas.host.credentials.environment import CLIENT_CONFIG, completed
 from barnabas.security.registry_settings import URL
-from barnabas.serialization.default_cluster import VARIABLE, default_cluster
-from barnabas.serialization.registry.access import access_of
+from barnabas.security.target import file_of, of_connections
+from barnabas.serialization.registry.access import access_of, current_login
 from barnabas.serialization.registry.requests import (
     Rest,
     authorization,
@@ -100,12 +102,16 @@ class RegistryClient:
             raise ValueError("retries and their backoff times must not be negative")
         if min(timeout_ms, max_response_bytes, max_cached) < 1:
             raise ValueError("timeout_ms, max_response_bytes and max_cached must be 1 or more")
+        login: Mapping[str, object] = {}
         if url is None:
-            if (default := access_of(default_cluster())) is None:
-                raise ValueError(f"give the registry's URL, or set {VARIABLE} to a file with {URL}")
+            if (default := access_of(settings := completed({}))) is None:
+                raise ValueError(
+                    f"give the registry's URL, or set {CLIENT_CONFIG} to a file with {URL}"
+                )
             url, ssl_context = default.url, ssl_context or default.ssl_context
             if basic_auth is None and bearer_token is None:
                 basic_auth, bearer_token = default.basic_auth, default.bearer_token
+                login = settings
         self._rest = Rest(
             parse_urls(url),
             authorization(basic_auth, bearer_token),
@@ -116,6 +122,7 @@ class RegistryClient:
             max_response_bytes=max_response_bytes,
             context=ssl_context,
         )
+        self._follow(login)
         self._ignored_rules = {ignore_rules} if isinstance(ignore_rules, str) else set(ignore_rules)
         self._max_cached = max_cached
         self.latest_ttl_ms = latest_ttl_ms
@@ -127,6 +134,11 @@ class RegistryClient:
         self._found: dict[tuple[str, Schema, bool], Registered] = {}
         self._versions: dict[tuple[str, int, str], Registered] = {}
         self._latest: dict[tuple[str, str], tuple[int, Registered]] = {}
+
+    def _follow(self, settings: Mapping[str, object]) -> None:
+        """Take each request's login from the program's file, if `settings` have their URL from it."""
+        if file_of(settings.get(URL)):
+            self._rest.renew = partial(current_login, of_connections(settings))
 
     def __getstate__(self) -> dict[str, object]:
         return {name: value for name, value in self.__dict__.items() if name != "_lock"}

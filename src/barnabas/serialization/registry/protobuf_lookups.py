@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from barnabas.host.background import Latch, Thread
 from barnabas.host.clock import monotonic_ms
+from barnabas.security.errors import is_refused_login
 from barnabas.serialization.registry.client import RegistryClient
 from barnabas.serialization.registry.schemas import PROTOBUF, RegistryUnavailable, SchemaNotFound
 from barnabas.serialization.registry.subjects import MAX_SUBJECTS
@@ -129,6 +130,7 @@ class Lookup:
             self._own = _Fetched(schema.kind, file)
         except Exception as error:
             self._problem, self._is_down = str(error), isinstance(error, RegistryUnavailable)
+            self._is_down |= is_refused_login(error)
         self._outage.failed_ms = monotonic_ms() if self._is_down else -inf
         self._done.set()
 

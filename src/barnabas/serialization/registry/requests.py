@@ -9,6 +9,7 @@ import json
 import re
 import ssl
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import unquote, urlsplit
@@ -116,6 +117,8 @@ class Rest:
         self.identity = hashlib.sha256(repr((self._places, authorized)).encode()).digest()
         """Equal for the clients that ask the same addresses with the same login."""
         self._authorized = authorized
+        self.renew: Callable[[], str | None] | None = None
+        """Returns the Authorization header before each request, if the login can change."""
         self._timeout_ms = timeout_ms
         self._retries = retries
         self._backoff_ms = backoff_ms, backoff_max_ms
@@ -132,6 +135,9 @@ class Rest:
         """
         data = None if body is None else json.dumps(body).encode()
         met = failure = ""
+        if self.renew is not None and self._authorized is not None:
+            with suppress(ValueError):
+                self._authorized = self.renew() or self._authorized
         for attempt in range(self._retries + 1):
             if attempt:
                 Latch().wait(backoff_ms(attempt - 1, *self._backoff_ms, HostRandom().below) / 1000)

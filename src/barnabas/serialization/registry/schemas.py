@@ -73,6 +73,7 @@ class RegistryError(Exception):
         super().__init__(message)
         self.status = status
         self.code = code
+        self._refuses_login = status == 401
 
 
 class SchemaNotFound(RegistryError):

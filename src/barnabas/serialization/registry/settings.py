@@ -39,6 +39,8 @@ def registry_of(
     """
     if (access := access_of(settings, url)) is None:
         return None
-    return RegistryAdmin(
+    registry = RegistryAdmin(
         **access._asdict(), retries=retries, max_response_bytes=_MAX_RESPONSE_BYTES
     )
+    registry._follow(settings)
+    return registry
