@@ -26,10 +26,12 @@ from barnabas.client.admin.positions import available_offsets
 from barnabas.client.admin.probes import (
     Probes,
 )
+from barnabas.client.admin.queue_jobs import QueueJobs, queue_jobs
 from barnabas.client.cluster import Cluster
 from barnabas.security.operations import Operation
 from barnabas.wire.activity import ClientConnection, GroupActivity, Rebalance
 from barnabas.wire.partitions import TopicPartition
+from barnabas.wording import counted
 
 WATCH_S: Final = WATCH_MS // 1000 + 3
 _TIMEOUT_MS: Final = 4_000
@@ -66,15 +68,14 @@ class LagWatch:
     async def look(self) -> Diagnosis:
         """Take a sample, and judge the group. Raises `AdminError`, `KafkaError` or `ClientError`."""
         group = (await self._admin.describe_groups([self._group]))[self._group]
-        unexplained = ["Only the lag of consumer and streams groups is explained."]
         if group.protocol_type not in (CONSUMER, STREAMS, SHARE, ""):
-            return Diagnosis(notes=unexplained)
+            return Diagnosis(notes=["Only the lag of consumer, share and streams groups is known."])
         activity = None if group.kind == SHARE else await group_activity(self._cluster, self._group)
         now_ms = activity.now_ms if activity else self._clock.wall_ms()
         lags = await group_lag(self._admin, group, self._probes, timeout_ms=_TIMEOUT_MS)
         total = Lag.total(each.behind for each in lags.values())
         if group.kind == SHARE:
-            return Diagnosis(total.lag, total.bound, notes=unexplained)
+            return _of_queue(total, await queue_jobs(self._cluster, self._group), group)
         self._notes = []
         await self._sample(lags, activity)
         context = Context(
@@ -177,6 +178,24 @@ class LagWatch:
                 "list`, and the consumers' metric fetch-throttle-time-avg."
             )
         return [c for each in found if each for c in each.listed if (c.host, c.client) in members]
+
+
+def _of_queue(lag: Lag, topics: Mapping[str, QueueJobs], group: GroupDescription) -> Diagnosis:
+    """Explain a share group's lag by the states of its jobs, which needs no watching."""
+    every = topics.values()
+    ready, running, delayed = (sum(each[n] or 0 for each in every) for n in range(3))
+    waits = [e.oldest_seconds if e.ready is None else e.waiting_seconds for e in every]
+    seconds = max((each for each in waits if each is not None), default=None)
+    reasons = {}
+    if not group.members and any(each.unfinished for each in every):
+        reasons["no workers"] = "The group has no members. Start a worker."
+    elif ready or running:
+        reasons["busy"] = f"Workers hold {counted(running, 'job')}, with {ready:,} more ready."
+    if delayed:
+        reasons["delayed"] = f"A delay holds back {counted(delayed, 'job')}."
+    notes = [text for each in every for text in each.notes]
+    source = None if seconds is None else "timestamp"
+    return Diagnosis(*lag, seconds, source, reasons=reasons, notes=notes)
 
 
 async def watch_group(

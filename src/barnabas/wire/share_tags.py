@@ -8,10 +8,12 @@ Share groups use the tag numbers 16,100 to 16,199, two of which are in `private_
 ignore a payload that is too short.
 """
 
+import re
 from collections.abc import Iterable
 from enum import IntEnum
 from struct import Struct
 from typing import Final, NamedTuple
+from zlib import crc32
 
 from barnabas.wire.private_tags import encode_tag, find_tag
 
@@ -62,6 +64,14 @@ ONLY_NEW: Final = 16_111
 #: On a group in a broker's DescribeShareGroupOffsets, with no payload. In the response, it holds the
 #: ids of all topics in which the group may have state, 16 bytes each.
 TOPIC_IDS: Final = 16_112
+#: On a group in DescribeShareGroupOffsets, with no payload. The request goes to the leader of the
+#: partitions that it names, and each of them gets its `JobCounts` in the format `JOB_COUNTS`.
+JOBS: Final = 16_113
+JOB_COUNTS: Final = Struct(">6q2?")
+RETRY_PREFIX: Final = "barnabas-retry."
+#: The partition that workers and dead letters give for a retried job, whose topic is its original
+#: one. Its offset is that in the retry topic, so it must not be taken for one of a real partition.
+RETRIED: Final = -1
 #: The prefix of the consumer groups whose offsets record which dead-letter records have been
 #: re-driven (sent again). Barnabas keeps these offsets as long as their topic exists. If they
 #: expired, old dead-letter records would be sent again.
@@ -126,3 +136,38 @@ def find_numbers(unknown_tags: bytes, tag: int, layout: Struct) -> tuple[int, ..
     """Unpack the start of a tag's payload with `layout`. None if it is missing or too short."""
     payload = find_tag(unknown_tags, tag)
     return None if payload is None or len(payload) < layout.size else layout.unpack_from(payload)
+
+
+class JobCounts(NamedTuple):
+    """The unfinished jobs of one share partition, as its leader sees them. -1 is an unknown time."""
+
+    ready: int
+    running: int
+    delayed: int
+    unwritten: int
+    """Jobs that were given up, and wait for their dead letter."""
+    oldest_ms: int
+    """The age of the first job that is ready, running or delayed, by its timestamp."""
+    waiting_ms: int
+    """The longest that a ready job has waited since it was due."""
+    is_exact: bool
+    """If not, `ready` includes offsets that were not read. They may be delayed jobs, or no jobs."""
+    is_held: bool
+    """Whether an open transaction holds back further records."""
+
+
+def retry_topic(group_id: str, topic: str) -> str:
+    """The topic through which the dead letters of `topic` go back to this group alone.
+
+    The group's part of the name has no dot, so `retried_topic` can take it off again.
+    """
+    name = re.sub("[^A-Za-z0-9-]", "-", group_id)[:64]
+    if name != group_id:
+        name += f"_{crc32(group_id.encode(errors='replace')):08x}"
+    return f"{RETRY_PREFIX}{topic}.{name}"
+
+
+def retried_topic(name: str) -> str:
+    """The topic whose jobs the retry topic `name` holds. Any other name is returned as it is."""
+    is_retry = name.startswith(RETRY_PREFIX)
+    return (is_retry and name.removeprefix(RETRY_PREFIX).rpartition(".")[0]) or name

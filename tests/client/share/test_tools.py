@@ -59,7 +59,8 @@ def test_the_documented_commands_run(broker):
     )
     printed = [shell(*words) for words in lines]  # creating it again keeps its progress
     assert re.search(rb"jobs +0 +0 .* rejected +yes", printed[1])
-    assert re.search(rb"jobs +0 +2 +10 +8", printed[4])
+    assert re.search(rb"jobs +0 +2 +9 +7", printed[4])
+    assert re.search(rb"workers +jobs +8 +0 +0 +8", printed[5])
     assert sorted(printed[-1].split()) == [b"%d" % n for n in (0, *range(9))]
     assert shell.json("groups", "lag", "workers")[0]["lag"] == 0
     assert shell.json("groups", "describe", "workers")["type"] == "share"

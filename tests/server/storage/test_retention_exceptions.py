@@ -229,7 +229,8 @@ def test_a_waiting_job_holds_retention_and_shows_in_the_metrics_until_it_is_fini
 def test_what_lets_unfinished_jobs_go(end):
     async def scenario(s):
         await s.create("t", retention_ms="1000")
-        await group(s, **{} if end == "no queue" else DEAD_LETTERS)
+        named = DEAD_LETTERS | {"barnabas_share_dead_letter_topics": "t:dlq.t"}
+        await group(s, **{} if end == "no queue" else named)
         assert not await reset(s, 0)
         await s.produce("t", s.batch(b"job"))
         await s.sleep(4_000)
@@ -252,6 +253,8 @@ def test_a_partition_without_state_is_kept_if_its_topic_is_a_queues(known_by):
         await group(s, **DEAD_LETTERS)
         if known_by == "the configs":
             assert not await configure(s, "barnabas.share.dead.letter.topics", "t:dlq.t")
+            await s.create("first")
+            await s.broker.shares.offsets.reset("g", {(s.ids["first"], 0): 0})
         else:
             assert not await reset(s, 0)
         await s.produce("t", s.batch(b"job"), index=1)

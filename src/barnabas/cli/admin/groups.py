@@ -77,7 +77,7 @@ def describe(group: str, watch: int | None, bootstrap: str, output: str) -> None
     A member may be too slow, catching up, or stuck on a record. That and the lag's trend show only
     while the group is watched. If the consumers commit less often than every 5 s, watch for more than
     two of their intervals. Other reasons are partitions without a member, a quota, and repeated
-    rebalances.
+    rebalances. A share group's jobs wait for a worker or for a delay.
 
     Every type of group except classic also has two epochs. "epoch" is the group epoch, and
     "assigned" is the group epoch for which the partitions were last assigned.
@@ -97,6 +97,8 @@ def describe(group: str, watch: int | None, bootstrap: str, output: str) -> None
     if output != "table":
         emit(facts | _diagnose(bootstrap, group, watch or 0)._asdict(), output)
         return
+    if found.kind == SHARE:
+        del facts["assigned"]  # it only repeats the epoch, and would pass for a number of jobs
     for name, value in facts.items():
         click.echo(f"{name:<12} {printable(value)}")
     if watch is None and not sys.stdout.isatty():

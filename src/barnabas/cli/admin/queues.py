@@ -1,4 +1,4 @@
-"""`barnabas queues`: create job queues, and list the jobs that they have given up.
+"""`barnabas queues`: create job queues, count their jobs, and list those that were given up.
 
 A queue is a topic of jobs, a share group of workers, and a dead letter topic. A job is "given up"
 when the group will not deliver it again although no worker has accepted it.
@@ -13,6 +13,8 @@ from barnabas.cli.common.options import bootstrap_option, examples, non_empty, o
 from barnabas.cli.common.output import emit, note, table
 from barnabas.cli.common.session import with_admin, with_cluster
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.groups import SHARE
+from barnabas.client.admin.queue_jobs import QueueJobs, queue_jobs
 from barnabas.client.admin.queues import (
     NewQueue,
     QueuePlan,
@@ -97,6 +99,38 @@ def create(topic: str, group: str | None, bootstrap: str, **options: Any) -> Non
         f"{topic} is a queue for the group {queue.group}. A job that is rejected or fails "
         f"{queue.attempts} times goes to {queue.dead_letters}."
     )
+
+
+@command.command("status", epilog=examples("barnabas queues status", "barnabas queues status g"))
+@click.argument("groups", nargs=-1, type=non_empty, metavar="[GROUP]...")
+@bootstrap_option
+@output_option
+def status(groups: tuple[str, ...], bootstrap: str, output: str) -> None:
+    """Count the ready, running and delayed jobs of these share groups, or of all.
+
+    OLDEST is the age of the oldest unfinished job, in seconds. "<=" marks an upper bound, and "?"
+    what is unknown. Apache Kafka reports only upper bounds of UNFINISHED and OLDEST.
+    """
+
+    async def work(cluster: Cluster) -> list[tuple[str, str, QueueJobs]]:
+        admin = Admin.over(cluster)
+        listed = await (admin.describe_share_groups(groups) if groups else admin.list_groups())
+        names = sorted(name for name, each in listed.items() if each.protocol_type == SHARE)
+        return [(g, *each) for g in names for each in (await queue_jobs(cluster, g)).items()]
+
+    found = with_cluster(bootstrap, work)
+    if output != "table":
+        emit([{"group": g, "topic": t, **jobs._asdict()} for g, t, jobs in found], output)
+        return
+    rows = []
+    for group, topic, jobs in found:
+        bounds = ("", "", "", "") if jobs.exact else ("<=", "", "", "<=")
+        cells = ["?" if n is None else f"{sign}{n}" for sign, n in zip(bounds, jobs, strict=False)]
+        rows.append((group, topic, *cells, jobs.oldest_seconds))
+    columns = ["GROUP", "TOPIC", "READY", "RUNNING", "DELAYED", "UNFINISHED", "OLDEST"]
+    table(columns, rows, right=columns[2:])
+    for text in dict.fromkeys(text for *_, jobs in found for text in jobs.notes):
+        note(text)
 
 
 @command.command("given-up", epilog=examples("barnabas queues given-up workers"))

@@ -21,9 +21,11 @@ from barnabas.client.admin.readers import other_readers
 from barnabas.client.cluster import Cluster
 from barnabas.client.processing.dead_letter_search import dead_letter_topics
 from barnabas.client.processing.dead_letter_topic import DeadLetter, DeadLetterTopic
-from barnabas.client.processing.redrive import Outcome, RedrivePlan, redrive
+from barnabas.client.processing.dead_letters import is_job
+from barnabas.client.processing.redrive import NOT_A_QUEUE, Outcome, RedrivePlan, redrive
 from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit, Failure
+from barnabas.wire.share_tags import RETRIED, RETRY_PREFIX
 from barnabas.wording import counted
 
 T = TypeVar("T")
@@ -104,7 +106,7 @@ def list_(
     orders-dead-letters, or if its first record has the error headers of a dead letter.
     """
     if topic is None:
-        _list_topics(bootstrap, output)
+        _list_topics(bootstrap, everything, output)
         return
     wanted = [parse_filter(each) for each in filters]
 
@@ -123,7 +125,7 @@ def list_(
     if output != "table":
         emit([letter_json(letter) for letter in found], output)
         return
-    columns = ["PARTITION", "OFFSET", "FROM", "KEY", "ATTEMPTS", "EXCEPTION", "MESSAGE"]
+    columns = ["PARTITION", "OFFSET", "FROM", "KEY", "ATTEMPTS", "EXCEPTION", "MESSAGE", "VALUE"]
     rows = [
         (
             letter.partition,
@@ -133,19 +135,20 @@ def list_(
             letter.reason.attempts,
             letter.reason.exception,
             _short(letter.reason.message),
+            _short(letter.field("value")),
         )
         for letter in found
     ]
     table(columns, rows, right=["PARTITION", "OFFSET", "ATTEMPTS"])
 
 
-def _list_topics(bootstrap: str, output: str) -> None:
+def _list_topics(bootstrap: str, everything: bool, output: str) -> None:
     async def body(cluster: Cluster) -> list[tuple[str, int]]:
         found = []
         for name in await dead_letter_topics(cluster, lambda text: note(f"warning: {text}")):
             dlq = await DeadLetterTopic(cluster, name).open()
             dlq.close()
-            found.append((name, dlq.count))
+            found.append((name, dlq.count if everything else dlq.waiting))
         return found
 
     found = with_cluster(bootstrap, body)
@@ -238,6 +241,7 @@ def _show(letter: DeadLetter) -> None:
     epilog=examples(
         "barnabas dlq redrive orders.dlq",
         "barnabas dlq redrive orders.dlq --execute",
+        "barnabas dlq redrive dlq.jobs --own-group --execute",
         "barnabas dlq redrive orders.dlq -f exception=TimeoutError --rate 50 --execute",
         "barnabas dlq redrive orders.dlq -f offset=42 --edit --execute",
         "barnabas dlq redrive orders.dlq --edit-with 'jq -c .currency=\\\"EUR\\\"' --execute",
@@ -248,6 +252,7 @@ def _show(letter: DeadLetter) -> None:
 @click.option(
     "--to", metavar="TOPIC", help="Send to this topic. Default: each record's source topic."
 )
+@click.option("--own-group", is_flag=True, help="Retry a queue's jobs for their own group alone.")
 @click.option("--edit", is_flag=True, help="Edit each value in $EDITOR.")
 @click.option(
     "--edit-with", metavar="COMMAND", help="Edit each value by piping it through a shell command."
@@ -263,6 +268,7 @@ def redrive_(
     topic: str,
     filters: tuple[str, ...],
     to: str | None,
+    own_group: bool,
     edit: bool,
     edit_with: str | None,
     rate: float | None,
@@ -285,13 +291,17 @@ def redrive_(
 
     Every group that reads a target topic sees the records again, not only the group in which they
     failed. The command names those other groups, and on a terminal it asks for confirmation.
+
+    With --own-group, and always from an event store, a queue's jobs go to the topic
+    barnabas-retry.SOURCE.GROUP instead. Only that group's workers read it.
     """
     if edit and edit_with is not None:
         raise Failure("Use one of --edit and --edit-with.", Exit.USAGE)
+    if own_group and to is not None:
+        raise Failure("Use one of --to and --own-group.", Exit.USAGE)
     editor = by_hand if edit else None if edit_with is None else by_command(edit_with)
-    plan = RedrivePlan(
-        [parse_filter(each) for each in filters], to, editor, rate, limit, everything, execute
-    )
+    wanted = [parse_filter(each) for each in filters]
+    plan = RedrivePlan(wanted, to, editor, rate, limit, everything, execute, own_group)
 
     async def body(plan: RedrivePlan, cluster: Cluster) -> Outcome:
         dlq = await DeadLetterTopic(cluster, topic).open()
@@ -315,6 +325,8 @@ def redrive_(
         plan = plan._replace(filters=[lambda each: (each.partition, each.record.offset) in checked])
         outcome = with_cluster(bootstrap, partial(body, plan))
     _tell(outcome, execute, output)
+    for name in sorted(each for each in outcome.failed_in() if each.startswith(RETRY_PREFIX)):
+        note(f"Workers need Read on {name}. Only Barnabas's own find it without subscribing.")
     _fail_for_unsent(outcome)
 
 
@@ -324,6 +336,9 @@ def _fail_for_unsent(outcome: Outcome) -> None:
             f"{outcome.without_origin} of the dead letters do not say where they came from.",
             hint="Name a topic with --to.",
         )
+    if outcome.without_queue:
+        text = f"{counted(outcome.without_queue, 'dead letter')} cannot be sent back. {NOT_A_QUEUE}"
+        raise Failure(text, hint="Name that topic with --to.")
     if outcome.without_record:
         raise Failure(
             f"{counted(outcome.without_record, 'dead letter')} cannot be sent back: the share "
@@ -352,7 +367,7 @@ def _tell(outcome: Outcome, execute: bool, output: str) -> None:
         ]
         columns = ["PARTITION", "OFFSET", "TO", "KEY", "EXCEPTION"]
         table(columns, rows, right=["PARTITION", "OFFSET"])
-        count = len(outcome.moves) - outcome.without_origin - outcome.without_record
+        count = sum(move.to is not None for move in outcome.moves)
         note(f"{counted(count, 'record')} would be sent. Do it with --execute.")
         return
     note(f"Sent {counted(outcome.sent, 'record')}, {outcome.edited} of them edited.")
@@ -364,6 +379,8 @@ def _origin(letter: DeadLetter) -> str:
         return "-"
     if reason.offset is None:  # a source connector's record never reached the topic
         return reason.topic
+    if reason.partition == RETRIED and is_job(letter.record):
+        return f"{reason.topic}, retried"
     return f"{reason.topic}-{reason.partition} at {reason.offset}"
 
 

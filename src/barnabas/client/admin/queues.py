@@ -47,9 +47,8 @@ JOBS_TOPIC: Final = {
     "retention.bytes": "-1",
 }
 # A dead letter is larger than its job, because it is uncompressed and includes the error.
-LETTERS_TOPIC: Final = (
-    JOBS_TOPIC | {"retention.ms": "-1", "max.message.bytes": str(32 << 20)} | ACCEPTS_DEAD_LETTERS
-)
+RETRIES_TOPIC: Final = JOBS_TOPIC | {"max.message.bytes": str(32 << 20)}
+LETTERS_TOPIC: Final = RETRIES_TOPIC | {"retention.ms": "-1"} | ACCEPTS_DEAD_LETTERS
 _RUNNING: Final = ErrorCode.NON_EMPTY_GROUP
 _log = get_logger("barnabas.client")
 
@@ -237,7 +236,7 @@ async def run_queue_plan(admin: BasicAdmin, cluster: Cluster, plan: QueuePlan) -
     await admin.create_topics(jobs, if_not_exists=True)
     await wait_for_leaders(cluster, [queue.topic])
     if plan.configs[RESET] == "earliest":
-        await _set_start(admin, cluster, queue)
+        await set_start(admin, cluster, queue.group, queue.topic)
     if plan.is_new:
         general = values[DEAD_LETTERS] or next(iter(_by_topic(values).values()))
         last = [] if values[DEAD_LETTERS] else [ConfigChange(DEAD_LETTERS, AlterOp.SET, general)]
@@ -255,15 +254,15 @@ async def run_queue_plan(admin: BasicAdmin, cluster: Cluster, plan: QueuePlan) -
             await _wait_for_dead_letters(admin, cluster, queue, DEAD_LETTERS)
 
 
-async def _set_start(admin: BasicAdmin, cluster: Cluster, queue: QueueDescription) -> None:
+async def set_start(admin: BasicAdmin, cluster: Cluster, group: str, topic: str) -> None:
     """Give the group start offsets, so that it shows a lag even before a worker reads the topic."""
-    known = (await admin.list_share_group_offsets([queue.group]))[queue.group]
-    names = [(queue.topic, n) for n in cluster.metadata.topics[queue.topic].partitions]
+    known = (await admin.list_share_group_offsets([group]))[group]
+    names = [(topic, n) for n in cluster.metadata.topics[topic].partitions]
     if names := [name for name in names if name not in known or known[name].start_offset is None]:
         firsts = await admin.list_offsets(dict.fromkeys(names, OffsetSpec.EARLIEST))
         starts = {name: firsts[name].offset for name in names}
         try:
-            await admin._set_share_offsets(queue.group, starts, None, encode_tag(ONLY_NEW))
+            await admin._set_share_offsets(group, starts, None, encode_tag(ONLY_NEW))
         except AdminError as error:
             # Apache Kafka refuses if the group has members. They start at the beginning anyway.
             if any(getattr(e, "code", None) is not _RUNNING for e in error.failures.values()):

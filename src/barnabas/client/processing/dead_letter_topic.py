@@ -77,6 +77,13 @@ class RedrivenOffsets:
         before = offset < position or (offset < gaps.frontier and offset not in gaps.missing)
         return before or offset in self._now.get(partition, ())
 
+    def unsent(self, partition: int, first: int, end: int) -> int:
+        """Count the offsets from `first` to before `end` that were not committed as sent back."""
+        position, gaps = self._known.get(partition, (0, NOTHING))
+        first = max(first, position)
+        skipped = sum(first <= each < end for each in gaps.missing)
+        return skipped + max(0, end - max(first, gaps.frontier))
+
     def add(self, partition: int, offset: int) -> None:
         """Mark this dead letter as sent back."""
         self._now.setdefault(partition, set()).add(offset)
@@ -128,6 +135,11 @@ class DeadLetterTopic:
     def count(self) -> int:
         """An upper bound on the number of dead letters. Compaction and transactions leave gaps."""
         return sum(self._ends.values()) - sum(self._starts.values())
+
+    @property
+    def waiting(self) -> int:
+        """Like `count`, without the dead letters that were sent back."""
+        return sum(self.sent.unsent(n[1], self._starts[n], end) for n, end in self._ends.items())
 
     async def letters(
         self, filters: Sequence[Filter], *, with_sent: bool

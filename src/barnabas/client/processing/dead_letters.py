@@ -12,6 +12,7 @@ from barnabas.client.consumer.records import Event
 from barnabas.client.processing.failures import leaves
 from barnabas.records.record import Headers, Record
 from barnabas.telemetry import message_of, traceback_of
+from barnabas.wire.share_tags import RETRIED, retried_topic
 
 PREFIX = "__dlq.errors."
 REDRIVES = "__dlq.redrives"
@@ -82,6 +83,8 @@ def read_reason(headers: Headers) -> Reason:
         for prefix in (PREFIX, *_FOREIGN):
             if name.startswith(prefix):
                 found[name.removeprefix(prefix)] = text
+    if (topic := found.get("topic")) and retried_topic(topic) != topic:
+        found |= {"topic": retried_topic(topic), "partition": str(RETRIED)}
     return Reason(
         found.get("topic"),
         _number(found.get("partition")),
@@ -94,6 +97,11 @@ def read_reason(headers: Headers) -> Reason:
         found.get("exception.stacktrace", found.get("stacktrace")),
         _number(redrives) or 0,
     )
+
+
+def is_job(letter: Record) -> bool:
+    """Whether a dead letter is a share group's."""
+    return {PREFIX + "delivery.count", PREFIX + "group"} <= {name for name, _ in letter.headers}
 
 
 def has_record(letter: Record) -> bool:

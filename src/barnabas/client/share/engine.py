@@ -79,7 +79,7 @@ from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.share_fetch_response import PartitionData
 from barnabas.wire.partitions import TopicIdPartition
 from barnabas.wire.private_tags import find_tag
-from barnabas.wire.share_tags import HELD_BACK, SUSPECT, WORKER
+from barnabas.wire.share_tags import HELD_BACK, RETRIED, SUSPECT, WORKER
 
 _log = get_logger("barnabas.client")
 HOLDING_WAIT_MS: Final = 100
@@ -152,7 +152,7 @@ class ShareEngine:
         self._config = setup.config
         self._cluster = Cluster(ports, setup.addresses, setup.client)
         self._membership = Membership(self._cluster, setup, self._reassigned)
-        self.sources = Sources(self._cluster, self._membership, setup.topics)
+        self.sources = Sources(self._cluster, self._membership, setup)
         self._holdings = Holdings()
         self._suspects = Suspects(self._holdings)
         self._held_back = HeldBackLog(self.clock, setup.config.group_id)
@@ -214,10 +214,12 @@ class ShareEngine:
 
         Only fetches that began after the time `since_ms` count.
         """
+        if not self.sources.has_looked:
+            return False
         for session in map(self._sessions.get, list(self.sources.leaders)):
             if session is None or (times := session.empty_ms) is None:
                 return False
-            first_ms, last_ms = times
+            first_ms, last_ms = max(times[0], self.sources.retries_ms + 1), times[1]
             if last_ms <= since_ms or last_ms - first_ms < (
                 0 if session.extended else PLAIN_EMPTY_MS
             ):
@@ -440,6 +442,8 @@ class ShareEngine:
         if not self.closing and self.fatal is None:
             if self.sources.begin_refresh():
                 self._spawn(self.sources.refresh(self._refreshed))
+            if self.sources.begin_look():
+                self._spawn(self.sources.look())
             if self._suspects.is_active:
                 self._isolate(now)
             if not self._suspects.is_active:
@@ -806,6 +810,8 @@ class ShareEngine:
         topic = self._cluster.metadata.names.get(topic_id)
         what = f"{topic}-{part.partition_index}: {part.error_message or 'no records'}"
         error = broker_error(part.error_code, what, "Read")
+        if is_denial(error) and self.sources.retries.pop(topic or "", None):
+            _log.warning("this worker gets no retried jobs: %s", error)
         return [] if self.sources.rest(partition) else [error]
 
     def _receive(
@@ -815,8 +821,10 @@ class ShareEngine:
         topic = self._cluster.metadata.names.get(topic_id)
         if topic is None:  # the topic was deleted
             return
+        origin = self.sources.retries.get(topic)
+        name = (topic, part.partition_index) if origin is None else (origin, RETRIED - partition[1])
         events, unused, damage, has_due_times = self._unpacker.unpack(
-            (topic, part.partition_index), part.records or b"", part.acquired_records
+            name, part.records or b"", part.acquired_records
         )
         for first, last, kind in unused:
             session.unused.setdefault((partition, Verdict(kind)), []).append((first, last))

@@ -10,13 +10,17 @@ from typing import Final
 
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import Coordinator
-from barnabas.client.errors import AuthenticationFailed, ClientError, broker_error
+from barnabas.client.errors import AuthenticationFailed, ClientError, broker_error, only
 from barnabas.client.metadata import COORDINATOR_MOVED
 from barnabas.client.share.settings import ShareSettings
 from barnabas.client.timeout import within
 from barnabas.telemetry import get_logger
 from barnabas.wire import uuids
 from barnabas.wire.errors import ErrorCode, KafkaError
+from barnabas.wire.messages import describe_share_group_offsets_request as describe
+from barnabas.wire.messages.describe_share_group_offsets_response import (
+    DescribeShareGroupOffsetsResponse,
+)
 from barnabas.wire.messages.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from barnabas.wire.messages.share_group_heartbeat_response import ShareGroupHeartbeatResponse
 from barnabas.wire.private_tags import encode_tag, find_tag
@@ -79,6 +83,16 @@ class Membership:
                 self._cluster.outages.failed("The heartbeat", error)
                 if failures == 5:
                     _log.warning("group %r: heartbeats fail: %s", self._coordinator.group_id, error)
+
+    async def topics_with_offsets(self) -> set[str]:
+        """The group's topics that this login may describe. Raises `KafkaError`, `ClientError`."""
+        group = describe.DescribeShareGroupOffsetsRequestGroup(self._coordinator.group_id, None)
+        connection = self._coordinator.connection or await self._coordinator.find()
+        request = describe.DescribeShareGroupOffsetsRequest([group])
+        response = await connection.request(request, DescribeShareGroupOffsetsResponse)
+        if code := (found := only(response.groups, "share group offsets")).error_code:
+            raise broker_error(code, f"share group {group.group_id!r}")
+        return {each.topic_name for each in found.topics}
 
     async def leave(self) -> None:
         """Leave the group. If the coordinator is unreachable, the member's session times out."""

@@ -227,6 +227,7 @@ class ShareProcessor(Stoppable[Processed]):
     async def _open(self) -> None:
         await self._runner.open()
         self._engine.processing = True
+        self._engine.sources.look_again()
         calls = self._runner.running, tuple if self._hook is None else self._hook.running
         self._engine.soon(self._running.monitor.watch, *calls, self._plan.timeout_ms)
 

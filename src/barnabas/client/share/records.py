@@ -31,7 +31,8 @@ class ShareEvent(NamedTuple, Generic[K, V]):
 
     `delivery_count` starts at 1. It counts every delivery, including those that Barnabas doesn't
     count towards the limit on attempts, such as one that ended with `RetryAfter`. `timestamp_type` is
-    "CreateTime" or "LogAppendTime".
+    "CreateTime" or "LogAppendTime". A dead letter that is retried for its group alone has its original
+    `topic`, the `partition` -1, and a new `offset`.
     """
 
     topic: str

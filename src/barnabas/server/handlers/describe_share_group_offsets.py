@@ -3,6 +3,7 @@
 v1 adds the lag (KIP-1226). That is the number of offsets still in the log that the group has not
 finished, or -1 if it is unknown. A partition that does not exist has the start offset -1.
 A broker, which has ClusterAction, may ask only for a group's topics (`TOPIC_IDS`).
+With `JOBS`, the partitions' leader counts their jobs instead, and can give NOT_LEADER_OR_FOLLOWER.
 
 Errors for each group: UNSUPPORTED_VERSION, GROUP_AUTHORIZATION_FAILED, INVALID_GROUP_ID, and
 coordinator errors such as NOT_COORDINATOR. Errors for each partition: TOPIC_AUTHORIZATION_FAILED,
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from barnabas.security.operations import Operation
 from barnabas.server.coordinators.groups.share.group import NOTHING, Assignment, ShareGroup
 from barnabas.server.coordinators.share.ranges import NO_OFFSET
+from barnabas.server.coordinators.share.shard import ShareKey
 from barnabas.server.handlers.common.share_groups import check_named_group
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages.describe_share_group_offsets_request import (
@@ -27,7 +29,7 @@ from barnabas.wire.messages.describe_share_group_offsets_response import (
     DescribeShareGroupOffsetsResponseTopic,
 )
 from barnabas.wire.private_tags import encode_tag, find_tag
-from barnabas.wire.share_tags import TOPIC_IDS, encode_given_up, find_given_up
+from barnabas.wire.share_tags import JOB_COUNTS, JOBS, TOPIC_IDS, encode_given_up, find_given_up
 
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
@@ -89,7 +91,15 @@ async def _describe(
                 if index in topic.partitions:
                     result = results.setdefault((topic.id, index), result)
             topics[-1].partitions.append(result)
-    await _fill(broker, group_id, results, with_lag=request.api_version >= LAG_FROM)
+    if find_tag(wanted.unknown_tags, JOBS) is None:
+        await _fill(broker, group_id, results, with_lag=request.api_version >= LAG_FROM)
+        return topics
+    async for key, result in broker.slices.each(list(results.items())):
+        try:
+            counts = await broker.shares.backlog.count(ShareKey(group_id, *key), len(results))
+            result.unknown_tags = encode_tag(JOBS, JOB_COUNTS.pack(*counts))
+        except KafkaError as error:
+            result.error_code = error.code
     return topics
 
 

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from barnabas import __version__
@@ -159,7 +160,11 @@ class NodePages:
             space = await ports.executor.run(lambda: storage.volumes(manager))
             logs = list(node.manager.logs.values())
             await learn_sizes(logs, ports.disk, ports.executor, lambda: ports.clock.sleep(0))
-        return Page(200, prometheus.pieces(self._families(usage, space)), prometheus.CONTENT_TYPE)
+        families = self._families(usage, space)
+        if node.serves and (queues := share.queue_ids(node.broker.image)):
+            counts = await node.broker.shares.backlog.of_queues(queues)
+            families = chain(families, share.jobs(counts, node.broker.image))
+        return Page(200, prometheus.pieces(families), prometheus.CONTENT_TYPE)
 
     def _families(self, usage: Usage, space: storage.Volumes) -> Iterator[str]:
         node, clock = self._node, self._ports.clock

@@ -14,6 +14,7 @@ partition's leader keeps it in memory, and stores its changes with the share coo
 - `offsets.py` runs on the group coordinator instead. It initializes, resets and deletes share
   partitions.
 - `queue_retention.py` runs on every replica, and keeps retention from deleting unfinished jobs.
+- `backlog.py` counts a share partition's jobs, for operators and metrics.
 - `service.py` builds all of these for the handlers.
 
 Nothing here is imported before a share group's first request, unless there is a queue.

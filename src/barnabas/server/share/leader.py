@@ -62,7 +62,7 @@ from barnabas.wire.messages import initialize_share_group_state_request as initi
 from barnabas.wire.messages import read_share_group_state_request as read_request
 from barnabas.wire.messages import read_share_group_state_summary_request as summary_request
 from barnabas.wire.messages import write_share_group_state_request as write_request
-from barnabas.wire.share_tags import GivenUp, HeldBack, encode_given_up
+from barnabas.wire.share_tags import GivenUp, HeldBack, encode_given_up, retried_topic
 
 if TYPE_CHECKING:
     from barnabas.ports import Timer
@@ -443,7 +443,9 @@ class ShareLeader:
         return self.hosted.replica.high_watermark
 
     def _settings(self) -> DeliverySettings:
-        settings = self._parts.settings(self.key.group_id).for_topic(self.hosted.topic)
+        settings = self._parts.settings(self.key.group_id).for_topic(
+            retried_topic(self.hosted.topic)
+        )
         return settings.for_workers() if self.has_workers else settings
 
     def _current(self) -> SharePartition | None:
@@ -543,7 +545,7 @@ class ShareLeader:
         ranges = from_batches(result.state_batches)
         if start == NO_OFFSET:
             # Store the start before any delivery, or the next leader might choose a later one.
-            start = await self._first_offset(settings)
+            start = await first_offset(self.hosted, self._reader, settings, self._now())
             await self._write(Changes(0, start, 0, []))
         elif inherited and _reached(result) > self.hosted.log.end_offset:
             start, ranges = min(start, self.hosted.replica.epoch_start_offset), []
@@ -590,19 +592,6 @@ class ShareLeader:
         self._warn(text, start)
         part = initialize_request.PartitionData(self.key.partition, self._state_epoch, start)
         await self._call_while_loading(INITIALIZE, part)
-
-    async def _first_offset(self, settings: DeliverySettings) -> int:
-        hosted = self.hosted
-        if settings.offset_reset == "earliest":
-            return hosted.log.earliest_offset
-        end = (
-            hosted.last_stable_offset if settings.committed_only else hosted.replica.high_watermark
-        )
-        duration_ms = reset_duration_ms(settings.offset_reset)
-        if duration_ms is None:
-            return end
-        found = await self._reader.offset_at(max(0, self._now().wall - duration_ms))
-        return end if found is None else min(end, found)
 
     async def _write(self, changes: Changes) -> None:
         """Store changes with the share coordinator, and retry until that succeeds.
@@ -726,6 +715,20 @@ class Read(NamedTuple):
     partition: SharePartition
     offset: int
     found: Slice
+
+
+async def first_offset(
+    hosted: HostedPartition, reader: LogReader, settings: DeliverySettings, now: Now
+) -> int:
+    """The offset at which a group starts in a partition that has no start offset yet."""
+    if settings.offset_reset == "earliest":
+        return hosted.log.earliest_offset
+    end = hosted.last_stable_offset if settings.committed_only else hosted.replica.high_watermark
+    duration_ms = reset_duration_ms(settings.offset_reset)
+    if duration_ms is None:
+        return end
+    found = await reader.offset_at(max(0, now.wall - duration_ms))
+    return end if found is None else min(end, found)
 
 
 def _reached(state: read_response.PartitionResult) -> int:

@@ -2,6 +2,7 @@
 
 A queue (`own.is_queue`) needs a partition from its stored start offset on. Until it has a
 start there, it needs the whole partition, if it works on the topic or its configs name the topic.
+Configs outlive a deleted group, so they count only while the group works on some topic.
 
 Every replica asks the share coordinators before it deletes by time, and uses the result at once. So
 nothing is stored, and restarts and elections change nothing. Without a result, nothing expires.
@@ -50,9 +51,9 @@ GATHER_MS: Final = 100
 
 
 class _Survey(NamedTuple):
-    """The ids of the queues' topics. A queue whose topics are unknown is left out."""
+    """The ids of the queues' topics. They are None or left out if they are unknown."""
 
-    topics: dict[str, set[bytes]]
+    topics: dict[str, set[bytes] | None]
     done: asyncio.Event
 
 
@@ -98,26 +99,28 @@ class QueueRetention:
         finally:
             del self._unfinished[log]
 
-    async def _survey(self, queues: Collection[str]) -> dict[str, set[bytes]]:
+    async def _survey(self, queues: Collection[str]) -> dict[str, set[bytes] | None]:
         if (survey := self._next) is None:
             survey = self._next = _Survey({}, asyncio.Event())
             try:
                 await self._node.clock.sleep(GATHER_MS)
                 self._next = None
-                await asyncio.gather(*(self._note_topics(survey, each) for each in queues))
+                found = await asyncio.gather(*map(self.topics_of, queues))
+                survey.topics.update(zip(queues, found, strict=True))
             finally:
                 survey.done.set()
         await survey.done.wait()
         return survey.topics
 
-    async def _note_topics(self, survey: _Survey, group_id: str) -> None:
+    async def topics_of(self, group_id: str) -> set[bytes] | None:
+        """The ids of a share group's topics, or None if its coordinator does not say."""
         if (groups := self._node.image.topics.by_name.get(CONSUMER_OFFSETS)) is None:
-            return
+            return None
         leader = groups.partitions[partition_for(group_id, len(groups.partitions))].leader
         with suppress(ClientError, KafkaError):
             if leader == self._node.node_id:
-                survey.topics[group_id] = set(await self._offsets.topic_ids(group_id))
-            elif leader >= 0:
+                return set(await self._offsets.topic_ids(group_id))
+            if leader >= 0:
                 wanted = DescribeShareGroupOffsetsRequestGroup(group_id, [])
                 wanted.unknown_tags = encode_tag(TOPIC_IDS)
                 response = await self._peers.shared_peer(leader, "queue-topics").request(
@@ -127,7 +130,8 @@ class QueueRetention:
                 )
                 for group in response.groups:
                     if (ids := find_tag(group.unknown_tags, TOPIC_IDS)) is not None:
-                        survey.topics[group_id] = {ids[n : n + 16] for n in range(0, len(ids), 16)}
+                        return {ids[n : n + 16] for n in range(0, len(ids), 16)}
+        return None
 
     async def _needed_from(self, log: Log, group_id: str, its_topics: set[bytes] | None) -> int:
         image = self._node.image
@@ -147,4 +151,4 @@ class QueueRetention:
                 return 0
             if state.state_epoch > 0 or state.start_offset >= 0:
                 return max(0, state.start_offset) if index == log.partition else 0
-        return 0 if is_named else MAX_LONG
+        return 0 if is_named and its_topics != set() else MAX_LONG

@@ -3,6 +3,7 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
+from barnabas.server.share.backlog import Backlog
 from barnabas.server.share.dead_letters import DeadLetterWriter
 from barnabas.server.share.offsets import ShareOffsets
 from barnabas.server.share.queue_retention import QueueRetention
@@ -43,3 +44,4 @@ class ShareService:
         self.sessions = ShareSessions(node, reader, state, dead_letters)
         self.offsets = ShareOffsets(node, coordinators, state, logs.partitions, peers)
         self.retention = QueueRetention(node, state, self.offsets, peers)
+        self.backlog = Backlog(node, logs.partitions, reader, state, self.sessions, self.retention)
