@@ -2,7 +2,6 @@
 
 import sqlite3
 from contextlib import closing
-from pathlib import Path
 
 import api
 import invoices
@@ -10,7 +9,6 @@ import pytest
 import revenue
 from fastapi.testclient import TestClient
 
-from barnabas.admin import NewTopic
 from barnabas.streams import KafkaStreams
 from barnabas.sync import Admin
 
@@ -22,19 +20,14 @@ ORDERS = [
 
 
 @pytest.fixture
-def admin(fresh_kafka, monkeypatch, tmp_path):
-    """A node of its own, on which the API has stored the orders."""
-    settings = tmp_path / "client.properties"
-    settings.write_text(f"bootstrap.servers={fresh_kafka.bootstrap_servers}")
-    monkeypatch.setenv("BARNABAS_CLIENT_CONFIG", str(settings))
+def admin(kafka_application, monkeypatch, tmp_path):
+    """A node with the topics and queues of barnabas.yaml, on which the API has stored the orders."""
     monkeypatch.chdir(tmp_path)
-    with Admin(bootstrap_servers=fresh_kafka.bootstrap_servers) as admin:
-        admin.create_queue("orders", group="invoices")
-        admin.create_topics([NewTopic("revenue")], if_not_exists=True)
-        with TestClient(api.app) as client:
-            for each in ORDERS:
-                order = each | {"placed": f"2026-11-02T{each['at']}Z"}
-                assert client.post("/orders", json=order).status_code == 201
+    with TestClient(api.app) as client:
+        for each in ORDERS:
+            order = each | {"placed": f"2026-11-02T{each['at']}Z"}
+            assert client.post("/orders", json=order).status_code == 201
+    with Admin(bootstrap_servers=kafka_application.bootstrap_servers) as admin:
         yield admin
 
 
@@ -46,11 +39,9 @@ def test_orders_with_an_address_get_an_invoice(admin, capsys):
 
 
 @pytest.mark.usefixtures("admin")
-def test_each_minute_has_a_row_in_the_database(fresh_kafka, connect_worker):
-    servers = fresh_kafka.bootstrap_servers
-    app = KafkaStreams(revenue.topology, application_id="revenue", bootstrap_servers=servers)
-    app.run(until_drained=True)
-    connect_worker.add(Path(__file__).with_name("barnabas.yaml"))
+def test_each_minute_has_a_row_in_the_database(connect_worker, kafka_application_file):
+    KafkaStreams(revenue.topology, application_id="revenue").run(until_drained=True)
+    connect_worker.add(kafka_application_file)
     connect_worker.drain()
     with closing(sqlite3.connect("shop.db")) as database:
         rows = database.execute("select orders, amount from revenue order by minute").fetchall()

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from importlib.machinery import ModuleSpec, PathFinder
+from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Literal
 from uuid import uuid4
@@ -197,6 +198,64 @@ def fresh_kafka(
 
     with Broker(kafka_config, clock=kafka_clock) as broker, broker.on_its_clock():
         yield broker
+
+
+@pytest.fixture
+def kafka_application_file(request: pytest.FixtureRequest) -> Path:
+    """The file for `kafka_application`. Override it to name another.
+
+    It is the nearest barnabas.yaml or barnabas.yml, from the folder of the test (`request`) upwards.
+
+    Example:
+        @pytest.fixture
+        def kafka_application_file():
+            return Path(__file__).parent / "deploy" / "shop.yaml"
+    """
+    from barnabas.operations.apply.variables import default_file
+
+    for path in map(default_file, request.path.parents):
+        if path.is_file():
+            return path
+    pytest.fail(
+        f"kafka_application found no barnabas.yaml in {request.path.parent} or above it. Write "
+        "one, or return its path from a fixture named kafka_application_file.",
+        pytrace=False,
+    )
+
+
+@pytest.fixture
+def kafka_application(
+    kafka_application_file: Path,
+    fresh_kafka: "Broker",
+    tmp_path_factory: pytest.TempPathFactory,
+    monkeypatch: pytest.MonkeyPatch,
+) -> "Broker":
+    """`fresh_kafka`, with the topics, queues and event stores of `kafka_application_file`.
+
+    Each topic has one replica. Connectors, webhooks, programs and logins are left out, so their
+    variables need not be set. For one test, `monkeypatch` makes clients and commands without an
+    address reach this broker, and gives Streams a state folder from `tmp_path_factory`.
+
+    Example:
+        def test_orders(kafka_application):
+            with sync.Producer() as producer:
+                producer.send("orders", b"100")
+    """
+    from barnabas.host.net.announcements import STREAMS_STATE
+    from barnabas.operations.exits import Failure
+    from barnabas.testing.application import apply_file
+
+    folder, address = tmp_path_factory.mktemp("barnabas"), fresh_kafka.bootstrap_servers
+    (settings := folder / "client.properties").write_text(f"bootstrap.servers={address}\n", "utf-8")
+    monkeypatch.setenv("BARNABAS_CLIENT_CONFIG", str(settings))
+    monkeypatch.setenv("BARNABAS_BOOTSTRAP", address)
+    monkeypatch.delenv("BARNABAS_COMMAND_CONFIG", raising=False)  # It may name another cluster.
+    monkeypatch.setenv(STREAMS_STATE, str(folder / "streams"))
+    try:
+        apply_file(str(kafka_application_file), address)
+    except Failure as error:
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+    return fresh_kafka
 
 
 @pytest.fixture

@@ -1,7 +1,7 @@
 """Reads `barnabas.yaml`, for every command that takes it. docs/dev.md has the format."""
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import PurePath
 from typing import Final, Literal, NamedTuple
 
@@ -17,7 +17,7 @@ from barnabas.operations.apply.spec import (
     read_value,
     spec_in,
 )
-from barnabas.operations.apply.webhooks import Webhook, webhooks_in
+from barnabas.operations.apply.webhooks import MAX_MESSAGE_BYTES, Webhook, webhooks_in
 from barnabas.operations.exits import Exit, Failure
 
 OWN_LABELS: Final = ("dev", "node", "console", "registry", "gateway", "connect")
@@ -55,7 +55,7 @@ class Needs(NamedTuple):
     streams: tuple[str, ...] = ()
     transactional_ids: tuple[str, ...] = ()
     registers_schemas: bool = False
-    connector: Literal["", "sink", "source"] = ""
+    connector: Literal["", "sink", "source", "mirror"] = ""
 
 
 class Application(NamedTuple):
@@ -82,6 +82,7 @@ def read_application(
     sections: Collection[str] = ALL_SECTIONS,
     deploying: bool = False,
     logins: bool = True,
+    on_mistake: Callable[[str, Failure], None] | None = None,
 ) -> Application:
     """Parse a file, and read the variables and files that it refers to.
 
@@ -93,6 +94,8 @@ def read_application(
         sections: The sections to read.
         deploying: Leave out the programs' commands, and all that runs if the file has no `name`.
         logins: False leaves out `users`, `acls` and the webhooks' passwords.
+        on_mistake: Gets the name and the error of a connector that has a mistake. That connector
+            is then left out, and nothing is raised.
 
     Raises:
         Failure: The file has a mistake. The message names its line.
@@ -107,8 +110,8 @@ def read_application(
         spec.left_out = [name for name in found if name not in spec.sections]
         # A topic's config may happen to have the same value as a connector's setting.
         file.local_values, file.secrets = {}, set()
-        name = _name(file, found["name"]) if "name" in found else None
-        return _application(file, spec, name, given, deploying=deploying, logins=logins)
+        spec.name = _name(file, found["name"]) if "name" in found else None
+        return _application(file, spec, given, deploying, logins, on_mistake)
     except RecursionError:
         raise Failure(f"{path} is nested too deeply, or contains itself.", Exit.USAGE) from None
 
@@ -122,20 +125,30 @@ def _name(file: Document, node: Node) -> str:
 def _application(
     file: Document,
     spec: Spec,
-    name: str | None,
     sections: Mapping[str, Node],
-    *,
     deploying: bool,
     logins: bool,
+    on_mistake: Callable[[str, Failure], None] | None,
 ) -> Application:
-    programs, needs = {}, {}
+    name, programs, needs = spec.name, {}, {}
     for program, node in file.mapping(sections.get("programs")).items():
         given = _fields(file, program, node, is_named=name is not None)
         needs[program] = _needs(file, f"the program {program}", node, given)
         if "command" in given and not deploying:
             programs[program] = _program(file, node, given)
-    connectors, of_connectors = _connectors(file, sections.get("connectors"), is_named=bool(name))
+    connectors, of_connectors = [], {}
+    for each, node in file.mapping(sections.get("connectors")).items():
+        try:
+            connector, of_connectors[each] = _connector(file, each, node, is_named=bool(name))
+            connectors.append(connector)
+        except Failure as error:
+            if on_mistake is None:
+                raise
+            on_mistake(each, error)
     webhooks = webhooks_in(file, sections.get("webhooks"), passwords=logins)
+    for hook in webhooks:
+        configs = spec.webhook_topics.setdefault(hook.topic, {})
+        configs |= {"max.message.bytes": str(MAX_MESSAGE_BYTES)} if hook.scheme == "github" else {}
     # To hide a value as short as "1" would only garble messages.
     read = file.fallbacks, file.local_values, {each for each in file.secrets if len(each) > 3}
     return Application(spec, programs, connectors, webhooks, name, needs, of_connectors, *read)
@@ -211,16 +224,12 @@ def _program(file: Document, node: Node, given: Mapping[str, Node]) -> Program:
     return Program(command, variables, watch)
 
 
-def _connectors(
-    file: Document, section: Node | None, *, is_named: bool
-) -> tuple[list[Connector], dict[str, Needs]]:
+def _connector(file: Document, name: str, node: Node, *, is_named: bool) -> tuple[Connector, Needs]:
     # In a file without a name, these two may be settings of the user's own connector.
-    keys, found, needs = ("reads", "writes") if is_named else (), [], {}
-    for name, node in file.mapping(section).items():
-        given = {key: each for key, each in file.mapping(node).items() if key in keys}
-        needs[name] = _needs(file, f"the connector {name}", node, given)
-        found.append(Connector(needs[name].place, _config(file, name, node, keys)))
-    return found, needs
+    keys = ("reads", "writes") if is_named else ()
+    given = {key: each for key, each in file.mapping(node).items() if key in keys}
+    needs = _needs(file, f"the connector {name}", node, given)
+    return Connector(needs.place, _config(file, name, node, keys)), needs
 
 
 def _config(file: Document, name: str, node: Node, without: Sequence[str]) -> dict[str, str]:

@@ -53,6 +53,7 @@ _ACL_KEYS: Final = (
     "deny",
     "host",
 )
+_TIERED: Final = "remote.storage.enable"
 _ENTITIES: Final = ("user", "client_id", "ip")
 _QUOTAS: Final = (
     "producer_byte_rate",
@@ -98,6 +99,8 @@ class Spec:
 
     path: str
     sections: frozenset[str]
+    name: str | None = None
+    """The application's name, if the file has one."""
     left_out: list[str] = field(default_factory=list)
     """The file's other sections."""
     topics: dict[str, Topic] = field(default_factory=dict)
@@ -117,6 +120,8 @@ class Spec:
     """Whether the cluster may be another than the laptop's, for which `.env` is meant."""
     used_topics: set[str] = field(default_factory=set)
     """The topics, or prefixes with `*`, that the file's application uses. They are never pruned."""
+    webhook_topics: dict[str, dict[str, str]] = field(default_factory=dict)
+    """The topics that webhooks write, each with the configs that it needs unless it has its own."""
     logins: set[str] = field(default_factory=set)
     """The users that belong to the file's application, and may have only the ACLs in `acls`."""
 
@@ -131,6 +136,24 @@ class Spec:
     def is_event_store(self, topic: str) -> bool:
         """Whether the file makes this topic an event store."""
         return _STORE_PARTITIONS in self.configs.get(ConfigResource(ResourceType.TOPIC, topic), {})
+
+    def fit_one_node(self) -> None:
+        """Leave out what only a production cluster can give, and note it in `warnings`."""
+        sizes = [each.replication_factor for each in self.topics.values()]
+        sizes += [each.replication_factor for each in self.queues]
+        if any((factor or 1) > 1 for factor in sizes):
+            self.warnings.append("Each topic has one replica here, because there is one node.")
+        self.topics = {n: t._replace(replication_factor=None) for n, t in self.topics.items()}
+        self.queues = [each._replace(replication_factor=None) for each in self.queues]
+        for each in [r for r in self.configs if r.kind is ResourceType.BROKER and r.name]:
+            text = f"The configs of broker {each.name} are left out. `default` applies."
+            self.warnings.append(text)
+            del self.configs[each]
+        for resource, configs in self.configs.items():
+            if str(configs.get(_TIERED)).lower() == "true":
+                text = f"{resource.name} is not tiered here, as there is no object store."
+                self.warnings.append(text)
+                del configs[_TIERED]
 
     def located(self, name: str, text: str) -> str:
         """Begin a message about `name` with the line of the setting that it names, or its own."""
@@ -158,13 +181,6 @@ def spec_in(file: Document, given: Mapping[str, Node], key_of: KeyOf) -> Spec:
     for node in file.items(given.get("quotas")):
         _add_quotas(spec, file, node)
     return spec
-
-
-def read_spec(path: str, key_of: KeyOf) -> Spec:
-    """Read what a file asks of the cluster."""
-    from barnabas.operations.apply.application import read_application
-
-    return read_application(path, key_of, sections=CLUSTER_SECTIONS).spec
 
 
 def _add_resource(
