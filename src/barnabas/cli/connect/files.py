@@ -19,6 +19,8 @@ class ConnectorFile(NamedTuple):
     path: str
     config: dict[str, str]
     initial_state: str | None
+    application_file: str | None = None
+    """If that file is an application's, its name. `path` then also has the line."""
 
 
 class WorkerPlan(NamedTuple):
@@ -57,11 +59,13 @@ def connectors_in(path: str, documents: list[dict[str, Any]] | None = None) -> l
     """
     if has_connectors(documents := documents or read_documents(path)):
         connectors = read_application(path, sections=["connectors"]).connectors
-        return [ConnectorFile(each.place, each.config, None) for each in connectors]
+        return [ConnectorFile(each.place, each.config, None, path) for each in connectors]
     found = []
     for document in documents:
         config, initial = connector_in(document, Path(path).stem)
         if initial is not None and str(initial).upper() not in STATES:
             raise Failure(f"{path}: initial_state must be {', '.join(STATES)}.", Exit.USAGE)
-        found.append(ConnectorFile(path, config, initial and initial.upper()))
+        # `barnabas dev` passes on the connectors of an application's file, with their origin.
+        place, file = document.get("x-place", path), document.get("x-file")
+        found.append(ConnectorFile(place, config, initial and initial.upper(), file))
     return found

@@ -2,6 +2,9 @@
 
 Their results are the bodies of Kafka Connect's responses. Only the leader changes connectors, so on
 any other worker those operations raise `ForwardRequired`, and the REST API forwards the request.
+
+A standalone worker reads its connectors from files at each start. Any other change to them would be
+lost then, so it is refused.
 """
 
 import asyncio
@@ -37,11 +40,21 @@ def status_body(status: Status) -> dict[str, Any]:
 
 
 class Operations:
-    """The operations on one worker. The methods raise `RestError` and `ForwardRequired`."""
+    """The operations on one worker. The methods raise `RestError` and `ForwardRequired`.
 
-    def __init__(self, worker: Worker) -> None:
-        self.worker = worker
+    `for_files` is for the caller that starts the connectors of the worker's files.
+    """
+
+    def __init__(self, worker: Worker, *, for_files: bool = False) -> None:
+        self.worker, self._for_files = worker, for_files
         self._patching = asyncio.Lock()
+
+    def _require_own(self, name: str) -> None:
+        """Raise a 409 error if the worker's next start would undo a change to this connector."""
+        config = self.worker.config
+        if (file := config.owners.get(name, config.application_file)) and not self._for_files:
+            text = f"Connector {name} is managed by {file}, so a restart would undo this change."
+            raise RestError(409, f"{text} Make it in that file.")
 
     def stored(self, name: str, missing: str = "Connector {} not found") -> Stored:
         """Return a connector's stored state, or raise a 404 error with the message `missing`."""
@@ -118,6 +131,8 @@ class Operations:
     ) -> bool:
         """Create a connector or replace its config. Return True if it was created."""
         await self.require_leader()
+        if (stored := self.worker.state.get(name)) is None or stored.config != config:
+            self._require_own(name)
         spec = await output_forms.load(self.worker, config, validate=True)
         if spec.problems:
             lines = "".join(f"\n{setting}: {text}" for setting, text in spec.problems)
@@ -147,6 +162,7 @@ class Operations:
         statuses = self.worker.statuses
         async with self._leading():
             self.stored(name)
+            self._require_own(name)
             await self.worker.write(config_store.deletion_records(name))
         await self.worker.supervisor.reconcile()
         for task in (CONNECTOR, *statuses.of(name)):

@@ -4,6 +4,7 @@ Every value that a config provider returns is remembered, and so is every litera
 config. `Secrets.redact` removes them from text before it is logged or shown.
 """
 
+import json
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -95,7 +96,8 @@ class Secrets:
         resolved, problems = dict(raw), []
         for key, text in raw.items():
             try:
-                resolved[key] = _PLACEHOLDER.sub(self._lookup, text)
+                # A value without placeholders stays the same object, which may know its file.
+                resolved[key] = _PLACEHOLDER.sub(self._lookup, text) if "${" in text else text
             except (ConnectError, ValueError) as error:
                 problems.append(Problem(key, str(error)))
             if _SENSITIVE.search(key):
@@ -131,7 +133,9 @@ class Secrets:
     def redact(self, text: str) -> str:
         """Return `text` with all known secrets and all passwords in URLs hidden."""
         for value, _ in self._longest_first():
-            for form in {value, repr(value)[1:-1]}:
+            forms = {value, repr(value)[1:-1]}
+            # A line of the JSON log escapes both once more.
+            for form in forms | {json.dumps(each, ensure_ascii=False)[1:-1] for each in forms}:
                 text = _replace(text, form, HIDDEN)
         return _URL_PASSWORD.sub(lambda m: f"{m[1]}{HIDDEN}@" if m[1] else m[2] + HIDDEN, text)
 

@@ -45,6 +45,7 @@ from barnabas.connect.runtime.task import (
     Backoff,
     Task,
     TaskRunner,
+    failed_event,
 )
 from barnabas.connect.runtime.topics import visible_topics
 from barnabas.host.clock import monotonic_ms
@@ -227,7 +228,8 @@ class Supervisor:
                 spec = error.spec if isinstance(error, output_forms.FormUndecided) else spec
                 restart, text = backoff.after(error, spec), worker.config.secrets.describe(error)
                 if restart is None:
-                    _log.error("Connector %s failed: %s", work.connector, text)
+                    event = failed_event(work.connector)
+                    _log.error("Connector %s failed: %s", work.connector, text, extra=event)
                     self.publish(work, running, FAILED, text)
                     return
                 reason, _, details = text.partition("\n")

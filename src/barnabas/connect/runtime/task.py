@@ -37,8 +37,6 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol, TypeVar
 
-from barnabas import AdminError
-from barnabas.client.errors import AuthenticationFailed
 from barnabas.connect.config import Config
 from barnabas.connect.connector import SourceOffsets
 from barnabas.connect.errors import RetriableError
@@ -48,6 +46,7 @@ from barnabas.connect.runtime.connector_config import ConnectorSpec
 from barnabas.connect.runtime.counters import Counters
 from barnabas.connect.runtime.lease import Lease
 from barnabas.host.clock import monotonic_ms, wall_ms
+from barnabas.security.errors import is_refused_login
 from barnabas.telemetry import get_logger
 from barnabas.wire.backoff import backoff_ms, delays_ms
 from barnabas.wire.partitions import TopicPartition
@@ -126,6 +125,11 @@ class Task(Protocol):
         """Disconnect a task that did not stop in time from Kafka. Called from another thread."""
 
 
+def failed_event(connector: str) -> dict[str, str]:
+    """The fields by which a JSON log says that a connector, or one of its tasks, has failed."""
+    return {"event": "failed", "connector": connector}
+
+
 class Backoff:
     """Decides whether and when to restart after an error, according to `errors.restart.*`."""
 
@@ -145,7 +149,7 @@ class Backoff:
         says that it has run before. Credentials that never worked are wrong, but credentials that
         did work may just have been rotated.
         """
-        if spec is None or (not has_run and _is_refused_login(error)):
+        if spec is None or (not has_run and is_refused_login(error)):
             return None
         if not (is_transient_client_error(error) or spec.cls.is_transient(error)):
             return None
@@ -159,14 +163,6 @@ class Backoff:
         delay_ms = backoff_ms(self._attempts, first, longest)
         self._attempts += 1
         return delay_ms / 1000, f"Restart {self._attempts} is due at {due(delay_ms)}."
-
-
-def _is_refused_login(error: BaseException | None) -> bool:
-    if isinstance(error, AdminError):
-        return any(map(_is_refused_login, error.failures.values()))
-    return error is not None and (
-        isinstance(error, AuthenticationFailed) or _is_refused_login(error.__cause__)
-    )
 
 
 def due(delay_ms: int) -> str:
@@ -278,7 +274,7 @@ class TaskRunner:
             self.counters.stop_failed, self.error = True, error
             _log.warning("%s did not stop cleanly: %s", who, reason)
         elif restart is None:
-            _log.error("%s failed: %s", who, text)
+            _log.error("%s failed: %s", who, text, extra=failed_event(self.name))
             self.error = error
             self.set_state(FAILED, text)
         else:

@@ -121,6 +121,10 @@ class WorkerConfig:
         It maps each connector's name to the name by which the group knows the connector.
         `standby.py` chooses the worker.
         """
+        self.owners: dict[str, str] = {}
+        """For each connector that a file defines, that file."""
+        self.application_file: str | None = None
+        """The file that defines all of the worker's connectors, if one does."""
         self.secrets = Secrets(raw)
         self.raw, problems = self.secrets.resolve(raw)
         self._values, wrong = parse(SETTINGS, self.raw)
@@ -156,7 +160,7 @@ class WorkerConfig:
 
     def common_client(self) -> dict[str, str]:
         """Return the settings for all the worker's clients: the address, security and timeouts."""
-        return {**connection_settings(self.raw), "bootstrap.servers": self["bootstrap.servers"]}
+        return {"bootstrap.servers": self["bootstrap.servers"], **connection_settings(self.raw)}
 
     def client(self, role: str) -> dict[str, str]:
         """Return the base settings for a connector's producer, consumer or admin client."""
