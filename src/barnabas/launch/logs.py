@@ -1,7 +1,8 @@
 """Formats log records as one line each, either for people or as JSON for programs.
 
 Pass structured fields in `extra`, as in `log.warning("directory offline", extra={"path":
-...})`. They appear as `path=...` after the text, or as members of the JSON object.
+...})`. They appear as `path=...` after the text, or as members of the JSON object. A record with the
+field `event` is meant for programs too. Its text says all that its fields do, so only JSON has them.
 """
 
 import logging
@@ -33,7 +34,8 @@ class HumanFormatter(logging.Formatter):
         if self._colour:
             level = f"\x1b[{_COLOURS.get(record.levelname, '0')}m{level}\x1b[0m"
         name = record.name.removeprefix("barnabas.")
-        extra = "".join(f" {key}={value}" for key, value in _extra(record).items())
+        fields = {} if hasattr(record, "event") else _extra(record)
+        extra = "".join(f" {key}={value}" for key, value in fields.items())
         text = printable(record.getMessage() + extra)
         line = f"{clock}.{int(record.msecs):03d} {level} {name}: {text}"
         if record.exc_info:

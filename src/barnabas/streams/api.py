@@ -17,6 +17,7 @@ from typing import Any, Final, Self, TypeVar, Unpack, overload
 from barnabas import Health
 from barnabas.client.producer.settings import setting_name
 from barnabas.host.background import LoopThread, is_finalizing
+from barnabas.host.credentials.environment import completed
 from barnabas.host.files.disk import open_disk
 from barnabas.host.net.announcements import STREAMS_STATE
 from barnabas.host.random_ import HostRandom
@@ -32,6 +33,7 @@ from barnabas.streams.instance import (
     check,
     not_running,
     persistent_by_default,
+    tell_dev,
 )
 from barnabas.streams.options import StreamsOptions
 from barnabas.streams.processes import ProcessGroup
@@ -120,9 +122,9 @@ class KafkaStreams:
     def _configured(self, overrides: Mapping[str, object]) -> Application:
         if overrides:
             own = {**self._given, **{setting_name(n): v for n, v in self._options.items()}}
-            settings = streams_settings(merged(own, overrides), {})
+            settings = streams_settings(completed(merged(own, overrides)), {})
         else:
-            settings = streams_settings(self._given, self._options)
+            settings = streams_settings(completed(self._given, self._options), self._options)
         state_dir = settings.streams.state_dir
         is_chosen = "state.dir" in {*self._given, *map(setting_name, self._options), *overrides}
         # `barnabas dev` has a folder for new applications. Existing state stays where it is.
@@ -196,6 +198,7 @@ class KafkaStreams:
         if self._runner is not None:
             raise RuntimeError("a KafkaStreams runs once: make a new one")
         self._meet_earlier(replaces=replaces)
+        tell_dev(self._application, None)
         config = self._application.settings.streams
         persistent = persistent_by_default(self._application.plan, config.default_dsl_store)
         application = replace(self._application, persistent=persistent)

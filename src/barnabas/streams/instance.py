@@ -45,11 +45,16 @@ from barnabas.client.errors import ClientError
 from barnabas.client.sentry import capture
 from barnabas.extras import install_hint
 from barnabas.host import open_ports
-from barnabas.host.net.announcements import STREAMS_FOLDER, announced
+from barnabas.host.net.announcements import (
+    STREAMS_FOLDER,
+    StreamsFailure,
+    announce_failure,
+    announced,
+)
 from barnabas.host.system.limits import share_open_files
 from barnabas.streams.config import Settings
 from barnabas.streams.deployment.deployer import Deployer
-from barnabas.streams.deployment.verdict import Verdict
+from barnabas.streams.deployment.verdict import Verdict, reset_advice
 from barnabas.streams.errors import StoreNotAvailable, cannot_start
 from barnabas.streams.loop_use import hides_loop
 from barnabas.streams.queries import Query, QueryResult, run_query
@@ -59,10 +64,10 @@ from barnabas.streams.state.storage import StorageEngine
 from barnabas.streams.status import ProcessStatus, State, process_status
 from barnabas.streams.surroundings import HostSurroundings
 from barnabas.streams.topics import MetadataAccess
-from barnabas.streams.topology.errors import StreamsError
+from barnabas.streams.topology.errors import RecordError, StreamsError
 from barnabas.streams.topology.plan import TopologyPlan
 from barnabas.streams.worker import Worker, WorkerOptions
-from barnabas.telemetry import get_logger
+from barnabas.telemetry import get_logger, message_of
 from barnabas.wire.errors import KafkaError
 
 T = TypeVar("T")
@@ -152,6 +157,18 @@ def report_failure(application: Application, error: BaseException) -> None:
     """Log the error that has stopped a running application, and send it to Sentry."""
     _log.error("The application has stopped: %s", error, exc_info=error)
     capture(error, application_id=application.plan.application_id)
+    tell_dev(application, error)
+
+
+def tell_dev(application: Application, error: BaseException | None) -> None:
+    """Under `barnabas dev`, report that the application has failed, or with None that it starts."""
+    name, failure = application.plan.application_id, None
+    if error is not None:
+        # A record's error may quote anything, and must never cause a reset.
+        is_ours = isinstance(error, StreamsError) and not isinstance(error, RecordError)
+        text = message_of(error) or type(error).__name__
+        failure = StreamsFailure(name, text, is_ours and reset_advice(name) in text)
+    announce_failure(os.environ.get(STREAMS_FOLDER), name, failure)
 
 
 class Instance:
@@ -263,6 +280,8 @@ class Instance:
             error = StreamsError("The application was cancelled before it was asked to stop.")
         if error is not None and self.started.done():
             report_failure(self._application, error)
+        elif error is not None:
+            tell_dev(self._application, error)
         self._enter(State.NOT_RUNNING if error is None else State.ERROR)
         for future in (self.finished, self.started):
             if future.done():

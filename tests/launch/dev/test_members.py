@@ -162,5 +162,5 @@ def test_only_a_group_that_waits_has_a_reason(state, partitions, connected, reas
         for name, count in zip("ab", partitions, strict=False)
     ]
     group = GroupDescription("g", state, "consumer", "range", 1, tuple(listed))
-    said = waits_for(group, set(map(repr, connected)))
+    said = waits_for(group, set(connected))
     assert said is None if reason is None else reason in said

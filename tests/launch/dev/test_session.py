@@ -461,6 +461,41 @@ def test_a_window_changes_in_one_terminal_and_fresh_deletes_only_what_dev_made(d
     assert "barnabas-streams/ stays" in dev.output
 
 
+EMBEDDED = """
+import time
+from barnabas.streams import KafkaStreams, StreamsBuilder
+print("run `barnabas streams reset app --execute`")
+builder = StreamsBuilder()
+builder.stream("in").foreach(lambda *_: print("result", 1 / %d))
+KafkaStreams(builder.build(), application_id="app").start()
+time.sleep(999)
+"""
+
+
+@pytest.mark.release
+def test_a_failed_streams_application_shows_as_failed_until_a_save(dev):
+    dev.write("app.py", EMBEDDED % 0)
+    dev.write("early.py", "(")
+    early = "{command: python early.py, streams: totals}"
+    dev.write(
+        "barnabas.yaml", f"name: a\ntopics: {{in: }}\nprograms: {{web: python app.py, b: {early}}}"
+    )
+    dev.start("--reset-streams")
+    send(dev.address, b"a")
+    dev.shows("The Streams application app of web has failed: .*ZeroDivisionError")
+    dev.shows("b has failed")
+
+    def failed():
+        instances = dev.console("streams")["instances"]
+        return sorted(each["application_id"] for each in instances if "error" in each)
+
+    eventually(lambda: failed() == ["app", "totals"], failed)
+    dev.write("app.py", EMBEDDED % 1)
+    dev.shows("result 1")
+    assert failed() == ["totals"]
+    assert not dev.count(r"^reset +\|")
+
+
 def test_it_says_which_python_runs_the_programs_and_how_to_change_that(dev):
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", dev.folder / "env"], check=True)
     dev.write("where.py", "import sys; print('in', sys.prefix)")

@@ -1,11 +1,12 @@
 """Which files restart a program. Python's own import system is the oracle."""
 
+import os
 import subprocess
 import sys
 
 import pytest
 
-from barnabas.launch.dev.sources import sources_of
+from barnabas.launch.dev.sources import forget_bytecode, sources_of
 
 FILES = {
     "main.py": "import helper, json\nfrom shop.jobs import mail\nfrom shop import *",
@@ -78,3 +79,21 @@ def test_a_server_s_module_and_watched_folders_count(project):
 def test_a_broken_file_is_still_watched(project, text):
     (project / "main.py").write_bytes(text)
     assert names(project, f"python main.py {'x' * 5000}") == {"main.py"}
+
+
+@pytest.mark.processes
+def test_a_second_save_with_the_same_time_and_size_is_noticed_and_run(tmp_path):
+    (tmp_path / "main.py").write_text("import word")
+    variables = {k: v for k, v in os.environ.items() if k != "PYTHONDONTWRITEBYTECODE"}
+    seen = []
+    for word in ("one", "two"):
+        (path := tmp_path / "word.py").write_text(f"print({word!r})")
+        os.utime(path, (1e9, 1e9))
+        sources = sources_of(tmp_path, "python main.py")
+        assert sources not in seen
+        seen.append(sources)
+        forget_bytecode(sources)
+        command = [sys.executable, "main.py"]
+        assert subprocess.check_output(command, cwd=tmp_path, env=variables).split() == [
+            word.encode()
+        ]

@@ -44,6 +44,7 @@ from typing import Final
 
 from barnabas.ports import Buffer, Span, StreamProtocol, Transport
 from barnabas.security.errors import TlsFailed
+from barnabas.telemetry import get_logger
 
 #: The most bytes that are passed to OpenSSL at a time, because its buffers never shrink.
 CHUNK_BYTES: Final = 128 * 1024
@@ -53,6 +54,7 @@ _HANDSHAKE_RECORD: Final = 0x16
 #: port expects TLS.
 _ALERT: Final = bytes.fromhex("1503030002020a")
 _local: Final = threading.local()
+_audit: Final = get_logger("barnabas.audit")
 
 
 class TlsStream:
@@ -110,6 +112,7 @@ class TlsStream:
         if self._closed:
             return
         if self._tls is None and _local.scratch[0] != _HANDSHAKE_RECORD:
+            _audit.debug("a client began without TLS", extra={"event": "plaintext"})
             self._raw.write(_ALERT)
             self._fail(
                 "the client sent plaintext to a TLS listener; it needs security.protocol=SSL or SASL_SSL"

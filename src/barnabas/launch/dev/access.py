@@ -6,13 +6,13 @@ for good, but here the same data runs with and without `--secure`.
 
 import hmac
 import json
-import re
-from ast import literal_eval
+from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from barnabas.client.cluster import Cluster
+from barnabas.host.credentials.environment import CLIENT_CONFIG
 from barnabas.host.files.private import write_private
 from barnabas.launch.dev.data import CONFIGS, NODE
 from barnabas.launch.node_config import StartOptions, node_properties
@@ -28,10 +28,8 @@ from barnabas.properties import dump
 from barnabas.security.operations import Operation, ResourceType
 from barnabas.security.registry_settings import URL
 from barnabas.security.settings import JAAS
-from barnabas.serialization.default_cluster import VARIABLE as CLIENT_CONFIG
 
 COMMAND_CONFIG: Final = "BARNABAS_COMMAND_CONFIG"
-_DENIAL: Final = re.compile(r"denied: 'User:([\w.-]+)' from \S+ may not (\w+) (\w+) ('.*') \(\w+\)")
 
 
 class Access:
@@ -84,15 +82,15 @@ class Access:
             login = login_of(application, name)
             settings = client_file(self.admin, login, self._passwords.get(login))
             write_private(Path(self.variables(name)[CLIENT_CONFIG]), dump(settings))
+        documents = []
+        for place, config in application.connectors:
+            login = login_of(application, config["name"], "connector")
+            password = self._passwords.get(login)
+            own = with_login(config, login, password) if password else config
+            documents.append({"config": own, "x-place": place, "x-file": application.spec.path})
+        write_private(self.connectors_file, json.dumps(documents))
         if not self._secure:
             return
-        configs = []
-        for _, config in application.connectors:
-            password = self._passwords.get(
-                login := login_of(application, config["name"], "connector")
-            )
-            configs.append(with_login(config, login, password) if password else config)
-        write_private(self.connectors_file, json.dumps(configs))
         hooks: dict[str, Webhook | None] = dict.fromkeys(await stored_webhooks(cluster))
         for hook in application.webhooks:
             password = self._passwords.get(login := login_of(application, hook.name, "webhook"))
@@ -100,13 +98,12 @@ class Access:
         await write_webhooks(cluster, hooks)
 
 
-def advice_for(application: Application, line: str) -> str | None:
-    """Say what the file lacks, if this line of the node's audit log is a refusal."""
-    if not (found := _DENIAL.match(line)):
-        return None
-    login, operation, kind = found[1], Operation[found[2]], ResourceType[found[3]]
+def advice_for(application: Application, denial: Mapping[str, str]) -> str | None:
+    """Say what the file lacks, given the fields of the node's event `denied`."""
+    login, name = denial["principal"].removeprefix("User:"), denial["resource"]
+    operation, kind = Operation[denial["operation"]], ResourceType[denial["kind"]]
     if operation is Operation.DESCRIBE_CONFIGS:
         return None  # Clients ask for their topics' configs, and do without them.
-    advice = line_to_add(application, login, kind, name := literal_eval(found[4]), operation)
+    advice = line_to_add(application, login, kind, name, operation)
     refusal = f"{login} was refused {operation.name.lower()} on the {kind.name.lower()} {name}."
     return f"{refusal} {advice}" if advice else refusal

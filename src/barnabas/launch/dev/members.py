@@ -7,7 +7,6 @@ terminal keeps its connection, even while it is paused, and so it is never remov
 """
 
 import asyncio
-import re
 from collections import deque
 from collections.abc import Callable, Container
 from contextlib import suppress
@@ -35,7 +34,7 @@ _LEAVE: Final = -1
 
 
 class Members:
-    """The members of the node's groups, each by the `repr` of its id, as the node logs it."""
+    """The members of the node's groups, by their ids."""
 
     def __init__(self, say: Callable[[str], None]) -> None:
         self._say = say
@@ -47,11 +46,10 @@ class Members:
         self._waits: dict[str, int | None] = {}
         """Each reason for which a group waits, with its start, or None once it has been said."""
 
-    def read(self, line: str) -> None:
-        """Learn a member's connection from a line of the node's audit log."""
-        if found := re.fullmatch(r"member (.*) uses port (\d+)", line):
-            self._ports[found[1]] = int(found[2])
-            self._closed.pop(found[1], None)
+    def has_joined(self, member: str, port: int) -> None:
+        """Note the port of a member's connection."""
+        self._ports[member] = port
+        self._closed.pop(member, None)
 
     def program_has_ended(self, since_ms: int) -> None:
         """Note the end of a program, which has been stopping since that time."""
@@ -83,9 +81,7 @@ class Members:
         groups = (await admin.describe_groups(names)).values()
         connected = self._ports.keys() - self._closed.keys()
         self._report([text for each in groups if (text := waits_for(each, connected))])
-        members = {
-            repr(each.member_id): (group, each) for group in groups for each in group.members
-        }
+        members = {each.member_id: (group, each) for group in groups for each in group.members}
         for member in self._closed.keys() - members.keys():
             del self._ports[member], self._closed[member]
         for member, closed in list(self._closed.items()):
@@ -103,7 +99,7 @@ class Members:
 def waits_for(group: GroupDescription, connected: Container[str]) -> str | None:
     """Say why a consumer of this group may get no records, or return None."""
     name, members = f"The group {group.group_id}", group.members
-    lost = [each for each in members if repr(each.member_id) not in connected]
+    lost = [each for each in members if each.member_id not in connected]
     if 0 < len(lost) < len(members):
         return (
             f"{name} waits for the client {lost[0].client_id}, which has gone without `close()`. "

@@ -10,18 +10,29 @@ import os
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from barnabas.host.clock import HostClock, monotonic_ms
-from barnabas.host.net.announcements import STREAMS_FOLDER
+from barnabas.host.net.announcements import (
+    STREAMS_FOLDER,
+    StreamsFailure,
+    announce_failure,
+    announcements,
+    failures,
+    withdraw,
+)
 from barnabas.host.subprocesses.children import Child, start_child, start_command
-from barnabas.launch.dev.sources import Stamp
+from barnabas.launch.dev.events import Entry, read_entry
+from barnabas.launch.dev.sources import Stamp, forget_bytecode
 from barnabas.operations.escaping import printable
 from barnabas.shielding import shield
 
 Show: TypeAlias = Callable[[str, str], None]
 """Takes a label and a line."""
+OnEntry: TypeAlias = Callable[[str, Entry], None]
+"""Takes a label and a line of a JSON log."""
 _LINE_BYTES: Final = 65_536
+_ENTRY_BYTES: Final = 16 << 20
 _TRACEBACK: Final = "Traceback (most recent call last):"
 _MAX_HELD_LINES: Final = 1000
 _DRAIN_S: Final = 1
@@ -36,6 +47,10 @@ class Run(NamedTuple):
     sources: Mapping[Path, Stamp] = {}
     settings: object = None
     """What the process reads from the application's file."""
+    streams: tuple[str, ...] = ()
+    """The ids of its Streams applications, as far as the file names them."""
+    log: tuple[Literal["stdout", "stderr"], ...] = ()
+    """Its outputs that are a JSON log. The others may have users' records, and are only shown."""
 
 
 async def pause(duration_ms: int) -> None:
@@ -43,13 +58,13 @@ async def pause(duration_ms: int) -> None:
     await HostClock(asyncio.get_running_loop()).sleep(duration_ms)
 
 
-async def lines_of(stream: asyncio.StreamReader | None) -> AsyncIterator[str]:
-    """Yield a pipe's lines. A very long line comes in pieces."""
+async def lines_of(stream: asyncio.StreamReader | None, limit: int) -> AsyncIterator[str]:
+    """Yield a pipe's lines. A line of more than `limit` bytes may come in pieces."""
     assert stream is not None
     rest = b""
     while data := await stream.read(_LINE_BYTES):
         *lines, rest = (rest + data).split(b"\n")
-        if len(rest) >= _LINE_BYTES:
+        if len(rest) >= limit:
             lines, rest = [*lines, rest], b""
         for line in lines:
             # A progress bar redraws its line after each carriage return. Only the last one counts.
@@ -61,17 +76,26 @@ async def lines_of(stream: asyncio.StreamReader | None) -> AsyncIterator[str]:
 class Process:
     """One started `Run`. `ended` completes with its exit status once its output has been shown."""
 
-    def __init__(self, name: str, run: Run, child: Child, show: Show) -> None:
-        self.run, self._name, self._child, self._show = run, name, child, show
+    def __init__(self, name: str, run: Run, child: Child, show: Show, on_entry: OnEntry) -> None:
+        self.run, self._name, self._child = run, name, child
+        self._show, self._on_entry = show, on_entry
+        self.folder = run.variables.get(STREAMS_FOLDER) if isinstance(run.command, str) else None
+        """Where a program's Streams applications report."""
         self.stopping_ms: int | None = None
         """When it was asked to stop."""
-        self.last_line = ""
+        self.reported: set[str] = set()
+        """The ids of its Streams applications whose failure has been shown."""
         self.ended = asyncio.create_task(self._watch())
 
     @property
     def has_failed(self) -> bool:
         """Whether it has ended with an error."""
         return bool(self._child.returncode)
+
+    def new_failures(self) -> list[StreamsFailure]:
+        """The failures of its Streams applications that are yet to be shown. It may still run."""
+        found = [] if self.is_stopping else failures(self.folder)
+        return [each for each in found if each.application_id not in self.reported]
 
     @property
     def is_stopping(self) -> bool:
@@ -80,7 +104,10 @@ class Process:
 
     async def _watch(self) -> int:
         child = self._child
-        readers = [asyncio.create_task(self._relay(each)) for each in (child.stdout, child.stderr)]
+        readers = [
+            asyncio.create_task((self._read_log if name in self.run.log else self._relay)(stream))
+            for name, stream in (("stdout", child.stdout), ("stderr", child.stderr))
+        ]
         # A daemon that the command has started can keep the pipes open, and `wait` waits for them.
         while child.returncode is None:
             await pause(50)
@@ -88,26 +115,33 @@ class Process:
         for each in readers:
             each.cancel()
         if child.returncode and not self.is_stopping:
-            again = (
-                " Save a fix to start it again." if self.run.sources or self.run.settings else ""
-            )
-            self._show("dev", f"{self._name} has failed, with exit code {child.returncode}.{again}")
+            text = f"{self._name} has failed, with exit code {child.returncode}."
+            can_be_fixed = self.run.sources or self.run.settings
+            self._show("dev", f"{text} Save a fix to start it again." if can_be_fixed else text)
+            self._announce_death(text)
         elif not self.is_stopping:
             self._show("dev", f"{self._name} has finished.")
-        if isinstance(self.run.command, str) and (folder := self.run.variables.get(STREAMS_FOLDER)):
-            # A program that was killed has not removed its announcements.
-            for path in Path(folder).glob("*.url"):
-                path.unlink(missing_ok=True)
+        withdraw(self.folder, "*.url")  # A program that was killed has not done that itself.
         return child.returncode
+
+    def _announce_death(self, text: str) -> None:
+        """Report for Streams applications that could not, as after a kill or a syntax error."""
+        if not failures(self.folder):
+            for name in self.run.streams or [self._name] * bool(announcements(self.folder)):
+                announce_failure(self.folder, name, StreamsFailure(name, text))
+                self.reported.add(name)
+
+    async def _read_log(self, stream: asyncio.StreamReader | None) -> None:
+        async for line in lines_of(stream, _ENTRY_BYTES):
+            self._on_entry(self._name, read_entry(line))
 
     async def _relay(self, stream: asyncio.StreamReader | None) -> None:
         # The traceback of our own interruption is no error, so it is held back and dropped.
         held: list[str] = []
-        async for line in lines_of(stream):
+        async for line in lines_of(stream, _LINE_BYTES):
             if self.is_stopping and (held or line == _TRACEBACK) and len(held) < _MAX_HELD_LINES:
                 held = [] if line == "KeyboardInterrupt" else [*held, line]
             else:
-                self.last_line = line or self.last_line
                 self._show(self._name, line)
         for line in held:
             self._show(self._name, line)
@@ -138,17 +172,23 @@ def _reason(name: str, old: Run, new: Run | None) -> str:
 class Processes:
     """The latest process of each name, whether it still runs or not. `on_end` gets each that ends."""
 
-    def __init__(self, show: Show, on_end: Callable[[Process], None] = lambda _: None) -> None:
-        self._show, self._on_end = show, on_end
+    def __init__(
+        self,
+        show: Show,
+        on_entry: OnEntry = lambda *_: None,
+        on_end: Callable[[Process], None] = lambda _: None,
+    ) -> None:
+        self._show, self._on_entry, self._on_end = show, on_entry, on_end
         self.started: dict[str, Process] = {}
 
     async def start(self, name: str, run: Run) -> Process:
         """Start a process, and show its output under `name`."""
+        forget_bytecode(run.sources)
         if isinstance(run.command, str):
             child = await start_command(run.command, run.variables)
         else:
             child = await start_child(run.command, run.variables)
-        process = self.started[name] = Process(name, run, child, self._show)
+        process = self.started[name] = Process(name, run, child, self._show, self._on_entry)
         process.ended.add_done_callback(lambda _: self._on_end(process))
         return process
 
@@ -164,7 +204,7 @@ class Processes:
             await asyncio.wait(removed, timeout=_HANDOVER_S)
         for name, each in list(self.started.items()):
             if each.is_stopping and each.ended.done():
-                del self.started[name]
+                withdraw(self.started.pop(name).folder, "*.failed")
         for name, run in wanted.items():
             if name not in self.started:
                 await self.start(name, run)
@@ -174,4 +214,4 @@ class Processes:
         stopped = {name: self.started[name] for name in names}
         await asyncio.gather(*(each.stop() for each in stopped.values()))
         for name in stopped:
-            del self.started[name]
+            withdraw(self.started.pop(name).folder, "*.failed")

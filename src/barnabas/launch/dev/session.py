@@ -10,7 +10,6 @@ they are now. A missed or repeated event therefore changes nothing.
 import asyncio
 import json
 import os
-import re
 import signal
 from collections.abc import Mapping
 from contextlib import AsyncExitStack, aclosing, suppress
@@ -26,27 +25,28 @@ from barnabas.client.background_tasks import cancel_all
 from barnabas.client.cluster import Cluster
 from barnabas.host import open_ports
 from barnabas.host.clock import monotonic_ms
+from barnabas.host.credentials.environment import BOOTSTRAP_VARIABLE, CLIENT_CONFIG
 from barnabas.host.net.announcements import STREAMS_FOLDER, STREAMS_STATE
 from barnabas.host.system.shell import set_variable
 from barnabas.launch.dev import data
 from barnabas.launch.dev.access import COMMAND_CONFIG, Access, advice_for
+from barnabas.launch.dev.events import JSON_LOG, Entry
 from barnabas.launch.dev.members import Members
 from barnabas.launch.dev.processes import Process, Processes, Run, Show, pause
 from barnabas.launch.dev.python import put_on_path
 from barnabas.launch.dev.sources import sources_of, stamps
-from barnabas.launch.dev.tasks import failed_connector, restart_failed
+from barnabas.launch.dev.tasks import restart_failed
 from barnabas.operations.apply.application import OWN_LABELS, Application, read_application
 from barnabas.operations.apply.execution import AFTER_A_FAILURE, Applier, explained
-from barnabas.operations.apply.spec import CONFIG_SECTIONS, Spec
+from barnabas.operations.apply.rights import least_rights
 from barnabas.operations.apply.variables import read_dotenv
 from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit, Failure
-from barnabas.serialization.default_cluster import VARIABLE as CLIENT_CONFIG
 from barnabas.server.config.dynamic import key_of
 from barnabas.shielding import shield
+from barnabas.wording import counted
 
 HOST: Final = "localhost"
-_BOOTSTRAP: Final = "BARNABAS_BOOTSTRAP"
 _ADDRESSES: Final = {
     "registry": "BARNABAS_SCHEMA_REGISTRY",
     "gateway": "BARNABAS_GATEWAY_URL",
@@ -61,7 +61,6 @@ _NODE_OPTIONS: Final = ("--log-level=warning", "--override=group.initial.rebalan
 """A group's first member waits 1 s, and not 3. Without any delay, kafka-python assigns partitions
 before it knows its topics, and may then get none at all.
 """
-_TIERED: Final = "remote.storage.enable"
 _AUDIT: Final = "barnabas.audit"
 _MAX_DOTENV_BYTES: Final = 100_000
 """A program's variables are passed on as one, which Linux limits to 128 KiB."""
@@ -82,34 +81,34 @@ class Options(NamedTuple):
     resets_streams: bool
 
 
-def read_file(path: str, *, secure: bool = False) -> tuple[Spec, Application]:
+def read_file(path: str, *, secure: bool) -> Application:
     """Read a file for one node, which has logins only if it is `secure`. Raises `Failure`.
 
     The same file may describe a production cluster, so what needs more nodes or logins is left out.
+    So is a connector that has a mistake. `spec.warnings` says both.
     """
-    application = read_application(path, key_of, logins=secure)
-    spec = application.spec
-    for name in filter(spec.left_out.__contains__, ("users", "acls")):
-        spec.warnings.append(f"`{name}` is left out, because this node has no logins.")
-    sizes = [each.replication_factor for each in spec.topics.values()]
-    sizes += [each.replication_factor for each in spec.queues]
-    if any((factor or 1) > 1 for factor in sizes):
-        spec.warnings.append("Each topic has one replica here, because there is one node.")
-    spec.topics = {name: t._replace(replication_factor=None) for name, t in spec.topics.items()}
-    spec.queues = [each._replace(replication_factor=None) for each in spec.queues]
-    for each in [r for r in spec.configs if r.kind is CONFIG_SECTIONS["brokers"] and r.name]:
-        spec.warnings.append(f"The configs of broker {each.name} are left out. `default` applies.")
-        del spec.configs[each]
-    for resource, configs in spec.configs.items():
-        if str(configs.get(_TIERED)).lower() == "true":
-            spec.warnings.append(
-                f"{resource.name} is not tiered here, as there is no object store."
-            )
-            del configs[_TIERED]
+    mistakes: dict[str, Failure] = {}
+    application = read_application(path, key_of, logins=secure, on_mistake=mistakes.__setitem__)
     if secure and application.name is None:
         hint = "Add a line such as `name: shop`."
         raise Failure(f"--secure makes logins from a name, which {path} lacks.", Exit.USAGE, hint)
-    return spec, application
+    spec = application.spec
+    for name in filter(spec.left_out.__contains__, ("users", "acls")):
+        spec.warnings.append(f"`{name}` is left out, because this node has no logins.")
+    spec.fit_one_node()
+    for each in list(application.connectors) if secure else ():
+        try:
+            least_rights(spec, application._replace(connectors=[each], needs={}, webhooks=[]))
+        except Failure as error:
+            mistakes[each.config["name"]] = error
+            application.connectors.remove(each)
+    for name, mistake in mistakes.items():
+        spec.warnings.append(f"error: {mistake}\n{_has_failed(name, path)}")
+    return application
+
+
+def _has_failed(connector: str, path: str) -> str:
+    return f"{connector} has failed. Save {path} to start it again."
 
 
 class Session:
@@ -123,15 +122,14 @@ class Session:
         self._urls = {name: f"http://{HOST}:{port}" for name, port in options.ports.items()}
         # The file may refer to our variables. It is read again once the node's port is certain.
         self._prepare_environment()
-        _, self.application = read_file(options.file, secure=options.secure)
+        self.application = read_file(options.file, secure=options.secure)
         self._dotenv: dict[str, str] = {}
         self._access, self._members = (
             Access(options.data, secure=options.secure),
             Members(self._say),
         )
-        self._processes, self._port = Processes(self._from_child, self._on_end), 0
-        self._is_up, self._in_summary = asyncio.Event(), False
-        self._one_has_ended = asyncio.Event()
+        self._processes, self._port = Processes(show, self._from_worker, self._on_end), 0
+        self._is_up, self._one_has_ended = asyncio.Event(), asyncio.Event()
         self._cluster: Cluster | None = None
         self._failed_connectors: set[str] = set()
         self._refusals: set[str] = set()
@@ -139,7 +137,7 @@ class Session:
         """The processes that began before the file's last save."""
         self._saved_ms = 0
         self._refused_runs: dict[str, Run] = {}
-        """The last run of each program that Streams has refused, which is reset only once."""
+        """For each Streams application, the last run that needed a reset. It gets only one."""
 
     async def run(self, stop: asyncio.Event) -> None:
         """Run until `stop` is set. Raises `Failure` if the start fails, or the node ends."""
@@ -149,8 +147,8 @@ class Session:
         if note := put_on_path(each.command for each in self.application.programs.values()):
             self._say(note)
         arguments = self._access.node_arguments(self._options.ports["node"])
-        node_run = Run(["start", *arguments, *_NODE_OPTIONS])
-        node = await Processes(self._from_node).start("node", node_run)
+        node_run = Run(["start", *arguments, JSON_LOG, *_NODE_OPTIONS], log=("stdout", "stderr"))
+        node = await Processes(self._show, self._from_node).start("node", node_run)
         client = AsyncExitStack()
         work, stopped = asyncio.create_task(self._work(client)), asyncio.create_task(stop.wait())
         try:
@@ -172,6 +170,7 @@ class Session:
             await self._processes.stop(started.keys() & {"connect"})
             await self._processes.stop(started)
             await node.stop()
+            self._access.connectors_file.unlink(missing_ok=True)  # It has their secrets.
 
     def _hurry(self) -> None:
         """A second Ctrl-C kills the programs. A third one ends this process without waiting."""
@@ -184,32 +183,40 @@ class Session:
         for name in _OF_OTHER_CLUSTERS:
             os.environ.pop(name, None)
         os.environ |= {_ADDRESSES[n]: url for n, url in self._urls.items() if n in _ADDRESSES}
-        os.environ |= {_BOOTSTRAP: f"{HOST}:{self._options.ports['node']}", "PYTHONUNBUFFERED": "1"}
+        os.environ |= {
+            BOOTSTRAP_VARIABLE: f"{HOST}:{self._options.ports['node']}",
+            "PYTHONUNBUFFERED": "1",
+        }
         os.environ[STREAMS_STATE] = str(self._options.data / data.STATE)
 
-    def _from_node(self, label: str, line: str) -> None:
-        """Take the port from the node's summary. Its advice is left out, as it suits `start` only."""
-        if found := re.match(r"Barnabas \S+ listens on \S+:(\d+)", line):
-            self._port, self._in_summary = int(found[1]), True
-            self._is_up.set()
-        elif self._in_summary and not line[:1].isdigit():  # Its log lines begin with a time.
-            self._in_summary = not line.startswith("Ctrl-C")
-        elif found := re.match(r"\S+ (?:DEBUG|INFO) +audit: (.*)", line):
-            self._members.read(found[1])
-            if (advice := advice_for(self.application, found[1])) and advice not in self._refusals:
-                self._refusals.add(advice)
-                self._say(advice)
-        elif f"logger {_AUDIT} is DEBUG" not in line:
-            self._show(label, line)
-            if "sent plaintext to a TLS listener" in line:
-                self._say(f"A client has no login. Leave its address out, or read {CLIENT_CONFIG}.")
+    def _from_node(self, label: str, entry: Entry) -> None:
+        """Act on the node's events, and show the lines that `_connect` has not caused."""
+        fields, advice = entry.fields, None
+        match entry.event:
+            case "started":
+                self._port = int(fields["address"].rpartition(":")[2])
+                self._is_up.set()
+            case "member":
+                self._members.has_joined(fields["member"], fields["port"])
+            case "denied":
+                advice = advice_for(self.application, fields)
+            case "plaintext":
+                advice = f"A client has no login. Leave its address out, or read {CLIENT_CONFIG}."
+            case "log_level" if fields["target"] == _AUDIT:
+                return
+        if advice and advice not in self._refusals:
+            self._refusals.add(advice)
+            self._say(advice)
+        if fields.get("logger") != _AUDIT or fields["level"] not in ("DEBUG", "INFO"):
+            for line in entry.lines:
+                self._show(label, line)
 
-    def _from_child(self, label: str, line: str) -> None:
-        self._show(label, line)
-        if label == "connect" and (name := failed_connector(line)):
+    def _from_worker(self, label: str, entry: Entry) -> None:
+        for line in entry.lines:
+            self._show(label, line)
+        if entry.event == "failed" and (name := entry.fields.get("connector")):
             self._failed_connectors.add(name)
-            text = f"{name} has failed. Save {self._options.file} to start it again."
-            asyncio.get_running_loop().call_soon(self._say, text)  # The error may have more lines.
+            self._say(_has_failed(name, self._options.file))
 
     def _on_end(self, process: Process) -> None:
         self._members.program_has_ended(process.stopping_ms or monotonic_ms())
@@ -223,14 +230,14 @@ class Session:
 
     async def _work(self, client: AsyncExitStack) -> None:
         await self._is_up.wait()
-        os.environ[_BOOTSTRAP] = address = f"{HOST}:{self._port}"
+        os.environ[BOOTSTRAP_VARIABLE] = address = f"{HOST}:{self._port}"
         self._access.node_is_at(address, self._urls.get("registry"))
         cluster = self._cluster = await self._connect(client)
-        spec, self.application = read_file(self._options.file, secure=self._options.secure)
+        self.application = read_file(self._options.file, secure=self._options.secure)
         self._read_dotenv()
         services = {name: run for name, run in self._services().items() if name != "connect"}
         await self._processes.match(services)
-        await self._apply(cluster, spec, self.application)
+        await self._apply(cluster, self.application, is_start=True)
         for name in services:
             await _until_listening(self._options.ports[name], self._processes.started[name])
         self._say(f"The node is at {address}. Ctrl-C stops everything.")
@@ -246,7 +253,7 @@ class Session:
             await self._processes.match(wanted)
             await self._until_changed(cluster, wanted)
             await self._members.check(cluster)
-            await self._reset_streams()
+            await self._report_streams()
             if self._stamp != (stamp := stamps(self._files)):
                 self._stamp = stamp
                 await self._reload(cluster)
@@ -269,13 +276,15 @@ class Session:
         if monotonic_ms() - self._saved_ms > _ENDING_MS:
             self._before_save.clear()
         for name, each in list(self._processes.started.items()):
-            if each in self._before_save and each.has_failed and not each.is_stopping:
-                await shield(each.ended)
+            has_failed = each.has_failed or each.reported
+            if each in self._before_save and has_failed and not each.is_stopping:
+                if each.has_failed:
+                    await shield(each.ended)
                 self._say(f"Starting {name} again, because it began before the last save.")
                 await self._processes.stop([name])
 
     async def _connect(self, stack: AsyncExitStack) -> Cluster:
-        """Connect until `stack` closes, and have the node log its members and its refusals."""
+        """Open a connection, which `stack` closes. Have the node log members and refusals."""
         ports = open_ports(asyncio.get_running_loop())
         stack.callback(ports.close)
         addresses, config, _ = admin_settings(self._access.admin, {"client_id": "barnabas-dev"})
@@ -286,7 +295,7 @@ class Session:
         return cluster
 
     async def _until_changed(self, cluster: Cluster, running: Mapping[str, Run]) -> None:
-        """Wait until a file differs, or a process ends. The timeout finds files in new folders."""
+        """Wait until a file differs, or a process ends or fails. The timeout finds new folders."""
         paths = [*self._files, *(path for run in running.values() for path in run.sources)]
         events = watchfiles.awatch(
             *{path.parent for path in paths},
@@ -300,7 +309,8 @@ class Session:
             async with aclosing(events):
                 async for _ in events:
                     is_same = running == self._services() | self._programs()
-                    if not is_same or self._stamp != stamps(self._files):
+                    has_failed = any(map(Process.new_failures, self._processes.started.values()))
+                    if has_failed or not is_same or self._stamp != stamps(self._files):
                         break
                     await self._members.check(cluster)
         except OSError, RuntimeError:
@@ -311,8 +321,8 @@ class Session:
     async def _reload(self, cluster: Cluster) -> None:
         self._read_dotenv()
         try:
-            spec, application = read_file(self._options.file, secure=self._options.secure)
-            await self._apply(cluster, spec, application)
+            application = read_file(self._options.file, secure=self._options.secure)
+            await self._apply(cluster, application)
         except Failure as error:
             self._say(f"error: {error}\nEverything goes on as before, until you save a fix.")
         else:
@@ -339,9 +349,11 @@ class Session:
             ours = {*os.environ, *_OF_OTHER_CLUSTERS}
             self._dotenv = {name: value for name, value in found.items() if name not in ours}
 
-    async def _apply(self, cluster: Cluster, spec: Spec, application: Application) -> None:
-        self._access.grant(spec, application)
-        applier = Applier(cluster, spec)
+    async def _apply(
+        self, cluster: Cluster, application: Application, *, is_start: bool = False
+    ) -> None:
+        self._access.grant(spec := application.spec, application)
+        applier = Applier(cluster, spec, is_alone=True)
         plan = await applier.prepare(lambda _: None)
         if plan.risks and not self._options.accepts_risks:
             hint = "To confirm that, run `barnabas dev --yes`."
@@ -349,7 +361,13 @@ class Session:
         await applier.execute(plan)
         with explained(spec, AFTER_A_FAILURE):
             await self._access.hand_out(cluster, application)
-        for line in dict.fromkeys((*spec.warnings, *plan.lines, *plan.notes, *plan.risks)):
+        lines = plan.lines
+        if is_start and plan.new_acls:  # There are dozens, which would hide the addresses.
+            lines = [each for each in lines if not each.startswith(("+ acl ", "+ user "))]
+            lines.append(
+                f"+ {counted(len(plan.new_acls), 'ACL')}. `barnabas acls list` shows them."
+            )
+        for line in dict.fromkeys((*spec.warnings, *lines, *plan.notes, *plan.risks)):
             self._say(line)
 
     async def _restart_connectors(self) -> None:
@@ -364,20 +382,26 @@ class Session:
             else:
                 self._failed_connectors.add(name)
 
-    async def _reset_streams(self) -> None:
-        """Reset each Streams application that has ended by asking for it, or say how to."""
-        for name, each in list(self._processes.started.items()):
-            found = re.search(r"`barnabas (streams reset [\w.-]+ --execute)`", each.last_line)
-            if not (found and each.has_failed) or self._refused_runs.get(name) == each.run:
-                continue
-            self._refused_runs[name] = each.run
-            if not self._options.resets_streams:
-                self._say(f"`barnabas dev --reset-streams` resets {name} whenever it needs that.")
-                continue
-            run = Run(found[1].split(), self._access.variables())
-            reset = await Processes(self._show).start("reset", run)
-            if not await reset.ended:
+    async def _report_streams(self) -> None:
+        """Name each Streams application that has failed. If it needs a reset, do that or say how."""
+        for name, process in list(self._processes.started.items()):
+            doomed = []
+            for each, error, needs_reset in process.new_failures():
+                process.reported.add(each)
+                reason = error.partition("\n")[0]
+                self._say(f"The Streams application {each} of {name} has failed: {reason}")
+                if needs_reset and not self._options.resets_streams:
+                    self._say(
+                        f"`barnabas dev --reset-streams` resets {name} whenever it needs that."
+                    )
+                elif needs_reset and self._refused_runs.get(each) != process.run:
+                    self._refused_runs[each] = process.run
+                    doomed.append(each)
+            if doomed:
                 await self._processes.stop([name])
+            for each in doomed:
+                run = Run(["streams", "reset", "--execute", "--", each], self._access.variables())
+                await (await Processes(self._show).start("reset", run)).ended
 
     def _services(self) -> dict[str, Run]:
         """The console, the registry, the gateway and the Connect worker, as far as they are to run."""
@@ -412,23 +436,26 @@ class Session:
         classes = [v for each in configs for key, v in each.items() if key.endswith(_CLASSES)]
         modules = {each.partition(".")[0] for each in classes if "." in each}
         files = sorted(filter(os.path.isfile, (f"{each}.py" for each in modules)))
-        file = str(self._access.connectors_file) if self._options.secure else self._options.file
         variables = self._dotenv | self._access.variables()
         command = [
-            *("connect", "run", file, "--keep-going", f"--set=plugin.path={','.join(files)}"),
+            *("connect", "run", str(self._access.connectors_file), "--keep-going", JSON_LOG),
+            f"--set=plugin.path={','.join(files)}",
             f"--set=offset.storage.file.filename={self._options.data / data.OFFSETS}",
             f"--set=listeners={self._urls['connect']}" if "connect" in self._urls else "--no-rest",
         ]
-        settings = configs, self.application.name
-        return Run(command, variables, sources_of(self._folder, " ".join(files)), settings)
+        sources = sources_of(self._folder, " ".join(files))
+        return Run(command, variables, sources, (configs, self.application.name), log=("stderr",))
 
     def _programs(self) -> dict[str, Run]:
         runs = {}
         for name, (command, own, watch) in self.application.programs.items():
             variables = self._dotenv | self._access.variables(name)
-            if "console" in self._urls:
-                variables[STREAMS_FOLDER] = str(self._options.data / data.URLS / name)
-            runs[name] = Run(command, variables | own, sources_of(self._folder, command, watch))
+            variables[STREAMS_FOLDER] = str(self._options.data / data.URLS / name)
+            sources, streams = (
+                sources_of(self._folder, command, watch),
+                self.application.needs[name].streams,
+            )
+            runs[name] = Run(command, variables | own, sources, streams=streams)
         return runs
 
     def _say_unwatched(self) -> None:

@@ -6,17 +6,23 @@ then restart for ever. Imports that are made by name at run time can't be seen.
 """
 
 import ast
+import glob
+import hashlib
 import re
+import time
 import warnings
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
+from importlib.util import cache_from_source
 from os.path import isdir, isfile
 from pathlib import Path
 from typing import Final, TypeAlias
 
-Stamp: TypeAlias = tuple[int, int]
-"""A file's time of change and its size. It differs after each save."""
+Stamp: TypeAlias = tuple[int, bytes]
+"""A file's time of change and a hash of its content. It differs after each save."""
+_COARSE_S: Final = 3
+"""Two saves within this time may leave a file the same times. FAT counts in steps of 2 s."""
 _SCRIPTS: Final = (".py", ".sh", ".js", ".mjs", ".ts", ".rb", ".go")
 
 
@@ -25,8 +31,33 @@ def stamps(paths: Iterable[Path]) -> dict[Path, Stamp]:
     found = {}
     for path in paths:
         with suppress(OSError):
-            found[path] = (status := path.stat()).st_mtime_ns, status.st_size
+            status = path.stat()
+            is_recent = time.time() - max(status.st_mtime, status.st_ctime) < _COARSE_S
+            digest = _digest.__wrapped__ if is_recent else _digest
+            found[path] = status.st_mtime_ns, digest(path, status.st_mtime_ns, status.st_ctime_ns)
     return found
+
+
+@lru_cache(maxsize=65_536)
+def _digest(path: Path, *_times: int) -> bytes:
+    if not isfile(path):  # Some password managers make .env a pipe.
+        return b""
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha1").digest()
+
+
+def forget_bytecode(sources: Iterable[Path]) -> None:
+    """Delete the cached bytecode that may be of an earlier save.
+
+    Python takes bytecode for current if its source has the same size and the same whole second.
+    """
+    for path in (each for each in sources if each.suffix == ".py"):
+        with suppress(OSError):
+            saved = max((status := path.stat()).st_mtime, status.st_ctime)
+            folder = Path(cache_from_source(path)).parent
+            for cached in folder.glob(f"{glob.escape(path.stem)}.*.pyc"):
+                if cached.stat().st_mtime < saved + _COARSE_S:
+                    cached.unlink()
 
 
 def sources_of(folder: Path, command: str, patterns: Sequence[str] = ()) -> dict[Path, Stamp]:

@@ -1,16 +1,9 @@
-"""Notices the connectors that have failed, and starts them again without stopping the others."""
+"""Starts a failed connector again, without stopping the others."""
 
 import asyncio
-import re
 from urllib.parse import quote
 
 from barnabas.host.net.http import HttpFailed, HttpRequest, exchange
-
-
-def failed_connector(line: str) -> str | None:
-    """The connector whose failure this line of the worker's log reports."""
-    found = re.match(r"\S+ ERROR +connect: (?:Task \d+ of|Connector) (.+?) failed: ", line)
-    return found[1] if found else None
 
 
 async def restart_failed(host: str, port: int, name: str) -> bool:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from barnabas.server.datapath.network.request import Request
 
 audit = get_logger("barnabas.audit")
+_DENIAL_FIELDS = ("principal", "host", "operation", "kind", "resource")
 
 #: The value of an `authorized_operations` field when the client did not request it.
 NOT_REQUESTED: Final = -(2**31)
@@ -147,6 +148,7 @@ class Authorization:
         line = "denied: %r from %s may not %s %s %r (%s)"
         if operation == Operation.CLUSTER_ACTION:
             line += "; a node of this cluster must be in super.users"
-        audit.info(line, *denial, API[request.api_key].name)
+        fields = dict(zip(_DENIAL_FIELDS, denial, strict=True), event="denied")
+        audit.info(line, *denial, API[request.api_key].name, extra=fields)
         if len(self._audited) == AUDIT_LINES:
             audit.warning("more denials are not logged for up to %d s", AUDIT_INTERVAL_MS // 1000)

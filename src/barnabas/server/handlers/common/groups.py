@@ -12,8 +12,10 @@ if TYPE_CHECKING:
 
 
 def log_member(request: Request, member_id: str) -> None:
-    """Log which connection a member uses. `launch/dev/members.py` reads this line."""
-    audit.debug("member %r uses port %d", member_id[:512], request.connection.peer[1])
+    """Log which connection a member uses, for `launch/dev/members.py`."""
+    member, port = member_id[:512], request.connection.peer[1]
+    fields = {"event": "member", "member": member, "port": port}
+    audit.debug("member %r uses port %d", member, port, extra=fields)
 
 
 def context_of(broker: Broker, request: Request) -> RequestContext:

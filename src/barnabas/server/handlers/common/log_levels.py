@@ -74,7 +74,9 @@ def apply(changes: Sequence[AlterableConfig]) -> None:
         logger = logging.getLogger(None if change.name == ROOT else change.name)
         if change.config_operation == Operation.SET:
             logger.setLevel(LEVELS[change.value or ""])
-            log.warning("the level of logger %s is %s from now on", change.name, change.value)
+            text = "the level of logger %s is %s from now on"
+            fields = {"event": "log_level", "target": change.name}
+            log.warning(text, change.name, change.value, extra=fields)
         else:
             logger.setLevel(logging.NOTSET)
             log.warning("logger %s has no level of its own any more", change.name)
