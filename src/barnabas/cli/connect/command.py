@@ -18,6 +18,7 @@ from barnabas.cli.common.options import (
 )
 from barnabas.cli.common.output import emit, note, table
 from barnabas.cli.connect.rest import DEFAULT_URL, Rest, rest_beside
+from barnabas.operations.connector_health import condition, trouble
 from barnabas.operations.exits import Exit, Failure
 
 
@@ -195,6 +196,12 @@ def _statuses(rest: Rest) -> list[dict[str, Any]]:
     return [found[name]["status"] for name in sorted(found)]
 
 
+def _state(status: dict[str, Any], part: dict[str, Any]) -> str:
+    """Return Kafka's state of a connector or one of its tasks, with the trouble that it hides."""
+    hidden = condition(part) != part["state"] and "waiting" if "id" in part else trouble(status)
+    return f"{part['state']} ({hidden})" if hidden else str(part["state"])
+
+
 @command.command("list", epilog=examples("barnabas connect list"))
 @output_option
 @_with_rest
@@ -206,9 +213,9 @@ def list_(rest: Rest, output: str) -> None:
         return
     rows = []
     for each in found:
-        running = sum(task["state"] == "RUNNING" for task in each["tasks"])
+        running = sum(condition(task) == "RUNNING" for task in each["tasks"])
         tasks = f"{running}/{len(each['tasks'])}"
-        rows.append((each["name"], each["type"], each["connector"]["state"], tasks))
+        rows.append((each["name"], each["type"], _state(each, each["connector"]), tasks))
     table(("NAME", "TYPE", "STATE", "TASKS"), rows)
 
 
@@ -224,12 +231,15 @@ def status(rest: Rest, name: str | None, output: str) -> None:
     if output != "table":
         emit(found if name is None else found[0], output)
         return
-    parts = [(each["name"], part) for each in found for part in (each["connector"], *each["tasks"])]
-    rows = [(owner, part.get("id", "-"), part["state"], part["worker_id"]) for owner, part in parts]
+    parts = [(each, part) for each in found for part in (each["connector"], *each["tasks"])]
+    rows = [
+        (owner["name"], part.get("id", "-"), _state(owner, part), part["worker_id"])
+        for owner, part in parts
+    ]
     table(("CONNECTOR", "TASK", "STATE", "WORKER"), rows)
     for owner, part in parts:
         if part.get("trace"):
-            note(f"{owner}, task {part['id']}:" if "id" in part else f"{owner}:")
+            note(owner["name"] + (f", task {part['id']}:" if "id" in part else ":"))
             for line in part["trace"].splitlines()[: None if name else 2]:
                 note(f"  {line}")
 
@@ -246,7 +256,7 @@ def create(rest: Rest, files: tuple[str, ...], update: bool) -> None:
 
     connectors = [each for path in files for each in connectors_in(path)]
     existing = rest("GET", "connectors")
-    for _, config, initial in connectors:
+    for _, config, initial, _ in connectors:
         name = config["name"]
         if name not in existing:
             body = {"name": name, "config": config} | (

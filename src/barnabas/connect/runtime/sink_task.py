@@ -32,8 +32,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
+from barnabas import AdminError, OffsetAndMetadata
 from barnabas import Batch as Fetched
-from barnabas import OffsetAndMetadata
 from barnabas.client.admin.settings import connection_settings
 from barnabas.client.errors import ClientError, CommitRefused, NotAssigned, is_denial
 from barnabas.client.lineage import locate_blocking
@@ -69,6 +69,7 @@ from barnabas.wire.partitions import TopicPartition
 
 POLL_MS: Final = 100
 TICK_MS: Final = 1000
+RELIST_MS: Final = 10_000
 BULK_RECORDS: Final = 5000
 BULK_BYTES: Final = 4 << 20
 BULK_TOPICS: Final = 500
@@ -158,6 +159,8 @@ class SinkTask:
         self._missing: frozenset[str] = frozenset()
         """The topics that are listed in `topics` but do not exist."""
         self._existing: list[str] = []
+        self._unmatched_ms: int | None = None
+        """While no topic matches `topics.regex`, when that was last checked."""
 
     def run(self) -> None:
         """See `Task`."""
@@ -207,14 +210,19 @@ class SinkTask:
         config, runner = self._spec.config, self._runner
         self._existing = runner.services.list_topics(self._spec)
         self._missing = runner.counters.awaited = frozenset(config["topics"]) - set(self._existing)
+        self._match(self._existing)
         self._check_missing_topics()
         self._set_running()
-        pattern = config["topics.regex"]
         if self._missing:
             text = missing_text(self._missing, self._existing)
             _log.warning("%s: %s The sink waits for it.", self._spec.name, text)
-        elif pattern is not None and not any(map(pattern.fullmatch, self._existing)):
+        elif self._unmatched_ms is not None:
             _log.warning("%s: no topic matches topics.regex yet.", self._spec.name)
+
+    def _match(self, topics: Iterable[str]) -> None:
+        pattern = self._spec.config["topics.regex"]
+        is_matched = pattern is None or any(map(pattern.fullmatch, topics))
+        self._unmatched_ms = None if is_matched else monotonic_ms()
 
     def _check_missing_topics(self) -> None:
         """Check whether the missing topics exist by now, and update the status.
@@ -230,9 +238,18 @@ class SinkTask:
             else:
                 self._missing -= {topic}
                 self._set_running()
+        if self._unmatched_ms is None:
+            return
+        if self._context.assignment:
+            self._unmatched_ms = None
+        elif monotonic_ms() - self._unmatched_ms >= RELIST_MS:  # another task may have them all
+            with suppress(AdminError, ClientError, KafkaError):
+                self._match(self._admin_client().list_topics(timeout_ms=TICK_MS))
+        self._set_running()
 
     def _set_running(self) -> None:
-        self._runner.set_state(RUNNING, missing_text(self._missing, self._existing) or None)
+        unmatched = None if self._unmatched_ms is None else "No topic matches topics.regex yet."
+        self._runner.set_state(RUNNING, missing_text(self._missing, self._existing) or unmatched)
 
     def _disconnect(self) -> None:
         self._member.closed = True

@@ -35,6 +35,7 @@ previous holder of its transactional id. Finally it checks that it has not been 
 the meantime.
 """
 
+import asyncio
 import re
 from collections import deque
 from collections.abc import Mapping, Sequence
@@ -83,6 +84,8 @@ FEW_RECORDS: Final = 8
 _MAX_HELD: Final = 1000
 """How many bad records an open transaction holds. More get their dead letters before its commit."""
 _PRODUCER: Final = {"batch.size": "262144", "delivery.timeout.ms": str(2**31 - 1)}
+_LOOK_UP_SECONDS: Final = 3
+"""A longer wait for a topic shows in the task's status."""
 _RECORD_ERRORS: Final = (
     ErrorCode.MESSAGE_TOO_LARGE,
     ErrorCode.RECORD_LIST_TOO_LARGE,
@@ -374,9 +377,18 @@ class SourceTask:
         """Wait until the producer knows `topic`, for at most `max.block.ms`."""
         if topic not in self._topics:
             self._prepare(topic)
-        look_up = partial(self._producer.partitions_for, topic)
+
+        async def look_up() -> object:
+            text = f"The task waits for the topic {topic!r}, which may not exist."
+            show = partial(self._runner.set_state, RUNNING, text)
+            timer = asyncio.get_running_loop().call_later(_LOOK_UP_SECONDS, show)
+            try:
+                return await in_thread(partial(self._producer.partitions_for, topic))
+            finally:
+                timer.cancel()
+
         try:
-            if self._call(in_thread, look_up, until=self._runner.stopping) is None:
+            if self._call(look_up, until=self._runner.stopping) is None:
                 raise RetriableError(f"the task was stopped while it waited for the topic {topic}")
         except (ClientError, KafkaError) as error:
             if not _is_records_fault(error):
