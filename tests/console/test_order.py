@@ -108,6 +108,16 @@ def test_a_search_finds_the_newest_match_behind_an_old_one(broker):
     assert next(pages(where="rare = 0", limit=4)) == [903, 896, 889, 882]
 
 
+@pytest.mark.parametrize(("odd", "shift"), [((21, 42), -DAY), ((21,), DAY)])
+def test_odd_timestamps_among_few_matches_move_no_other_match(broker, odd, shift):
+    """The matches in partition 0 are 0, 21 and 42. Between them are records that don't match."""
+    history = [(p, at + shift * (n in odd)) for n, (p, at) in enumerate(steady(60))]
+    pages = written(broker, history)
+    for start, step in (("", -1), ("beginning", 1)):
+        listed = [n for page in pages(start=start, where="rare = 0") for n in page if n not in odd]
+        assert listed[::step] == [n for n in range(0, 60, 7) if n not in odd]
+
+
 @pytest.mark.parametrize("in_transactions", [False, True])
 def test_an_idle_partition_stays_behind(broker, in_transactions):
     """Neither its first record's timestamp nor its transaction marker's is a sign of a replay."""

@@ -19,20 +19,35 @@ NEIGHBOURS: Final = 8
 """A timestamp is *ahead* if most of so many following records continue from before it."""
 
 
-def ranks(timestamps: Sequence[int], forward: bool) -> list[int]:
+def ranks(timestamps: Sequence[int], forward: bool, ahead: Sequence[bool] = ()) -> list[int]:
     """Return a rising sort key for each of a partition's records, given in the order of reading.
 
     It is the highest timestamp up to that offset that is not ahead, negated for newest first.
+
+    A search's matches are not neighbours, and a few late ones say nothing about the one before them.
+    So `ahead` has each match's `is_ahead` in its partition, which decides where few matches follow.
     """
     times, highest = [], -(2**63)
-    timestamps = timestamps if forward else timestamps[::-1]
+    timestamps, ahead = (timestamps, ahead) if forward else (timestamps[::-1], ahead[::-1])
     for at, timestamp in enumerate(timestamps):
         following = timestamps[at + 1 : at + 1 + NEIGHBOURS]
-        # Of only two records, either may be the odd one, and a late record is the more common.
-        is_ahead = len(following) > 1 and highest <= median_high(following) < timestamp
-        highest = min(t for t in following if t >= highest) if is_ahead else max(highest, timestamp)
+        if ahead and len(following) < NEIGHBOURS:
+            is_odd = ahead[at] and any(highest <= each < timestamp for each in following)
+        else:
+            # Of only two records, either may be the odd one, and a late record is the more common.
+            is_odd = len(following) > 1 and highest <= median_high(following) < timestamp
+        highest = min(t for t in following if t >= highest) if is_odd else max(highest, timestamp)
         times.append(highest)
     return times if forward else [-each for each in reversed(times)]
+
+
+def is_ahead(timestamps: Sequence[int], at: int) -> bool:
+    """Whether the timestamp at this index is ahead, among those of consecutive records."""
+    first = max(0, at - NEIGHBOURS)
+    near = timestamps[first : at + 1 + NEIGHBOURS]
+    return (
+        timestamps[at] > min(near[at - first :]) and ranks(near, True)[at - first] < timestamps[at]
+    )
 
 
 def advance_hidden(

@@ -16,8 +16,9 @@ import json
 import re
 import time
 import unicodedata
+from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from itertools import chain, islice, repeat
@@ -182,6 +183,8 @@ class _Match(NamedTuple):
     offset: int
     timestamp: int
     rows: Callable[[], list[dict[str, Any]]]
+    is_ahead: bool | None = None
+    """In a search, `order.is_ahead` among all records of its partition."""
 
 
 class _Logs(Batch):
@@ -307,11 +310,15 @@ class Browser:
             edges: dict[tuple[str, int], int] = {}
             window: dict[tuple[str, int], deque[_Match]]
             window = {name: deque(maxlen=most) for name in at}
+            searched = {name: (list[int](), list[int]()) for name in at}
             with closing(read_ranges(consumer, *((at, to) if forward else (to, at)))) as batches:
                 for batch in batches:
                     scanned += len(batch)
                     name = batch.topic, batch.partition
                     kept = window[name]
+                    if request.search or request.where:
+                        searched[name][0].extend(batch.offsets)
+                        searched[name][1].extend(batch.timestamps)
                     # Take the best of several timestamps, because some may be out of order.
                     if forward:
                         edges[name] = min(batch.timestamps[-most:])
@@ -325,7 +332,7 @@ class Browser:
                     chosen = matches[: most - len(kept)] if forward else matches[-most:]
                     kept.extend(self._match(batch, index, request) for index in chosen)
             for name, kept in window.items():
-                found[name] += kept if forward else reversed(kept)
+                found[name] += _judged(kept, *searched[name])[:: 1 if forward else -1]
             at.update(to)
             reached |= edges
             width = max(1, min(4 * width, most_width // len(unread)))
@@ -509,7 +516,22 @@ def _undecided(
 
 
 def _ranks(found: _Found, forward: bool) -> dict[tuple[str, int], list[int]]:
-    return {n: order.ranks([m.timestamp for m in each], forward) for n, each in found.items()}
+    return {
+        name: order.ranks(
+            [m.timestamp for m in own], forward, [m.is_ahead for m in own if m.is_ahead is not None]
+        )
+        for name, own in found.items()
+    }
+
+
+def _judged(matches: Iterable[_Match], offsets: list[int], timestamps: list[int]) -> list[_Match]:
+    """Set `is_ahead` from the records that a search has read. Without a search, there are none."""
+    if not offsets:
+        return list(matches)
+    return [
+        each._replace(is_ahead=order.is_ahead(timestamps, bisect_left(offsets, each.offset)))
+        for each in matches
+    ]
 
 
 def _parts(batch: Batch, at: int, request: Browse | Locate) -> tuple[Part, Part]:
