@@ -21,7 +21,7 @@ FLAGS = (
 
 class Page:
     def __init__(self, driver, url):
-        self.driver, self.url = driver, url
+        self.driver, self.url, self.width = driver, url, 1366
 
     def open(self, address):
         self.driver.get("about:blank")
@@ -83,7 +83,8 @@ class Page:
         self.driver.execute_script("document.getAnimations().forEach(each => each.cancel())")
         self.driver.save_screenshot(path)
 
-    def look(self, width=1366, dark=False):
+    def look(self, width=None, dark=False):
+        width = width or self.width
         size = {"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": False}
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
         scheme = {"name": "prefers-color-scheme", "value": "dark" if dark else "light"}

@@ -109,7 +109,7 @@ def test_a_topic_from_creation_to_deletion(page, served):
     page.click("Add")
     page.shows("2 partitions", "main h2")
     page.click("Empty")
-    page.shows("This deletes 1 record.", "dialog")
+    page.shows("This deletes up to 1 record.", "dialog")
     page.picture("empty")
     page.click("Delete the records")
     page.shows("Type notes", "dialog")
@@ -121,7 +121,7 @@ def test_a_topic_from_creation_to_deletion(page, served):
         "after the preview"
     ]
     page.click("Delete")
-    page.shows("the topic and its 1 record.", "dialog")
+    page.shows("the topic and up to 1 record.", "dialog")
     page.fill(topic="notes")
     page.click("Delete for good")
     page.shows("web.clicks", "tbody")
@@ -333,10 +333,10 @@ def test_dead_letters_are_sent_back_to_their_topic(page, cluster):
     page.picture("dead-letter-topics")
     page.press("tbody a")
     page.shows(MARKUP, "tbody")
-    assert page.column(2) == ["out", "out"]
+    assert page.column(2)[::2] == ["out", "out"]
     page.picture("dead-letters")
     page.click("Re-drive")
-    eventually(lambda: page.column(2) == ["out"])
+    eventually(lambda: page.column(2)[::2] == ["out"])
     page.click("Re-drive all")
     page.click("Send them back")
     page.shows("No dead letters are waiting.")

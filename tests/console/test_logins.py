@@ -102,6 +102,8 @@ LISTS = ["cluster", "topics", "groups", "dead_letter_topics"]
 OPEN = {
     "status": {},
     "refused": {},
+    "config_meaning": {"name": "retention.ms", "value": "7d"},
+    "stores": {},
     "subjects": {},
     "subject": {"name": "s"},
     "topic_schemas": TOPIC,
@@ -184,6 +186,8 @@ def test_every_route_is_tried_without_its_right(site):
     for name in LISTS:
         eventually(lambda name=name: "pay" in str(root(name)))
         assert "pay" not in str(nobody(name))
+    eventually(lambda: viewer("stores") == ["ledger"])
+    assert nobody("stores") == []
     assert [name for name, body in OPEN.items() if not is_served(nobody, name, body)] == []
     assert [name for name, body in READS.items() if not is_served(viewer, name, body)] == []
     assert [n for n, body in (READS | WRITES).items() if not nobody.is_refused(n, body)] == []

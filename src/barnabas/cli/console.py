@@ -166,7 +166,9 @@ def command(
     if name in others or len(others) < len(clusters):
         raise Failure("Two clusters have the same name.", Exit.USAGE)
     config = replace(config, others=[_other(config, *each) for each in others.items()])
-    if not (login or cluster_logins) and any(map(_has_credentials, (config, *config.others))):
+    # Only `barnabas dev` sets `streams_folder`, and its credentials guard nothing of value.
+    is_open = not (login or cluster_logins or config.streams_folder)
+    if is_open and any(map(_has_credentials, (config, *config.others))):
         note(
             "warning: the console has no login, so every user of this machine can act with its "
             "Kafka credentials; set BARNABAS_CONSOLE_LOGIN=USER:PASSWORD, or use --cluster-logins"

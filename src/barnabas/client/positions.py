@@ -6,7 +6,8 @@ from enum import Enum
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
 
-_UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
+from barnabas.client.units import span_ms
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _HELP = (
     "use beginning, end, an offset (42), the last N (-10), a span ago (-1h), "
@@ -67,12 +68,6 @@ def time_zone(name: str) -> tzinfo:
         raise ValueError(
             f"{name!r} is not a time zone known here: use UTC or a name such as Asia/Tokyo"
         ) from None
-
-
-def span_ms(text: str) -> int | None:
-    """Parse a duration such as `30s`, `5m` or `7d` into ms. None for any other text."""
-    found = re.fullmatch(r"(\d{1,12})(ms|s|m|h|d|w)", text)
-    return int(found[1]) * _UNITS_MS[found[2]] if found else None
 
 
 def parse_start(text: str, zone: str | None = None) -> Start:

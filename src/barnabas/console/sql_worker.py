@@ -49,6 +49,8 @@ def _response(result: Result, as_csv: bool) -> dict[str, Any]:
     def cell(value: object, is_number: bool) -> object:
         if value is None or isinstance(value, bool):
             return value
+        if isinstance(value, Decimal) and "." in (digits := f"{value:f}"):
+            return digits  # A JavaScript number would lose the zeros at the end.
         text = as_text(value)
         return value if is_number and _is_exact_in_javascript(text) else text
 

@@ -36,6 +36,7 @@ from barnabas.cli.common.session import with_cluster
 from barnabas.cli.log.dirs import size_text
 from barnabas.client.admin.settings import admin_settings
 from barnabas.client.cluster import Cluster
+from barnabas.client.units import size_bytes
 from barnabas.host.clock import monotonic_ms, wall_ms
 from barnabas.metrics import serve
 from barnabas.operations.escaping import printable
@@ -46,16 +47,14 @@ from barnabas.wire.addresses import host_port
 from barnabas.wording import counted
 
 _CLOCK_SKEW_MS = 60_000
-_BYTES = {"": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9}
 
 
 def _bytes(_context: click.Context, _option: click.Parameter, text: str | None) -> int | None:
     if text is None:
         return None
-    match = re.fullmatch(r"([1-9][0-9]{0,11})([a-z]*)", text.lower())
-    if match is None or match[2] not in _BYTES:
+    if not (size := size_bytes(text)):
         raise click.BadParameter("write it as in 500kB, 50MB or 1GB.")
-    return int(match[1]) * _BYTES[match[2]]
+    return size
 
 
 @click.group(

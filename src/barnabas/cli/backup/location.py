@@ -13,7 +13,7 @@ from barnabas.backup.source import ClusterChanged
 from barnabas.cli.common.options import Command, parse_pairs
 from barnabas.cli.common.output import note
 from barnabas.cli.common.positions import option_position
-from barnabas.client.positions import span_ms
+from barnabas.client.units import span_ms
 from barnabas.host.object_stores import open_object_store
 from barnabas.host.object_stores.waiting import WaitingStore
 from barnabas.operations.exits import Exit, Failure, sentence

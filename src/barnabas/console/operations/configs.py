@@ -5,6 +5,7 @@ from typing import Final, Literal
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
 from barnabas.client.admin.configs import ConfigSource
 from barnabas.client.admin.data_loss import config_losses
+from barnabas.console import units
 from barnabas.console.monitor import Monitor
 from barnabas.console.requests import Named, Operation
 from barnabas.host.clock import wall_ms
@@ -29,7 +30,9 @@ class Configure(Named):
     def changes(self) -> list[ConfigChange]:
         """Convert `configs` to the admin client's `ConfigChange`s."""
         return [
-            ConfigChange(name, AlterOp.DELETE if value is None else AlterOp.SET, value)
+            ConfigChange(name, AlterOp.DELETE, None)
+            if value is None
+            else ConfigChange(name, AlterOp.SET, units.stored(name, value))
             for name, value in self.configs.items()
         ]
 
@@ -38,6 +41,12 @@ class PreviewConfigs(Configure):
     """A request to preview a change. `kind` says whether `name` is a topic or a broker."""
 
     kind: Literal["topic", "broker"] = "topic"
+
+
+class Typed(Named):
+    """The value that a user is typing for the config `name`."""
+
+    value: str
 
 
 def _resource(kind: str, name: str) -> ConfigResource:
@@ -54,6 +63,7 @@ class Configs:
         self.operations = [
             Operation(self.topic_configs, Named),
             Operation(self.broker_configs, Named),
+            Operation(self.config_meaning, Typed),
             Operation(self.preview_configs, PreviewConfigs),
             Operation(self.configure_topic, Configure, writes=True),
             Operation(self.configure_broker, Configure, writes=True),
@@ -76,6 +86,8 @@ class Configs:
             {
                 "name": each.name,
                 "value": each.value,
+                "meaning": units.meaning(each.name, each.value),
+                "examples": units.examples(each.name),
                 "default": each.source not in own,
                 "source": _SOURCES.get(each.source, "Unknown"),
                 "for_all": each.source is ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG,
@@ -86,6 +98,10 @@ class Configs:
             }
             for each in sorted(found[resource].values(), key=lambda e: (e.source, e.name))
         ]
+
+    async def config_meaning(self, request: Typed) -> object:
+        """Say how a typed value will be understood."""
+        return units.meaning(request.name, units.stored(request.name, request.value))
 
     async def preview_configs(self, request: PreviewConfigs) -> object:
         """Return a warning for each way in which the change would let the cluster delete more data."""

@@ -15,6 +15,7 @@ from barnabas.console.errors import ConsoleError
 from barnabas.console.monitor import Monitor
 from barnabas.console.requests import Index, Named, Operation, Search
 from barnabas.metrics import names, prometheus
+from barnabas.operations.connector_health import condition, trouble
 from barnabas.security.operations import Operation as Right
 
 _NO_TRACE: Final = "Not allowed: an error can quote records, so it needs Alter on the cluster."
@@ -210,11 +211,12 @@ class Connectors:
 
 
 def _shown(status: dict[str, Any], config: dict[str, str], may_alter: bool) -> dict[str, Any]:
-    """Add the class to a connector's status, and hide what the user may not see of its errors."""
+    """Add the class and the health to a status, and hide what the user may not see of its errors."""
     for part in (status["connector"], *status["tasks"]):
+        part["condition"] = condition(part)
         if part.get("trace"):
             part["trace"] = secrets.redacted(part["trace"], config, ()) if may_alter else _NO_TRACE
-    return status | {"class": config.get("connector.class")}
+    return status | {"class": config.get("connector.class"), "trouble": trouble(status)}
 
 
 def _sink_lags(monitor: Monitor, group: str, topic: str) -> list[Lag]:

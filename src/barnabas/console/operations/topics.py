@@ -8,7 +8,7 @@ from msgspec import Meta, field, structs
 from barnabas.admin import ConfigResource, NewTopic, ResourceType, TopicDescription
 from barnabas.client.admin.data_loss import count_records, deletion_loss, partial_results
 from barnabas.client.producer.api import Producer
-from barnabas.console import overview
+from barnabas.console import overview, units
 from barnabas.console.config import ConsoleConfig
 from barnabas.console.errors import ConsoleError
 from barnabas.console.monitor import Monitor
@@ -81,6 +81,7 @@ class TopicOperations:
         self._config, self._monitor, self._browser = config, monitor, browser
         self.operations = [
             Operation(self.topics, Search),
+            Operation(self.stores, Search),
             Operation(self.topic, Named),
             Operation(self.topic_summary, Named),
             Operation(self.records, Browse),
@@ -108,6 +109,22 @@ class TopicOperations:
     async def topics(self, _: Search) -> object:
         """List all topics, with their sizes and write rates."""
         return overview.topics(self._monitor)
+
+    async def stores(self, _: Search) -> object:
+        """List the event stores among the topics whose configs the user may see."""
+        admin = self._monitor.admin
+        call = admin.describe_topics(list(self._monitor.topics), include_authorized_operations=True)
+        topics = [
+            ConfigResource(ResourceType.TOPIC, name)
+            for name, each in (await partial_results(call)).items()
+            if Right.DESCRIBE_CONFIGS in (each.operations or ())
+        ]
+        found = await partial_results(admin.describe_configs(topics, [events.CONFIG]))
+        return sorted(
+            topic.name
+            for topic, configs in found.items()
+            if events.CONFIG in configs and configs[events.CONFIG].value not in (None, "0")
+        )
 
     async def topic(self, request: Named) -> object:
         """Describe a topic: its partitions, its rate history, and the groups that read it."""
@@ -184,7 +201,8 @@ class TopicOperations:
     async def create_topic(self, request: CreateTopic) -> None:
         """Create a topic."""
         partitions = -1 if request.partitions is None else request.partitions
-        topic = NewTopic(request.name, partitions, request.replicas or -1, request.configs)
+        configs = {name: units.stored(name, value) for name, value in request.configs.items()}
+        topic = NewTopic(request.name, partitions, request.replicas or -1, configs)
         await self._monitor.admin.create_topics([topic])
 
     async def add_partitions(self, request: AddPartitions) -> None:

@@ -25,10 +25,10 @@ function legend(names, always = false) {
 
 /**
  * A line chart. `series` is a list of [name, [[x, y], ...]]. x is a time in ms, unless `label` is
- * given to format it. With `named`, the legend is shown even for a single series.
+ * given to format it. y may be text. With `named`, even a single series has a legend.
  */
 export function lineChart(series, { label, named, width = Math.min(520, fullWidth()) } = {}) {
-  const shown = series.slice(0, MAX_SERIES).map(([name, points]) => [name, points.filter((point) => point.every(Number.isFinite)).sort((a, b) => a[0] - b[0])]);
+  const shown = series.slice(0, MAX_SERIES).map(([name, points]) => [name, points.map(([x, y]) => [x, +(y ?? NaN), y]).filter(([x, y]) => Number.isFinite(x) && Number.isFinite(y)).sort((a, b) => a[0] - b[0])]);
   const all = shown.flatMap(([, points]) => points);
   if (!all.length) return empty("No data yet.");
   const [first, last] = [Math.min(...all.map(([x]) => x)), Math.max(...all.map(([x]) => x))];
@@ -53,7 +53,7 @@ export function lineChart(series, { label, named, width = Math.min(520, fullWidt
       { class: colour(index) },
       shown.length === 1 && svg("path", { class: "area", d: `${path}V${toY(0)}H${toX(points[0][0])}Z` }),
       svg("path", { class: "line", d: path }),
-      points.map(([x, y]) => svg("circle", { class: "dot", cx: toX(x), cy: toY(y), r: 4 }, svg("title", {}, `${name} at ${label(x)}: ${number(+y.toPrecision(15))}`))),
+      points.map(([x, y, given]) => svg("circle", { class: "dot", cx: toX(x), cy: toY(y), r: 4 }, svg("title", {}, `${name} at ${label(x)}: ${rounded(given)}`))),
     );
   });
   const names = shown.map(([name]) => name);

@@ -16,8 +16,15 @@ function sortKey(cell) {
   return /^-?[\d,]+$/.test(text) && /\d/.test(text) ? BigInt(text.replaceAll(",", "")) : text;
 }
 
+/** The sort key of a number, which may be text. It has every digit, where a double would tie. */
+export function numberKey(value) {
+  const [, whole, fraction = ""] = /^(-?\d+)(?:\.(\d{1,40}))?$/.exec(value) ?? [];
+  return whole ? BigInt(whole + fraction.padEnd(40, "0")) : 1e40 * value;
+}
+
 function compare(a, b) {
-  if (typeof a === "string" || typeof b === "string") return NAMES.compare(String(a), String(b));
+  if (typeof a === "string" && typeof b === "string") return NAMES.compare(a, b);
+  if (typeof a === "string" || typeof b === "string") return typeof a === "string" ? 1 : -1;
   return (a > b) - (a < b);
 }
 

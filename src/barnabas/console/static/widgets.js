@@ -16,9 +16,11 @@ export const empty = (...text) => h(".empty", text);
 export const badge = (text, tone = TONES[text.toLowerCase()] ?? "warn") => h(`span.badge.${tone}`, text);
 export const stat = (label, value, tone = "") => h(`.card.stat.${tone}`, h("span.muted", label), h("b", value));
 export const field = (label, control) => h("label.field", label, control);
+/** A caption above content that is no control. In a label, each click would press the first button. */
+export const captioned = (caption, ...content) => h(".part", h("span.muted", caption), content);
 export const colour = (index) => `c${index % 8}`;
 export const searchBox = (label, oninput) => h("input", { type: "search", placeholder: label, "aria-label": label, oninput });
-export const contains = (text, box) => text.toLowerCase().includes(box.value.toLowerCase());
+export const contains = (text, box) => text.toLowerCase().includes(box.value.trim().toLowerCase());
 
 /** A select element. `options` are [value, label] pairs, and `chosen` is the selected value. */
 export function select(attributes, options, chosen) {
@@ -98,23 +100,41 @@ export function dialog(title, body, label, submit, tone = "") {
   };
   // Ignore Enter in a field, because it would submit a form that is only half filled in.
   const onkeydown = (event) => event.key === "Enter" && event.target.matches("input, select") && event.preventDefault();
+  // A verdict, such as "Compatible", was about what the form held before.
+  const oninput = () => element.querySelectorAll(".verdict").forEach((each) => render(each));
   const cancel = button(label ? "Cancel" : "Close", "end", () => element.close());
-  const element = h("dialog", h("form.stack", { onsubmit, onkeydown }, h(".row", h("h2", title), Boolean(document.body.dataset.cluster) && badge(document.body.dataset.cluster, "")), body, problem, h(".row", cancel, confirm)));
+  const element = h("dialog", h("form.stack", { onsubmit, onkeydown, oninput }, h(".row", h("h2", title), Boolean(document.body.dataset.cluster) && badge(document.body.dataset.cluster, "")), body, problem, h(".row", cancel, confirm)));
   element.addEventListener("close", () => element.remove());
   document.body.append(element);
   element.showModal();
 }
 
-/** Parses lines of `name=value` into [name, value] pairs. Blank lines and comments are skipped. */
+/** Parses lines of `name=value` into [name, value] pairs. Only blank lines are skipped. */
 export function pairs(text) {
   return text
     .split("\n")
-    .filter((line) => line.trim() && !line.trim().startsWith("#"))
+    .filter((line) => line.trim())
     .map((line) => {
       const at = line.indexOf("=");
-      if (at < 1) throw new Error(`Write name=value, not: ${line}`);
+      if (at < 0 || !line.slice(0, at).trim()) throw new Error(`Write name=value, not: ${line}`);
       return [line.slice(0, at).trim(), line.slice(at + 1).trim()];
     });
+}
+
+/** Throws if a name occurs twice, because an object would keep only its last value. */
+export function refuseRepeats(names) {
+  const repeated = names.find((name, at) => names.indexOf(name) < at);
+  if (repeated !== undefined) throw new Error(`${repeated} is set twice. Remove one of them.`);
+}
+
+/** How `settings` reads a text, for the field's label. */
+export const SETTINGS = "one name=value per line (a line that starts with # is a comment)";
+
+/** Parses lines of `name=value` into an object. They may be pasted from a properties file. */
+export function settings(text) {
+  const found = pairs(text.replace(/^\s*#.*/gm, ""));
+  refuseRepeats(found.map(([name]) => name));
+  return Object.fromEntries(found);
 }
 
 /** Draws a partition's replicas. The leader is filled, and out-of-sync replicas are dashed. */

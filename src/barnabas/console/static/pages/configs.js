@@ -3,7 +3,6 @@
 import { api, live } from "../api.js";
 import { h, render } from "../dom.js";
 import { table } from "../table.js";
-import { fromUnits, inUnits, unitHint } from "../units.js";
 import { badge, button, card, contains, dialog, field, searchBox, select, toast } from "../widgets.js";
 
 /** The configs that can only be set for one broker. */
@@ -27,14 +26,17 @@ export function configsTab(kind, name) {
   const holder = (config) => (config.for_all ? "default" : name);
   const reset = (config) => change(config, null, holder(config), config.for_all ? "The value is removed for all brokers." : `The value is removed from this ${kind}.`);
   const edit = (config) => {
-    const meaning = h("span.muted", inUnits(config.name, config.value));
-    const oninput = () => render(meaning, inUnits(config.name, fromUnits(config.name, input.value)));
+    const meaning = h("span.muted", config.meaning);
+    const oninput = async ({ target: { value } }) => {
+      const text = config.examples && (await api("config_meaning", { name: config.name, value }).catch(() => ""));
+      if (value === input.value) render(meaning, text);
+    };
     const input = config.type === "boolean" ? select({ name: "value" }, [["true", "true"], ["false", "false"]], config.value) : h("input", { name: "value", value: config.value, type: config.sensitive ? "password" : "text", autocomplete: "off", oninput });
     // Brokers whose defaults differ keep different records. But a broker's own value overrides the common one.
     const isOwn = PER_BROKER.test(config.name) || !(config.default || config.for_all);
     const scope = kind === "broker" && field("For", select({ name: "target" }, [["default", "All brokers"], [name, `Only broker ${name}`]], isOwn ? name : "default"));
-    const fields = [config.help && h("span.muted", plain(config.help)), field(["Value", unitHint(config.name)].filter(Boolean).join(", "), input), meaning, scope];
-    dialog(config.name, fields, "Save", (form) => change(config, fromUnits(config.name, form.value), form.target ?? name));
+    const fields = [config.help && h("span.muted", plain(config.help)), field(config.examples ? `Value, or with a unit: ${config.examples}` : "Value", input), meaning, scope];
+    dialog(config.name, fields, "Save", (form) => change(config, form.value, form.target ?? name));
   };
   const columns = [
     ["Name", (config) => [h("div", config.name), config.help && h(".help", plain(config.help))], "wrap", (config) => config.name],
@@ -52,5 +54,5 @@ const plain = (help) => help.replace(/<\/?(code|a|p|br|b|i|em|ul|ol|li|pre)\b[^>
 
 function value(config) {
   if (config.value == null) return h("span.muted", config.sensitive ? "Hidden" : "Not set");
-  return [h("span.mono", config.value), h(".help", inUnits(config.name, config.value))];
+  return [h("span.mono", config.value), h(".help", config.meaning)];
 }

@@ -5,7 +5,7 @@ import { h, render } from "../dom.js";
 import { lag, number, rate, records } from "../format.js";
 import { mayChange } from "../rights.js";
 import { table } from "../table.js";
-import { badge, button, card, dialog, empty, field, heading, href, link, pairs, select, stat, toast } from "../widgets.js";
+import { badge, button, card, dialog, empty, field, heading, href, link, refuseRepeats, select, SETTINGS, settings, stat, toast } from "../widgets.js";
 
 const COUNTS = [["records", "Records"], ["bad", "Bad records"], ["skipped", "Skipped"], ["dead_letters", "Dead letters"]];
 const TOPICS = [
@@ -47,7 +47,7 @@ function connectorPage(name) {
 }
 
 /** A connector's state, tasks and actions. `counts` are the entries of `COUNTS` to show for each task. */
-function connectorCard({ name, type, connector, tasks, class: plugin }, reload, counts = []) {
+function connectorCard({ name, type, connector, tasks, trouble, class: plugin }, reload, counts = []) {
   const control = async (action, task) => {
     await api("control_connector", { name, action, task });
     toast(`${name}: ${action} requested.`);
@@ -63,29 +63,46 @@ function connectorCard({ name, type, connector, tasks, class: plugin }, reload, 
   );
   const columns = [
     ["Task", (task) => task.id],
-    ["State", (task) => badge(task.state)],
+    ["State", (task) => badge(task.condition)],
     ["Worker", (task) => task.worker_id],
     ...counts.map(([key, label]) => [label, (task) => number(task.counts?.[key]), "number"]),
-    ["Error", (task) => task.trace && button("Show error", "small.danger", () => dialog(`Task ${task.id} of ${name}`, h("pre", task.trace))), "wide"],
-    ["", (task) => button("Restart task", "small.write.needs-control_connector", () => control("restart", task.id)), "number"],
+    ["", (task) => [task.trace && button("Show error", "small.danger", () => dialog(`Task ${task.id} of ${name}`, h("pre", task.trace))), " ", button("Restart task", "small.write.needs-control_connector", () => control("restart", task.id))], "number"],
   ];
-  const failed = tasks.filter((task) => task.state === "FAILED").length;
-  return card([h("h2", link("connectors", name)), failed ? badge(`${failed} of ${tasks.length} tasks failed`, "bad") : badge(connector.state), h("span.muted", `${type} · ${plugin}`), h(".row.end", button("Config", "small.needs-connector_config", () => edit(name, plugin)), actions)], connector.trace && h("pre", connector.trace), table(columns, tasks, { none: "No tasks.", id: name }));
+  const tone = tasks.some((task) => task.state === "FAILED") ? "bad" : "warn";
+  const states = [(!trouble || connector.state !== "RUNNING") && badge(connector.state), trouble && badge(trouble, tone)];
+  const reasons = [...new Set(tasks.map((task) => task.trace?.split("\n")[0]).filter(Boolean))].map((text) => h(tone === "bad" ? ".error" : ".warning", text));
+  return card([h("h2", link("connectors", name)), states, h("span.muted", `${type} · ${plugin}`), h(".row.end", button("Config", "small.needs-connector_config", () => edit(name, plugin)), actions)], connector.trace && h("pre", connector.trace), reasons, table(columns, tasks, { none: "No tasks.", id: name }));
 }
 
 /** Fills the element `help` with the documentation of a plugin's settings. */
 async function describe(help, plugin) {
-  const settings = await api("connector_plugins", { search: plugin }).catch(() => []);
+  const known = await api("connector_plugins", { search: plugin }).catch(() => []);
   const setting = (each) => [h("div", each.name, each.required && h("b", " (required)")), h(".help", each.documentation)];
   const columns = [["Setting", setting, "wrap"], ["Default", (each) => h("span.mono", each.default_value ?? ""), "wrap"]];
-  render(help, table(columns, settings, { none: "The connector describes no settings." }));
+  render(help, table(columns, known, { none: "The connector describes no settings." }));
 }
 
-/** Parses a config, given as JSON or as lines of name=value. Numbers become text and keep every digit. */
-function parse(text) {
-  if (!text.trim().startsWith("{")) return Object.fromEntries(pairs(text));
-  const given = JSON.parse(text, (_, value, context) => (typeof value === "number" ? (context?.source ?? `${value}`) : value));
-  return given.config ?? given;
+/** The names of the members in a JSON text, at any depth. */
+const memberNames = (json) => [...json.matchAll(/("(?:[^"\\]|\\.)*")(\s*:)?/g)].filter((found) => found[2]).map((found) => JSON.parse(found[1]));
+
+/**
+ * Parses the config of the connector `name`, given as JSON or as lines of name=value. Numbers keep every
+ * digit. It throws if the text has anything that would not be stored.
+ */
+function parse(text, name) {
+  let given;
+  if (text.trim().startsWith("{")) {
+    given = JSON.parse(text, (_, value, context) => (typeof value === "number" && context ? JSON.rawJSON(context.source) : value));
+    const [typed, kept] = [memberNames(text), memberNames(JSON.stringify(given))];
+    const count = (names, wanted) => names.filter((each) => each === wanted).length;
+    refuseRepeats(typed.filter((each) => count(typed, each) > count(kept, each)));
+  } else given = settings(text);
+  const { config, ...outside } = given.config?.constructor === Object ? given : { config: given };
+  const extra = Object.keys(outside).filter((each) => each !== "name");
+  if (extra.length) throw new Error(`Only "name" can stand outside "config". Move or remove: ${extra.join(", ")}`);
+  const other = [outside.name, config.name].find((each) => each != null && name && each !== name);
+  if (other !== undefined) throw new Error(`The settings have the name ${other}, but the connector's is ${name}. Make them the same.`);
+  return config;
 }
 
 /** Has the worker validate a config, and throws an error that lists any problems. */
@@ -96,8 +113,8 @@ async function validate(request) {
 
 /** An editor for a config, with a Validate button and the documentation of the settings. */
 function editor(label, text, help, request) {
-  const verdict = h("div");
-  const area = h("textarea", { name: "config", rows: 10, spellcheck: "false", oninput: () => render(verdict) }, text);
+  const verdict = h(".verdict");
+  const area = h("textarea", { name: "config", rows: 10, spellcheck: "false" }, text);
   const check = async () => {
     try {
       await validate(request(area.value));
@@ -111,7 +128,7 @@ function editor(label, text, help, request) {
 
 async function edit(name, plugin) {
   const [help, stored] = [h(".scroll"), await api("connector_config", { name })];
-  const request = (text) => ({ name, config: parse(text), exists: true });
+  const request = (text) => ({ name, config: parse(text, name), exists: true });
   const save = async (form) => {
     await validate(request(form.config));
     await api("configure_connector", request(form.config));
@@ -127,8 +144,8 @@ async function create() {
   const help = h(".scroll");
   const plugin = select({ name: "plugin", onchange: () => describe(help, plugin.value) }, plugins.map((each) => [each.class, `${each.class.split(".").at(-1)} (${each.type})`]));
   const name = h("input", { name: "connector", required: true });
-  const request = (text) => ({ name: name.value.trim() || "new", config: { "connector.class": plugin.value, ...parse(text) } });
-  const fields = [field("Name", name), field("Connector", plugin), editor("Settings, one name=value per line, or JSON", "", help, request)];
+  const request = (text) => ({ name: name.value.trim() || "new", config: { "connector.class": plugin.value, ...parse(text, name.value.trim()) } });
+  const fields = [field("Name", name), field("Connector", plugin), editor(`Settings as JSON, or ${SETTINGS}`, "", help, request)];
   dialog("Create a connector", fields, "Create", async (form) => {
     await validate(request(form.config));
     await api("create_connector", request(form.config));

@@ -4,7 +4,7 @@ import { api, live } from "../api.js";
 import { h } from "../dom.js";
 import { content, counted, number, preview, records, time } from "../format.js";
 import { table } from "../table.js";
-import { button, card, dialog, empty, field, heading, link, offlineNote, toast } from "../widgets.js";
+import { button, captioned, card, dialog, empty, heading, link, offlineNote, toast } from "../widgets.js";
 
 export function deadLettersPage({ name }) {
   if (!name) return listPage();
@@ -22,9 +22,8 @@ export function deadLettersPage({ name }) {
     dialog(`Re-drive ${name}`, [text, warnings.map((each) => h(".warning", each))], "Send them back", () => send(found));
   };
   const columns = [
-    ["Time", (letter) => time(letter.timestamp), "", (letter) => letter.timestamp],
-    ["From", ({ reason }) => origin(reason)],
-    ["Error", ({ reason }) => [reason.exception, reason.message].filter(Boolean).join(": ")],
+    ["Error", ({ reason }) => [h("div", { title: why(reason) }, why(reason)), reason.message && h(".help", { title: reason.exception }, reason.exception?.split(".").at(-1))], "reason"],
+    ["From", (letter) => [h("div", origin(letter.reason)), h(".help", time(letter.timestamp))], "", (letter) => letter.timestamp],
     ["Value", (letter) => (letter.has_record ? preview(letter.value) : h("span.muted", "Not copied, so it cannot be re-driven")), "wide"],
     ["", (letter) => letter.reason.topic != null && letter.has_record && !refused.includes(letter.reason.topic) && button("Re-drive", "small.write", () => redrive([[letter.partition, letter.offset]])), "number"],
   ];
@@ -36,6 +35,8 @@ export function deadLettersPage({ name }) {
   }, 0);
   return [heading(name, button("Refresh", "", body.reload), all), body];
 }
+
+const why = ({ message, exception }) => message || exception || "Unknown";
 
 function origin({ topic, partition, offset }) {
   if (topic == null) return "Unknown";
@@ -54,9 +55,10 @@ function listPage() {
 
 function show({ partition, offset, key, value, reason }) {
   dialog(`Partition ${partition}, offset ${offset}`, [
+    h(".error", why(reason)),
     h("span.muted", `Group ${reason.group ?? "unknown"}, attempts: ${number(reason.attempts)}, re-drives: ${reason.redrives}`),
-    field("Key", content(key)),
-    field("Value", content(value)),
-    field("Error", h("pre", reason.stacktrace ?? reason.message ?? "Unknown")),
+    captioned("Key", content(key)),
+    captioned("Value", content(value)),
+    (reason.stacktrace ?? reason.exception) && captioned("Exception", h("pre", reason.stacktrace ?? reason.exception)),
   ]);
 }

@@ -42,10 +42,11 @@ export async function produce(name, done, original = null) {
   ];
   dialog(`Produce to ${name}`, fields, "Send", async (form) => {
     const encoded = (part, text) => {
-      const schema = form[`${part}_schema`];
-      if (original?.[part] && form[part] === before[part] && (schema ?? "") === (schemas?.[part] ?? "")) return { [part]: null, [`${part}_bytes`]: original.stored[part] };
+      const [schema, message] = [form[`${part}_schema`]?.trim(), form[`${part}_message`]?.trim()];
+      if (message && !schema) throw new Error(`A Protobuf message needs a schema. Name the ${part}'s schema, or clear the message.`);
+      if (original?.[part] && !message && form[part] === before[part] && (schema ?? "") === (schemas?.[part] ?? "")) return { [part]: null, [`${part}_bytes`]: original.stored[part] };
       if (original?.[part]?.format === "registry" && !schema) throw new Error(`The ${part} was written with a schema. Name the one to use.`);
-      return { [part]: text, [`${part}_schema`]: schema ? { schema, message: form[`${part}_message`] || null } : null };
+      return { [part]: text, [`${part}_schema`]: schema ? { schema, message: message || null } : null };
     };
     const unused = [...lines];
     const header = (line) => {

@@ -3,7 +3,7 @@
 import { api, live } from "../api.js";
 import { h, render } from "../dom.js";
 import { bytes, content, counted, number, preview, time, writtenWith, zone } from "../format.js";
-import { table } from "../table.js";
+import { numberKey, table } from "../table.js";
 import { button, card, copy, dialog, formatSelect, href, offlineNote, save, toast } from "../widgets.js";
 import { produce } from "./produce.js";
 
@@ -31,13 +31,21 @@ export function recordsTab(topic, query) {
   const partition = input("partition", "Partition", { size: 7, pattern: "\\d*" });
   const tail = h("input", { type: "checkbox", name: "live", checked: query.has("live"), onchange: () => form.requestSubmit() });
   const results = h("div");
+  const typed = () => ({ topic, search: search.value.trim(), where: where.value.trim(), columns: columns.value.split(",").map((each) => each.trim()).filter(Boolean), from: from.value.trim(), until: until.value.trim(), zone: zone(), partition: partition.value ? +partition.value : null, key_format: formats[0].value, value_format: formats[1].value });
+  let request;
+  /** Runs the search if the form has been edited since, and returns the request that the form has. */
+  const current = () => {
+    if (!form.reportValidity()) return null;
+    if (JSON.stringify(typed()) !== JSON.stringify(request)) onsubmit();
+    return request;
+  };
   const onsubmit = (event) => {
     event?.preventDefault();
     if (tail.checked) from.value = until.value = "";
     from.disabled = until.disabled = tail.checked;
     history.replaceState(null, "", `${href("topics", topic)}?${new URLSearchParams([...new FormData(form)].filter(([, value]) => value && value !== "auto"))}`);
-    const request = { topic, search: search.value, where: where.value.trim(), columns: columns.value.split(",").map((each) => each.trim()).filter(Boolean), from: from.value.trim(), until: until.value.trim(), zone: zone(), partition: partition.value ? +partition.value : null, key_format: formats[0].value, value_format: formats[1].value };
-    results.replaceChildren(tail.checked ? following(request) : paged(request));
+    request = typed();
+    results.replaceChildren(tail.checked ? following(request) : paged(request, current));
   };
   const form = h("form.filters", { onsubmit }, h(".row", search, where, columns, h("button", "Search")), h(".row", from, until, partition, formats, h("label", tail, " Live tail")));
   onsubmit();
@@ -49,7 +57,7 @@ export function recordsTab(topic, query) {
  * `show` returns the table for some records, and keeps those open that were open before.
  */
 export function recordTable(request, usual = COLUMNS) {
-  const key = (cell) => (/^-?(0|[1-9]\d*)(\.\d+)?$/.test(cell) ? +cell : cell);
+  const key = (cell) => (/^-?(0|[1-9]\d*)(\.\d+)?$/.test(cell) ? numberKey(cell) : cell);
   const chosen = request.columns.map((name, at) => [name, (record) => record.readable_cells[at] ?? "–", "field", (record) => key(record.readable_cells[at])]);
   const columns = chosen.length ? [...usual.slice(0, -1), ...chosen] : usual;
   const opened = new WeakMap(); // for a listed record, a function that draws its details
@@ -96,9 +104,9 @@ function missingNote(missing, uncompared) {
 
 /**
  * Shows records page by page. A search keeps sending requests until the page is full, the topic
- * ends, or the user stops it.
+ * ends, or the user stops it. Each action calls `current` first, so that none uses an outdated search.
  */
-function paged(request) {
+function paged(request, current) {
   const [searches, list] = [Boolean(request.search || request.where), recordTable(request)];
   let [cursors, topic_id, partial, stopped, calls, missing, uncompared] = [[null], null, null, false, 0, null, {}];
   return live(async (element) => {
@@ -115,12 +123,12 @@ function paged(request) {
     const running = !stopped && Boolean(page.cursor) && page.records.length < PAGE_ROWS;
     partial = page;
     if (running) setTimeout(element.reload);
-    const turn = (label, move) => button(label, "small", () => (([partial, stopped] = [null, false]), move(), element.reload()));
+    const turn = (label, move) => button(label, "small", () => current() === request && (([partial, stopped] = [null, false]), move(), element.reload()));
     const summary = `${counted(page.records.length, "record")}, ${request.from ? "oldest" : "newest"} first`;
     const progress = page.cursor ? `; ${counted(page.left, "record")} not searched yet` : "; searched to the end";
     const actions = running
       ? [h("progress", { value: page.scanned, max: page.scanned + page.left }), button("Stop", "small", () => ((stopped = true), element.reload()))]
-      : [button("Download", "small", () => download(request)), cursors.length > 1 && turn("Back", () => cursors.pop()), page.cursor && turn(searches ? "Search further" : "Next", () => cursors.push(page.cursor))];
+      : [button("Download", "small", () => current() && download(current())), cursors.length > 1 && turn("Back", () => cursors.pop()), page.cursor && turn(searches ? "Search further" : "Next", () => cursors.push(page.cursor))];
     return card([h("span.muted", summary, searches && progress), h(".row.end", actions)], offlineNote(page.offline, OFFLINE), missingNote(missing, uncompared), list.show(page.records, page.cursor ? "No match so far." : "No records."));
   }, 0);
 }

@@ -55,8 +55,8 @@ function subjectPage(name, query) {
 function register(subject, { type, text, references = [] }, done) {
   const name = h("input", { name: "subject", value: subject, required: true, placeholder: "orders-value" });
   const kind = select({ name: "type" }, [["AVRO", "Avro"], ["PROTOBUF", "Protobuf"], ["JSON", "JSON Schema"]], type);
-  const verdict = h("div");
-  const schema = h("textarea", { name: "schema", rows: 14, required: true, spellcheck: "false", oninput: () => render(verdict) }, text);
+  const verdict = h(".verdict");
+  const schema = h("textarea", { name: "schema", rows: 14, required: true, spellcheck: "false" }, text);
   const links = h("textarea", { name: "references", rows: 2 }, references.map((each) => `${each.name}=${each.subject}:${each.version}`).join("\n"));
   const reference = ([name, target]) => {
     const [, subject, version] = target.match(/^(.+):(\d+)$/) ?? [];

@@ -4,7 +4,7 @@ import { api, live, noneVisible } from "../api.js";
 import { barChart, lineChart } from "../charts.js";
 import { h } from "../dom.js";
 import { counted, number, zone, rounded } from "../format.js";
-import { table } from "../table.js";
+import { numberKey, table } from "../table.js";
 import { button, card, contains, empty, formatSelect, heading, save, searchBox, select, stat, toast } from "../widgets.js";
 
 const VIEWS = [["table", "Table"], ["line", "Line chart"], ["bar", "Bar chart"], ["number", "Figures"]];
@@ -16,7 +16,7 @@ const moment = (text) => Date.parse(/T[\d:.]+$/.test(text) ? `${text}Z` : text);
 export function sqlPage({ query }) {
   const panels = query.getAll("q").map((q, index) => ({ q, view: query.getAll("view")[index] ?? "table", title: query.getAll("title")[index] ?? "" }));
   if (!panels.length) panels.push({ q: "", view: "table", title: "" });
-  const input = (name, example) => h("input", { name, value: query.get(name), placeholder: example, size: 14, onkeydown: (event) => event.key === "Enter" && run() });
+  const input = (name, example) => h("input", { name, value: query.get(name), placeholder: example, size: 14, onchange: () => remember(), onkeydown: (event) => event.key === "Enter" && run() });
   const [from, until] = [input("from", "beginning, -15m"), input("until", "end")];
   const seconds = Math.min(86_400, Math.max(0, +query.get("refresh") || 0));
   const choices = [...new Set([0, 0.5, 2, 10, 60, seconds])].sort((a, b) => a - b).map((each) => [each, each ? `Every ${each} s` : "No refresh"]);
@@ -27,12 +27,18 @@ export function sqlPage({ query }) {
   const formats = ["Key", "Value"].map((part) => formatSelect(part, query, () => run()));
   const [grid, topics] = [h(".columns"), topicList()];
 
-  function run() {
+  /** Stores what is on the screen in the URL, and returns the settings. */
+  function remember() {
     const settings = { from: from.value.trim(), until: until.value.trim(), refresh: +refresh.value, unparsed: unparsed.checked, zone: timeZone.value, key_format: formats[0].value, value_format: formats[1].value };
     const fields = panels.flatMap(({ q, view, title }) => Object.entries({ q, view, title }));
     history.replaceState(null, "", `#/sql?${new URLSearchParams([...fields, ...Object.entries(settings).filter(([, value]) => value && value !== "auto" && value !== "UTC")])}`);
+    return settings;
+  }
+
+  function run() {
+    const settings = remember();
     const remove = (panel) => panels.length > 1 && button("Remove", "small", () => (panels.splice(panels.indexOf(panel), 1), run()));
-    grid.replaceChildren(...panels.map((panel) => panelCard(panel, settings, run, remove(panel))));
+    grid.replaceChildren(...panels.map((panel) => panelCard(panel, settings, run, remember, remove(panel))));
     topics.update(settings, panels.some((panel) => panel.editing));
   }
 
@@ -82,12 +88,20 @@ function topicList() {
   return element;
 }
 
-function panelCard(panel, settings, run, remove) {
+function panelCard(panel, settings, run, remember, remove) {
   panel.editing ??= !panel.title;
-  const request = { ...settings, sql: panel.q, keep_unparsed: settings.unparsed };
+  const requestWith = (given) => ({ ...given, sql: panel.q, keep_unparsed: given.unparsed });
+  const request = requestWith(settings);
+  // An edited query is run first, so that the page shows the same rows as the file.
+  const csv = () => {
+    const typed = requestWith(remember());
+    if (JSON.stringify(typed) !== JSON.stringify(request)) run();
+    return download(typed);
+  };
   const onkeydown = (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && run();
   const editor = h(
     ".stack",
+    { onchange: remember },
     h("textarea", { rows: 4, spellcheck: "false", placeholder: EXAMPLE, "aria-label": "Query", onkeydown, oninput: (event) => (panel.q = event.target.value) }, panel.q),
     h(".row", h("input.grow", { value: panel.title, placeholder: "Title", "aria-label": "Title", oninput: (event) => (panel.title = event.target.value) }), h("span.muted", "Ctrl+Enter"), button("Run", "primary", run)),
   );
@@ -98,7 +112,7 @@ function panelCard(panel, settings, run, remove) {
     return [draw(result, panel, element.clientWidth || undefined), rangeNote(settings), result.warnings.map((text) => h(".warning", text))];
   };
   const body = panel.q.trim() ? live(load, 1000 * settings.refresh) : empty("A topic is a table, and the fields of its JSON values are columns.");
-  return card([h("h2", panel.title || "Query"), h(".row.end", view, edit, button("CSV", "small", () => download(request)), remove)], h(".stack", panel.editing && editor, body));
+  return card([h("h2", panel.title || "Query"), h(".row.end", view, edit, button("CSV", "small", csv), remove)], h(".stack", panel.editing && editor, body));
 }
 
 function rangeNote({ from, until }) {
@@ -114,7 +128,7 @@ function draw({ columns, rows }, { view, q }, width) {
   }
   if (view !== "line" && view !== "bar") {
     const cell = (value) => (value == null ? h("span.muted", "null") : h("span", { title: String(value).slice(0, 2000) }, String(value)));
-    const key = (value, type) => (value == null || type === "text" ? value : type === "time" ? moment(value) : /^-?\d+$/.test(value) ? BigInt(value) : Number(value));
+    const key = (value, type) => (value == null || type === "text" ? value : type === "time" ? moment(value) : numberKey(value));
     const column = ({ name, type }, at) => [name, (row) => cell(row[at]), type === "number" ? "number" : "", (row) => key(row[at], type)];
     return [h(".scroll", table(columns.map(column), rows, { id: q })), h("span.muted", counted(rows.length, "row"))];
   }
@@ -127,7 +141,7 @@ function draw({ columns, rows }, { view, q }, width) {
     number: [(value) => +(value ?? NaN), number],
     text: [(text) => labels.indexOf(text), (x) => String(labels[Math.round(x)])],
   }[columns[0].type];
-  const points = (some, at) => some.map((row) => [toX(row[0]), +(row[at] ?? NaN)]);
+  const points = (some, at) => some.map((row) => [toX(row[0]), row[at]]);
   const series =
     columns.length === 3 && columns[1].type === "text"
       ? [...new Set(rows.map((row) => row[1]))].sort().map((name) => [String(name), points(rows.filter((row) => row[1] === name), 2)])

@@ -3,9 +3,9 @@
 import { api, live, noneVisible } from "../api.js";
 import { fullWidth, lineChart } from "../charts.js";
 import { h } from "../dom.js";
-import { bytes, counted, number, rate, records, stored } from "../format.js";
+import { bytes, counted, number, rate, records, stored, zone } from "../format.js";
 import { table } from "../table.js";
-import { badge, button, card, contains, dialog, field, heading, href, link, offlineNote, pairs, replicas, searchBox, tabs, toast } from "../widgets.js";
+import { badge, button, card, contains, dialog, field, heading, href, link, offlineNote, replicas, searchBox, SETTINGS, settings, tabs, toast } from "../widgets.js";
 import { configsTab } from "./configs.js";
 import { GROUP_COLUMNS } from "./groups.js";
 import { historyTab } from "./history.js";
@@ -14,6 +14,7 @@ import { recordsTab } from "./records.js";
 
 const HEALTH = [["Healthy", "good"], ["Under-replicated", "warn"], ["Offline", "bad"]];
 const SPANS = [["day", 86_400_000], ["hour", 3_600_000], ["minute", 60_000], ["second", 1000]];
+const STORES_EVERY_MS = 10_000;
 const TABS = [["", "Records", recordsTab, "needs-records"], ["partitions", "Partitions", partitionsTab], ["groups", "Groups", groupsTab], ["configuration", "Configuration", (name) => configsTab("topic", name), "needs-topic_configs"], ["history", "History", historyTab, "needs-records of-store"]];
 
 export function topicsPage({ name, tab, query }) {
@@ -35,9 +36,16 @@ export function topicsPage({ name, tab, query }) {
   ];
 }
 
+/** Opens the SQL page with the range, the partition and the formats that the Records tab has now. */
 function openSql(topic) {
-  const query = new URLSearchParams({ q: `select * from "${topic}" limit 100`, from: "-1000" });
-  location.hash = `#/sql?${query}`;
+  const form = document.querySelector("form.filters");
+  if (form && !form.reportValidity()) return;
+  const typed = (name) => form?.elements[name]?.value.trim() ?? "";
+  const [from, until, partition] = ["from", "until", "partition"].map(typed);
+  const q = `select * from "${topic}"${partition && ` where _partition = ${partition}`} limit 100`;
+  const range = from || until ? { from, until, zone: zone() } : { from: "-1000" };
+  if (["search", "where", "columns"].some(typed)) toast("The search, the filter and the columns are not part of this query.");
+  location.hash = `#/sql?${new URLSearchParams({ q, ...range, key_format: typed("key_format"), value_format: typed("value_format") })}`;
 }
 
 function summary(name) {
@@ -56,8 +64,9 @@ function summary(name) {
 function listPage() {
   const search = searchBox("Filter topics", () => body.reload());
   const internal = h("input", { type: "checkbox", onchange: () => body.reload() });
+  let [stores, askedAt] = [new Set(), -Infinity];
   const columns = [
-    ["Name", (topic) => link("topics", topic.name)],
+    ["Name", (topic) => [link("topics", topic.name), stores.has(topic.name) && [" ", badge("Event store", "")]], "", (topic) => topic.name],
     ["State", (topic) => badge(...HEALTH[topic.severity]), "", (topic) => -topic.severity],
     ["Partitions", (topic) => number(topic.partitions), "number"],
     ["Replicas", (topic) => topic.replicas, "number"],
@@ -67,6 +76,11 @@ function listPage() {
   ];
   const tiered = [...columns.slice(0, -2), ["Local size", ...columns.at(-2).slice(1)], ["Remote size", (topic) => bytes(topic.remote_size), "number", (topic) => topic.remote_size], columns.at(-1)];
   const body = live(async () => {
+    // This reads the configs of every topic, so the list neither waits for it nor repeats it often.
+    if (performance.now() - askedAt > STORES_EVERY_MS) {
+      askedAt = performance.now();
+      api("stores").then((names) => (stores = new Set(names)), () => {});
+    }
     const topics = (await api("topics")).filter((topic) => contains(topic.name, search) && (internal.checked || !topic.internal));
     return card(null, table(topics.some((topic) => topic.remote_size) ? tiered : columns, topics, { none: await noneVisible("topic") }));
   });
@@ -79,27 +93,30 @@ function create() {
     field("Name", h("input", { name: "topic", required: true })),
     field("Partitions", count("partitions")),
     field("Replicas", count("replicas")),
-    field("Configs, one name=value per line", h("textarea", { name: "configs", rows: 3, placeholder: "cleanup.policy=compact" })),
+    field(`Configs, ${SETTINGS}`, h("textarea", { name: "configs", rows: 3, placeholder: "retention.ms=7 days\nretention.bytes=1 GB" })),
   ];
   dialog("Create a topic", fields, "Create", async (form) => {
     const name = form.topic.trim();
-    await api("create_topic", { name, partitions: +form.partitions || null, replicas: +form.replicas || null, configs: Object.fromEntries(pairs(form.configs)) });
+    await api("create_topic", { name, partitions: +form.partitions || null, replicas: +form.replicas || null, configs: settings(form.configs) });
     location.hash = href("topics", name);
   });
 }
 
-/** Opens a dialog that runs `action` only after the user has typed the topic's name. */
+/**
+ * Opens a dialog that runs `action` only after the user has typed the topic's name. A count in `body`
+ * is an upper bound, because it comes from offsets.
+ */
 function confirmLoss(name, title, body, label, action) {
   const submit = (form) => {
-    if (form.topic !== name) throw new Error(`Type ${name} to go on.`);
+    if (form.topic.trim() !== name) throw new Error(`Type ${name} to go on.`);
     return action();
   };
-  dialog(title, [body, field("Type the topic's name to confirm.", h("input", { name: "topic", autocomplete: "off" }))], label, submit, "danger");
+  dialog(title, [body, h(".help", "The count includes transaction markers, and aborted or compacted records."), field("Type the topic's name to confirm.", h("input", { name: "topic", autocomplete: "off" }))], label, submit, "danger");
 }
 
 async function remove(name) {
   const { text, topic_id } = await api("count_records", { name });
-  confirmLoss(name, `Delete ${name}`, h(".error", `This deletes the topic and its ${text}.`), "Delete for good", async () => {
+  confirmLoss(name, `Delete ${name}`, h(".error", `This deletes the topic and up to ${text}.`), "Delete for good", async () => {
     await api("delete_topic", { name, topic_id });
     toast(`Deleted ${name}.`);
     location.hash = href("topics");
@@ -108,10 +125,10 @@ async function remove(name) {
 
 async function purge(name, done) {
   const { records: count, ends, offline, topic_id } = await api("preview_purge", { name });
-  const body = [h(".error", `This deletes ${counted(count, "record")}. The topic, its configs and records written from now on stay.`), offlineNote(offline, "Records there stay.")];
+  const body = [h(".error", `This deletes up to ${counted(count, "record")}. The topic, its configs and records written from now on stay.`), offlineNote(offline, "Records there stay.")];
   confirmLoss(name, `Empty ${name}`, body, "Delete the records", async () => {
     await api("purge_topic", { name, ends, topic_id });
-    toast(`Deleted ${counted(count, "record")}.`);
+    toast(`Emptied ${name}.`);
     done();
   });
 }
