@@ -50,6 +50,8 @@ the backup.
 """
 SCHEMA_IDS_TOPIC: Final = "__barnabas_schema_ids"
 """A compacted topic in which schema registries note their highest ids (`registry/high_ids.py`)."""
+OWNERS_TOPIC: Final = "__barnabas_owners"
+"""The topic in which `barnabas apply` records who owns what (`operations/apply/owner_topic.py`)."""
 COPY_ID: Final = 16_002
 """An ApiVersions tag that asks whether the node runs on a copy of another node's directory.
 

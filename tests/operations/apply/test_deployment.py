@@ -116,36 +116,41 @@ def test_another_machine_replaces_no_password_unless_it_is_told_to(here, elsewhe
     elsewhere.deploy(wider, "--yes")
     assert list(connect(here.settings("api"))) == ["orders", "totals"]
 
-    assert "~ user shop.api: new password" in elsewhere.deploy(wider, "--new-password=api").out
+    assert "+ user shop.api~2" in elsewhere.deploy(wider, "--new-password=api").out
     connect(elsewhere.settings("api"))
     stale = here.apply(wider)
     assert (stale[:2], "shop.api keeps its password" in stale.err) == (UNCHANGED, True)
+    connect(here.settings("api"))
+    assert "has an old password" in here.apply(wider, "--retire").err
+    elsewhere.deploy(wider, "--retire")
     with pytest.raises(AuthenticationFailed):
         connect(here.settings("api"))
     assert elsewhere.apply(wider, "--new-password=apj").code == 2
 
 
 @pytest.mark.slow
-def test_what_leaves_the_file_is_revoked_or_reported(here, elsewhere, admin, barnabas, monkeypatch):
+def test_what_leaves_the_file_is_revoked_or_reported(here, elsewhere, admin, monkeypatch):
     monkeypatch.setenv("ONE", "hunter1")
     others = "{shop.kim: {password: {env: ONE}}, shopper: {password: {env: ONE}}}"
     here.deploy(f"users: {others}\nacls: {{user: [shop.kim, shopper], operations: read, topic: t}}")
     here.deploy(FILE + "  third: {writes: totals}")
     narrower = FILE.replace("[orders, totals]", "totals")
     reported = elsewhere.deploy(FILE)
-    assert reported[:2] == UNCHANGED
-    for words in re.findall(r"`barnabas (\w+ \w+ [^`]*shop.third)`", reported.err):
-        assert barnabas(admin, *words.split(), *["--yes"] * ("acls" in words)).code == 0
-    assert (
-        "- acl allow User:shop.report to read literal topic 'orders'" in here.deploy(narrower).out
-    )
+    assert (reported[:2], "shop.third works" in reported.err) == (UNCHANGED, True)
+    assert "shop.kim is not in the file. It is kept" in reported.err
+    assert elsewhere.apply(FILE, "--retire").code == 2
+    elsewhere.deploy(FILE, "--retire", "--yes")
+    assert "shop.report keeps its old rights on: topic orders." in here.deploy(narrower).err
+    assert list(connect(here.settings("report"))) == ["orders", "totals"]
+    revoked = here.deploy(narrower, "--retire").out
+    assert "- acl allow User:shop.report to read literal topic 'orders'" in revoked
     assert list(connect(here.settings("report"))) == ["totals"]
-    idle = here.deploy(narrower.partition("  report")[0] + "  report: python report.py")
+    idle = here.deploy(narrower.partition("  report")[0] + "  report: python report.py", "--retire")
     assert ("shop.report may use no topic" in idle.err, connect(here.settings("report"))) == (
         True,
         {},
     )
-    here.deploy(narrower.partition("  report")[0])
+    here.deploy(narrower.partition("  report")[0], "--retire")
     left = {"shop.api", "shop.kim", "shopper"}
     assert (users(admin), here.path("report").exists()) == ((left, left), False)
 
@@ -159,10 +164,10 @@ def test_hand_written_users_and_pruning_go_with_the_logins(here, elsewhere, admi
     own = FILE + "users: {shop.api: {password: {env: ONE}}}\n"
     own += "acls: {user: shop.api, operations: describe, topic: totals}"
     here.deploy(own, "--prune", "--yes")
-    assert users(admin) == ({"shop.api", "shop.report"},) * 2
-    assert elsewhere.deploy(own).out.startswith(
-        f"The plan for {admin['bootstrap.servers']}:\n+ file"
-    )
+    assert users(admin) == ({"kim", "shop.api", "shop.report"},) * 2
+    shown = elsewhere.deploy(own).out
+    assert shown.startswith(f"The plan for {admin['bootstrap.servers']} (address from -X")
+    assert "):\n+ file" in shown
     assert list(connect(elsewhere.settings("api"))) == ["orders", "totals"]
 
 
@@ -218,7 +223,10 @@ def test_webhooks_and_connectors_follow_the_file(here, elsewhere, admin, tmp_pat
         eventually(lambda: "moved" in (tmp_path / "hunter.txt").read_text())
 
         taken = here.apply(moved.replace("name: shop", "name: other"))
-        assert re.findall(r"The (\w+) \w+ belongs to shop", taken.err) == ["webhook", "connector"]
+        assert {*re.findall(r"The (\w+) \w+ belongs to shop", taken.err)} >= {
+            "webhook",
+            "connector",
+        }
         assert here.apply("name: shop").code == 2
         here.deploy("name: shop", "--yes")
         eventually(lambda: push(web, "hunter2") == 404)
@@ -307,8 +315,7 @@ def test_a_laptops_secret_needs_a_confirmation_and_used_topics_are_not_pruned(
         here = Checkout(tmp_path, barnabas, plain)
         refused = here.apply(file)
         assert (refused.code, "so the webhook github gets its value" in refused.err) == (2, True)
-        for name in ("github", "l.1", "unused"):
-            broker.create_topic(name)
+        here.deploy("{name: a, topics: {github: , l.1: , unused: }}")
         here.deploy(file, "--prune", "--yes")
         assert sorted(connect(plain)) == ["_webhooks", "github", "l.1"]
         assert here.apply(file)[:2] == UNCHANGED

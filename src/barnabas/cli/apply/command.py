@@ -10,12 +10,15 @@ from barnabas.cli.common.options import bootstrap_option, examples
 from barnabas.cli.common.output import note
 from barnabas.cli.common.session import with_cluster
 from barnabas.client.cluster import Cluster
+from barnabas.operations.apply.application import Application, read_application
+from barnabas.operations.apply.claims import Wishes
 from barnabas.operations.apply.execution import Applier
 from barnabas.operations.apply.plan import Plan
-from barnabas.operations.apply.spec import Spec, read_spec
+from barnabas.operations.apply.spec import ALL_SECTIONS, CLUSTER_SECTIONS, Spec
 from barnabas.operations.apply.variables import default_file
 from barnabas.operations.escaping import printable
 from barnabas.operations.exits import Exit, Failure
+from barnabas.security.target import origin_of
 from barnabas.server.config.dynamic import key_of
 from barnabas.wording import counted
 
@@ -27,6 +30,7 @@ from barnabas.wording import counted
         "barnabas apply cluster.yaml --dry-run",
         "barnabas apply cluster.yaml",
         "barnabas apply cluster.yaml --prune --yes",
+        "barnabas apply --new-password api --retire   # after a leak",
     ),
 )
 @click.argument("file", required=False)
@@ -45,7 +49,16 @@ from barnabas.wording import counted
     "renewed",
     multiple=True,
     metavar="PROGRAM",
-    help="Replace a program's password, or that of connector.NAME or webhook.NAME. Repeatable.",
+    help="Give a program, connector.NAME or webhook.NAME a second password. Repeatable.",
+)
+@click.option(
+    "--retire", is_flag=True, help="End the old passwords, and the rights that have left the file."
+)
+@click.option(
+    "--take",
+    multiple=True,
+    metavar="NAME",
+    help="Take over another application's topic, group or other name. Repeatable.",
 )
 @click.option(
     "--connect-url",
@@ -73,6 +86,7 @@ def command(
 
     A file with a `name` is an application's. Its connectors and webhooks are deployed too. They and
     its programs get logins with the least rights, and each program a file for BARNABAS_CLIENT_CONFIG.
+    No file changes or prunes what another application owns.
 
     \b
       topics:
@@ -86,28 +100,28 @@ def command(
       quotas:
         - {user: alice, consumer_byte_rate: 1048576}
     """
-    spec = read_file(file or str(default_file()), deploys=True)
-    deployment = None
-    if "name" in spec.sections:
+    application = read_file(file or str(default_file()), deploys=True)
+    spec, deployment, wishes = application.spec, None, Wishes(takes=deploying["take"])
+    if spec.name:
         from barnabas.cli.apply.deploying import deployment_of
 
-        deployment = deployment_of(spec, bootstrap, prune=prune, **deploying)
+        deployment = deployment_of(application, bootstrap, prune=prune, **deploying)
         _note_fallbacks(spec)
-    elif deploying["logins"] or deploying["renewed"]:
+    elif deploying["logins"] or deploying["renewed"] or deploying["retire"]:
         raise Failure(f"{spec.path} has no `name`, so its programs get no logins.", Exit.USAGE)
 
     async def prepare(cluster: Cluster) -> Plan:
         if deployment:
             return await deployment.prepare(cluster, partial(_show, address=bootstrap))
-        return await Applier(cluster, spec, prune=prune).prepare(_show)
+        return await Applier(cluster, spec, prune=prune, wishes=wishes).prepare(_show)
 
     async def execute(cluster: Cluster) -> None:
         if deployment:
             return await deployment.execute(cluster, plan)
-        return await Applier(cluster, spec, prune=prune).execute(plan)
+        return await Applier(cluster, spec, prune=prune, wishes=wishes).execute(plan)
 
     plan = with_cluster(bootstrap, prepare)
-    for risk in plan.risks:
+    for risk in dict.fromkeys(plan.risks):
         note(f"warning: {risk}")
     if not dry_run:
         if plan.risks and not (yes or _confirmed()):
@@ -118,17 +132,19 @@ def command(
     click.echo(done if plan.lines else f"Nothing to change{but if plan.unverified else ''}.")
 
 
-def read_file(path: str, *, deploys: bool = False) -> Spec:
+def read_file(path: str, *, deploys: bool = False) -> Application:
     """Read a file, and print its warnings. Raises `Failure`.
 
     `deploys` is False for a node that applies the file at its start.
     """
-    spec = read_spec(path, key_of)
+    sections = ALL_SECTIONS if deploys else CLUSTER_SECTIONS
+    application = read_application(path, key_of, sections=sections, deploying=deploys)
+    spec = application.spec
     spec.doubts_dotenv = True
     for text in spec.warnings:
         note(f"warning: {text}")
     if deploys and "name" in spec.sections:
-        return spec
+        return application
     _note_fallbacks(spec)
     way = "Run `barnabas apply`" if "name" in spec.sections else "Give the file a `name`"
     for name in spec.left_out:
@@ -142,7 +158,7 @@ def read_file(path: str, *, deploys: bool = False) -> Spec:
             note(f"note: `{name}` is left out. {way} to deploy them, or use `{other}`.")
         else:
             note(f"note: `{name}` is left out. {way} to give them logins.")
-    return spec
+    return application
 
 
 def _note_fallbacks(spec: Spec) -> None:
@@ -156,7 +172,7 @@ def _confirmed() -> bool:
 
 def _show(plan: Plan, address: str | None = None) -> None:
     if address and plan.lines:
-        click.echo(f"The plan for {address}:")
+        click.echo(printable(f"The plan for {address} (address from {origin_of(address)}):"))
     for line in plan.lines:
         click.secho(printable(line), fg={"+": "green", "~": "yellow", "-": "red"}[line[0]])
     for text in dict.fromkeys(plan.notes):

@@ -9,26 +9,25 @@ from barnabas.cli.connect.rest import DEFAULT_URL, Rest, rest_beside
 from barnabas.gateway.errors import Refusal
 from barnabas.gateway.kept_headers import kept_headers
 from barnabas.operations.addresses import DEFAULT_BOOTSTRAP
-from barnabas.operations.apply.application import read_application
+from barnabas.operations.apply.application import Application
 from barnabas.operations.apply.deployment import Deployment, Target
 from barnabas.operations.apply.login_files import FOLDER
-from barnabas.operations.apply.spec import Spec
 from barnabas.operations.exits import Exit, Failure
 
 
 def deployment_of(
-    spec: Spec,
+    application: Application,
     bootstrap: str,
     *,
     prune: bool,
     logins: str | None,
     renewed: Sequence[str],
+    retire: bool,
+    take: Sequence[str],
     connect_url: str | None,
     connect_user: str | None,
 ) -> Deployment:
-    """Read the rest of the file, and find the Connect worker. Raises `Failure`."""
-    application = read_application(spec.path, deploying=True)
-    spec.fallbacks |= application.fallbacks
+    """Check the webhooks, and find the Connect worker. Raises `Failure`."""
     for each in application.webhooks:
         try:
             kept_headers((), f"{each.keep_headers},{each.key_header or ''},content-encoding")
@@ -39,7 +38,7 @@ def deployment_of(
     is_named = bool(rest or connect_url)
     if not rest and (connect_url or application.connectors or bootstrap == DEFAULT_BOOTSTRAP):
         rest = Rest(connect_url or DEFAULT_URL, connect_user, None, admin, prefix)
-    folder = Path(logins) if logins else Path(spec.path).with_name(FOLDER)
+    folder = Path(logins) if logins else Path(application.spec.path).with_name(FOLDER)
     return Deployment(
-        spec, application, Target(admin, rest, folder, renewed, is_named), prune=prune
+        application, Target(admin, rest, folder, renewed, is_named, take, retire), prune=prune
     )

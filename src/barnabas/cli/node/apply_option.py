@@ -20,7 +20,7 @@ def apply_option(command: Command) -> Command:
         if path and not context.resilient_parsing:
             from barnabas.cli.apply.command import read_file
 
-            context.meta[_SPEC] = read_file(path)
+            context.meta[_SPEC] = read_file(path).spec
 
     return click.option(
         "--apply",

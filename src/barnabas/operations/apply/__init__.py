@@ -5,5 +5,6 @@ the two, and `execution.py` validates and makes the changes. They use only the c
 Apache Kafka too.
 
 A file with a `name` is an application's. `application.py` reads its programs, connectors and
-webhooks, `rights.py` (pure) works out their ACLs, and `deployment.py` adds them to the plan.
+webhooks, `rights.py` (pure) works out their ACLs, and `deployment.py` adds them to the plan. `claims.py`
+(pure) decides what each application owns, and `owner_topic.py` records that.
 """

@@ -1,50 +1,38 @@
 """Deploys a file that has a `name`: its logins, connectors and webhooks, and all that `Applier` does.
 
-A cluster never reveals a password. So each one is kept only where it is used: in a program's file, a
-connector's config, or a webhook's record. A run looks there, and knows that a login is its own if
-that password works. A login that it can't prove to be its own keeps its password, is never deleted,
-and gets other rights only after a confirmation.
-
-Files are written before their logins exist, so a run that fails midway loses no password.
+`login_plan.py` plans the logins. The order of the changes leaves no gap: rights are granted before a
+file, connector or webhook needs them, and are revoked last. A first password is written to its file
+before its user exists, so a run that fails midway loses none that is needed.
 """
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from secrets import token_hex
 from shlex import quote
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
-from barnabas.client.admin.acls import AclBinding
 from barnabas.client.admin.api import Admin
+from barnabas.client.admin.data_loss import partial_results
 from barnabas.client.cluster import Cluster
 from barnabas.client.errors import is_denial
+from barnabas.connect.connectors import BUILT_IN
 from barnabas.connect.runtime.calls import in_thread
 from barnabas.operations.apply.application import Application
+from barnabas.operations.apply.claims import Claim, Thing, Wishes, refusal
 from barnabas.operations.apply.execution import AFTER_A_FAILURE, Applier, explained
 from barnabas.operations.apply.login_files import LoginFiles
-from barnabas.operations.apply.logins import (
-    client_file,
-    grant,
-    mechanism_for,
-    password_in,
-    with_login,
-)
+from barnabas.operations.apply.login_plan import Choices, LoginPlan
+from barnabas.operations.apply.logins import client_file, login_in, mechanism_for, with_login
 from barnabas.operations.apply.plan import Plan
-from barnabas.operations.apply.rights import (
-    least_rights,
-    login_of,
-    logins_of,
-    overlaps,
-    used_topics,
-)
-from barnabas.operations.apply.spec import Spec
-from barnabas.operations.apply.state import read_state, try_password
+from barnabas.operations.apply.rights import covers, login_of, used_topics
 from barnabas.operations.apply.webhook_topic import check_topic, stored_webhooks, write_webhooks
 from barnabas.operations.apply.webhooks import Webhook
+from barnabas.operations.apply.wishes import of_application
 from barnabas.operations.exits import Exit, Failure
 from barnabas.wire.errors import KafkaError
+from barnabas.wire.share_tags import RETRY_PREFIX
+from barnabas.wording import counted
 
 T = TypeVar("T")
 Config = dict[str, str]
@@ -71,27 +59,28 @@ class Target(NamedTuple):
     """The logins that are to get a new password, without the application's name."""
     is_connect_named: bool = True
     """False if `connect` is only the default address, at which there may be no worker."""
+    takes: Collection[str] = ()
+    """The names that change their owner, or prefixes of them with `*`."""
+    retires: bool = False
+    """Whether the old version has stopped, so that its rights and passwords end."""
 
 
 class Deployment:
     """One run. `prepare` changes nothing, and `execute` makes its changes. Both raise `Failure`."""
 
-    def __init__(
-        self, spec: Spec, application: Application, target: Target, *, prune: bool = False
-    ) -> None:
+    def __init__(self, application: Application, target: Target, *, prune: bool = False) -> None:
+        spec = application.spec
         self._spec, self._application, self._target, self._prune = spec, application, target, prune
         self._name, self._mechanism = str(application.name), mechanism_for(target.admin)
-        self._renewed = {login_of(application, each) for each in target.renewed}
-        self._passwords: dict[str, str] = {}
-        self._new: dict[str, str] = {}
-        """Those of the passwords that this run has made."""
-        self._unproven: set[str] = set()
+        given = Wishes(takes=target.takes, retires=target.retires or prune)
+        self._wishes = of_application(application, given)
         self._own = Plan()
         """The lines, notes, risks and problems beyond those of `Applier`."""
-        # These three have what is to change. None stands for a deletion.
-        self._files: dict[str, Config | None] = {}
+        self._files: dict[str, Config] = {}
+        # These two have what is to change. None stands for a deletion.
         self._connectors: dict[str, Config | None] = {}
         self._webhooks: dict[str, Webhook | None] = {}
+        self._former_queues: list[tuple[str, str]] = []
         spec.secrets |= application.secrets
         spec.used_topics = used_topics(application)
 
@@ -103,40 +92,52 @@ class Deployment:
             connectors = await in_thread(partial(self._deployed_connectors, cluster_id))
             webhooks = await self._deployed_webhooks(cluster)
             login = partial(login_of, self._application)
-            stored = {login(name, "webhook"): hook.password for name, hook in webhooks.items()}
+            stored = {login(n, "webhook"): (h.user, h.password) for n, h in webhooks.items()}
             for name, config in connectors.items():
-                stored[login(name, "connector")] = password_in(config, "admin.override.")
-            await self._plan_logins(cluster, stored)
+                stored[login(name, "connector")] = login_in(config, "admin.override.")
+            self._logins = LoginPlan(self._spec, self._application, self._folder, self._own)
+            await self._logins.prepare(
+                cluster,
+                stored,
+                Choices(self._mechanism, self._target.renewed, self._target.retires, self._prune),
+            )
+            await self._plan_former_queues(Admin.over(cluster))
             self._plan_files()
             self._plan_webhooks(webhooks)
             await in_thread(partial(self._plan_connectors, connectors))
 
         def complete(plan: Plan) -> None:
-            changed = {acl.principal for acl in (*plan.new_acls, *plan.deleted_acls)}
-            for login in sorted(each for each in self._unproven if f"User:{each}" in changed):
-                plan.risks.append(
-                    f"The rights of {login} change, but its password is not here. If it is another "
-                    "application's login, give this one another `name`."
-                )
+            plan.risks += self._logins.doubts(plan)
             for part in ("lines", "notes", "risks", "problems"):
                 getattr(plan, part).extend(getattr(self._own, part))
             show(plan)
 
-        return await Applier(cluster, self._spec, prune=self._prune).prepare(complete)
+        return await self._applier(cluster).prepare(complete)
 
     async def execute(self, cluster: Cluster, plan: Plan) -> None:
         """Make the changes. A connector stops before its login goes, and starts after it has come."""
+        applier, files = self._applier(cluster), self._files.items()
+        await applier.claim(plan)
         with explained(self._spec, AFTER_A_FAILURE):
-            for program, settings in self._files.items():
-                if settings:
+            for program, settings in files:
+                if settings and login_of(self._application, program) not in self._logins.rotated:
                     self._folder.write(program, settings)
             await in_thread(partial(self._change_connectors, deleting=True))
-        await Applier(cluster, self._spec, prune=self._prune).execute(plan)
+        await applier.add(plan)
         with explained(self._spec, AFTER_A_FAILURE):
+            for program, settings in files:
+                if login_of(self._application, program) in self._logins.rotated:
+                    self._folder.write(program, settings)
             await write_webhooks(cluster, self._webhooks)
             await in_thread(partial(self._change_connectors, deleting=False))
-            for program in (name for name, settings in self._files.items() if not settings):
-                self._folder.write(program, None)
+            for group, topic in self._former_queues:
+                await Admin.over(cluster).delete_share_group_offsets(group, [topic])
+        await applier.finish(plan)
+        for program in self._logins.removed:
+            self._folder.write(program, None)
+
+    def _applier(self, cluster: Cluster) -> Applier:
+        return Applier(cluster, self._spec, prune=self._prune, wishes=self._wishes)
 
     def _deployed_connectors(self, cluster_id: str) -> dict[str, Config]:
         if (rest := self._target.connect) is None:
@@ -171,91 +172,37 @@ class Deployment:
                 raise
             return {}
 
-    async def _plan_logins(self, cluster: Cluster, stored: Mapping[str, str | None]) -> None:
-        """Add the logins to the spec. `stored` has the passwords of connectors and webhooks."""
-        spec, admin = self._spec, Admin.over(cluster)
-        has_logins = (sasl := cluster.config.security.sasl) is not None
-        state = await read_state(admin, ["users" if has_logins else "acls"], (), everything=False)
-        if not has_logins and state.acls is not None:
-            hint = "Connect to a listener with SASL, which the programs will then use too."
-            raise Failure(
-                "The cluster has ACLs, but this listener has no logins.", Exit.USAGE, hint
-            )
-        if state.acls is None:
-            self._own.notes.append("The cluster has no ACLs, so every program may use every topic.")
-            rights = {
-                each: set[AclBinding]() for each in logins_of(self._application) if has_logins
-            }
-        else:
-            rights = least_rights(spec, self._application)
-            self._own.notes += overlaps(rights, state.acls | spec.acls, await admin.list_topics())
-            for login in rights.keys() - {acl.principal.partition(":")[2] for acl in spec.acls}:
-                if not rights[login]:
-                    text = f"{login} may use no topic. If it needs one, add `reads` or `writes`."
-                    self._own.notes.append(text)
-        if unknown := self._renewed - (rights.keys() - spec.users.keys()):
-            raise Failure(
-                f"--new-password: apply makes no password for {min(unknown)}.", Exit.USAGE
-            )
-        listed = {acl.principal.removeprefix("User:") for acl in spec.acls} | spec.users.keys()
-        former = {n for n in state.users if n.startswith(f"{self._name}.")} - rights.keys() - listed
-        check = partial(try_password, cluster, self._mechanism)
-        for login in sorted(rights.keys() | former):
-            program = self._program_of(login)
-            password = password_in(self._folder.read(program)) if program else stored.get(login)
-            if not (password and login in state.users and await check(login, password)):
-                password = None
-            if login in former:
-                self._plan_former(login, is_proven=password is not None)
-            else:
-                self._plan_password(login, password, exists=login in state.users)
-        # This trial leaves a failed login in the broker's log, so it is made only if in doubt.
-        is_doubtful = bool(self._new and sasl and sasl.mechanism != self._mechanism)
-        if is_doubtful and await check("trial-of-barnabas-apply", token_hex()) is None:
-            raise Failure(f"The logins need {self._mechanism}, which this listener lacks.")
-        spec.secrets.update(self._passwords.values())
-        grant(spec, rights, self._new)
-
-    def _program_of(self, login: str) -> str | None:
-        part = login.removeprefix(f"{self._name}.")
-        return None if part.startswith(("connector.", "webhook.")) or "/" in part else part
-
-    def _plan_password(self, login: str, working: str | None, *, exists: bool) -> None:
-        user, program = self._spec.users.get(login), self._program_of(login)
-        is_renewed = login in self._renewed
-        if user and user.password:
-            self._passwords[login] = user.password
-        elif working and not is_renewed:
-            self._passwords[login] = working
-        elif exists and program and not is_renewed:
-            self._unproven.add(login)
-            self._own.notes.append(
-                f"The login {login} keeps its password, which is not in {self._folder.path(program)}. "
-                f"Copy that file from where it was written, or give `--new-password {program}`."
-            )
-        else:
-            self._passwords[login] = self._new[login] = token_hex(18)
-            if exists and not is_renewed:
-                self._own.risks.append(f"The password of {login} was not found, and is replaced.")
-
-    def _plan_former(self, login: str, *, is_proven: bool) -> None:
-        """Delete or report a login that the file no longer has."""
-        if not (is_proven or (self._prune and "users" in self._spec.sections)):
-            self._own.notes.append(
-                f"The login {login} is not in the file. It is kept, because its password is not "
-                f"here. To revoke it, run `barnabas acls remove --user {quote(login)}` and "
-                f"`barnabas users delete {quote(login)}`."
-            )
-            return
-        self._spec.logins.add(login)
-        if program := self._program_of(login):
-            self._files[program] = None
-            self._own.lines.append(f"- file {self._folder.path(program)}")
+    async def _plan_former_queues(self, admin: Admin) -> None:
+        """Find the topics in which a queue's group still has offsets, although the queue has moved."""
+        names = sorted({each.group for each in self._spec.queues})
+        groups = await partial_results(admin.describe_share_groups(names))
+        for group, offsets in (
+            await partial_results(admin.list_share_group_offsets(groups))
+        ).items():
+            needed = [each.topic for each in self._spec.queues if each.group == group]
+            for needs in self._application.needs.values():
+                needed += needs.reads if any(covers(each, group) for each in needs.groups) else ()
+            for topic in sorted({topic for topic, _ in offsets}):
+                if topic.startswith(RETRY_PREFIX) or any(covers(each, topic) for each in needed):
+                    continue
+                lag = sum(each.lag or 0 for name, each in offsets.items() if name[0] == topic)
+                text = (
+                    f"The group {group} has {counted(lag, 'job')} left in its former topic {topic}."
+                )
+                # Brokers delete offsets only while a group has no members.
+                if self._target.retires and not groups[group].members:
+                    self._former_queues.append((group, topic))
+                    self._own.lines.append(f"- queue {topic}: group {group}")
+                    self._own.risks += [f"{text} They are dropped."] * bool(lag)
+                else:
+                    hint = "To end that lag, run `barnabas apply --retire` while no worker runs."
+                    self._own.notes.append(f"{text} {hint}")
 
     def _plan_files(self) -> None:
         for program in self._application.needs:
-            if (login := login_of(self._application, program)) not in self._unproven:
-                wanted = client_file(self._target.admin, login, self._passwords.get(login))
+            if (login := login_of(self._application, program)) not in self._logins.unproven:
+                user, password = self._logins.current.get(login, (login, None))
+                wanted = client_file(self._target.admin, user, password)
                 if wanted != (has := self._folder.read(program)):
                     self._files[program] = wanted
                     self._own.lines.append(
@@ -267,9 +214,9 @@ class Deployment:
         for hook in self._application.webhooks:
             wanted[hook.name] = own = replace(hook, application=self._name)
             login = login_of(self._application, hook.name, "webhook")
-            if password := self._passwords.get(login):
+            if now := self._logins.current.get(login):
                 wanted[hook.name] = replace(
-                    own, user=login, password=password, mechanism=self._mechanism
+                    own, user=now[0], password=now[1], mechanism=self._mechanism
                 )
         owners = {name: hook.application for name, hook in deployed.items()}
         self._webhooks = self._changes("webhook", wanted, deployed, owners, vars)
@@ -279,8 +226,9 @@ class Deployment:
         for place, config in self._application.connectors:
             name, own = config["name"], config | {_OWNER: self._name}
             login = login_of(self._application, name, "connector")
-            if password := self._passwords.get(login):
-                own = with_login(own, login, password, self._mechanism)
+            if now := self._logins.current.get(login):
+                own = with_login(own, *now, self._mechanism)
+            self._own.notes += new_tables(deployed.get(name, {}), own)
             wanted[name], places[name] = own, place
         owners = {name: config.get(_OWNER) for name, config in deployed.items()}
         self._connectors = self._changes("connector", wanted, deployed, owners, dict)
@@ -309,16 +257,19 @@ class Deployment:
         for name, each in wanted.items():
             old, new = settings(deployed[name]) if name in deployed else {}, settings(each)
             keys = sorted(key for key in {*old, *new} if old.get(key) != new.get(key))
+            owner, thing = owners.get(name) or self._name, Thing(kind, name)
             if name not in deployed:
                 plan.lines.append(f"+ {kind} {name}")
-            elif owners[name] not in (None, self._name):
-                plan.problems.append(f"The {kind} {name} belongs to {owners[name]}. Rename yours.")
+            elif owner != self._name and not self._wishes.may_take(thing):
+                plan.problems.append(refusal(thing, Claim(owner, thing, "lists")))
             elif each == deployed[name]:
                 continue
             else:
                 plan.lines.append(f"~ {kind} {name}: {', '.join(keys)}")
                 if owners[name] is None:
                     plan.risks.append(f"The {kind} {name} was made otherwise, and is replaced.")
+                elif owner != self._name:
+                    plan.risks.append(f"The {thing} is taken from {owner}.")
             local = map(self._application.local_values.get, map(new.get, keys))
             for variable in sorted(set(filter(None, local))):
                 plan.risks.append(
@@ -339,3 +290,23 @@ class Deployment:
                 self._target.connect("DELETE", "connectors", name)
             elif config and not deleting:
                 self._target.connect("PUT", "connectors", name, "config", body=config)
+
+
+def new_tables(old: Config, new: Config) -> list[str]:
+    """Say so if a SQL sink's topic is renamed, and its table is named after the topic."""
+    kind = new["connector.class"].strip()
+    form = new.get("table.name.format") or new.get("collection.name.format") or "${topic}"
+    if "${topic}" not in form or not any(
+        p.attribute == "SqlSink" and kind in p.names for p in BUILT_IN
+    ):
+        return []
+    before, after = ({*each.get("topics", "").replace(",", " ").split()} for each in (old, new))
+    mapped = {
+        each.partition(":")[0].strip()
+        for each in new.get("topics.to.tables.mapping", "").split(",")
+    }
+    return [
+        f"The connector {new['name']} writes {topic} to a table of its own. To keep the old table, "
+        "name it in `table.name.format`."
+        for topic in sorted(after - before - mapped if before else ())
+    ]

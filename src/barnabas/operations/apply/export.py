@@ -20,6 +20,7 @@ from barnabas.security.acls import PatternType, Permission
 from barnabas.security.operations import Operation
 from barnabas.security.scram import MIN_ITERATIONS
 from barnabas.wire.lineage import LINEAGE_TOPIC
+from barnabas.wire.share_tags import RETRY_PREFIX
 
 
 async def export(cluster: Cluster, sections: Collection[str], warn: Callable[[str], None]) -> str:
@@ -67,7 +68,7 @@ def _resources(state: State, kind: ResourceType, warn: Callable[[str], None]) ->
     for resource in sorted((each for each in state.configs if each.kind is kind), key=str):
         entry: dict[str, object] = {}
         if kind is ResourceType.TOPIC:
-            if INTERNAL_TOPIC.fullmatch(resource.name):
+            if INTERNAL_TOPIC.fullmatch(resource.name) or resource.name.startswith(RETRY_PREFIX):
                 continue
             topic = state.topics[resource.name]
             entry["partitions"] = topic.partitions

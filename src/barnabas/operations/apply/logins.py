@@ -85,8 +85,9 @@ def _login(login: str, password: str, mechanism: str) -> dict[str, str]:
     return {k: str(v) for k, v in Login(login, password, mechanism).applied_to({}).items()}
 
 
-def password_in(settings: Mapping[str, str], prefix: str = "") -> str | None:
-    """The password that `client_file` or `with_login` has put into these settings."""
+def login_in(settings: Mapping[str, str], prefix: str = "") -> tuple[str | None, str | None]:
+    """The user and password that `client_file` or `with_login` has put into these settings."""
     with suppress(SecurityConfigError):
-        return parse_jaas(settings.get(prefix + JAAS, "")).options.get("password")
-    return None
+        options = parse_jaas(settings.get(prefix + JAAS, "")).options
+        return options.get("username"), options.get("password")
+    return None, None

@@ -1,12 +1,14 @@
 """Compares a file with a cluster, and lists the changes that make them match. It does no I/O.
 
 Nothing that the file leaves out is changed, unless `prune` is set. Even then only the file's own
-sections are pruned, and never what the cluster, its services or the caller depend on.
+sections are pruned, and never what the cluster, its services or the caller depend on. `claims.py`
+says what is another application's.
 """
 
 import re
+from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
@@ -26,19 +28,34 @@ from barnabas.client.admin.errors import item_text
 from barnabas.client.admin.quotas import QuotaAlteration
 from barnabas.client.admin.topics import NewTopic
 from barnabas.operations.apply import queues
+from barnabas.operations.apply.claims import (
+    GROUP,
+    TOPIC,
+    Ownership,
+    Record,
+    Thing,
+    Wishes,
+    acl_text,
+    login_thing,
+    resource_of,
+)
 from barnabas.operations.apply.spec import Spec, User
 from barnabas.operations.apply.state import State
+from barnabas.operations.apply.wishes import config_thing, quota_thing
 from barnabas.operations.ownership import INTERNAL_TOPIC, Owners, kept_acl, service_note
 from barnabas.security.acls import Permission
 from barnabas.security.operations import Operation
 from barnabas.security.operations import ResourceType as AclResourceType
 from barnabas.security.scram import MECHANISMS, MIN_ITERATIONS
-from barnabas.wire.lineage import LINEAGE_TOPIC
+from barnabas.wire.lineage import LINEAGE_TOPIC, OWNERS_TOPIC
 
 HIDDEN: Final = "(hidden)"
 _NODE_USER: Final = re.compile("node|broker|controller|^(kafka|admin)$", re.IGNORECASE)
 """The usual names of nodes' users. They count only where brokers don't report their users."""
 _VITAL: Final = (Operation.ALL, Operation.ALTER, Operation.DESCRIBE, Operation.CLUSTER_ACTION)
+_LOOKING: Final = (Operation.DESCRIBE, Operation.DESCRIBE_CONFIGS)
+_USING: Final = (*_LOOKING, Operation.READ, Operation.WRITE, Operation.CREATE)
+"""The rights that an application may give on another's topic."""
 
 
 class Credential(NamedTuple):
@@ -70,6 +87,7 @@ class Plan:
     pauses: dict[str, Pause] = field(default_factory=dict)
     """The restored topics for which `backup finish` is to set another retention."""
     owners: Owners = field(default_factory=Owners)
+    ownership: Ownership = field(default_factory=lambda: Ownership(Wishes(), Record(), (), {}))
     of_queues: dict[ConfigResource, set[str]] = field(default_factory=dict)
     """The topics, groups and configs that belong to the file's queues, and are never pruned."""
     quotas: list[QuotaAlteration] = field(default_factory=list)
@@ -79,12 +97,24 @@ class Plan:
     deleted_credentials: list[Credential] = field(default_factory=list)
     deleted_acls: list[AclBinding] = field(default_factory=list)
 
+    def limit_to(self, later: Plan) -> None:
+        """Take the owners of a later plan, and delete nothing that it keeps."""
+        self.ownership = later.ownership
+        self.configs = {r: has for r, has in self.configs.items() if later.configs.get(r) == has}
+        self.quotas = [each for each in self.quotas if each in later.quotas]
+        self.deleted_topics = dict(self.deleted_topics.items() & later.deleted_topics.items())
+        self.deleted_credentials = sorted(
+            {*self.deleted_credentials} & {*later.deleted_credentials}
+        )
+        self.deleted_acls = sorted({*self.deleted_acls} & {*later.deleted_acls})
+
 
 def make_plan(spec: Spec, state: State, *, prune: bool) -> Plan:
     """Return the plan that takes a cluster from `state` to `spec`."""
-    plan = Plan(hidden_topics=state.hidden_topics, owners=state.owners)
+    plan = Plan(hidden_topics=state.hidden_topics, owners=state.owners, ownership=state.ownership)
     plan.of_queues = queues.own_configs(state.queues.values())
     _topics(plan, spec, state, prune)
+    _webhook_topics(plan, spec, state)
     for resource in sorted(state.configs, key=str):
         if resource in spec.configs or resource.kind is not ResourceType.TOPIC:
             _configs(plan, spec, resource, state, prune)
@@ -96,7 +126,8 @@ def make_plan(spec: Spec, state: State, *, prune: bool) -> Plan:
     _users(plan, spec, state, prune and "users" in spec.sections)
     if "acls" in spec.compared:
         _acls(plan, spec, state, prune and "acls" in spec.sections)
-    _quotas(plan, spec, state, prune)
+    _quotas(plan, spec, state, prune and "quotas" in spec.sections)
+    _owners(plan, spec, state)
     for name in sorted(state.hidden_topics):
         # A change of the ACLs may be the one that grants the right.
         (plan.notes if plan.new_acls or plan.deleted_acls else plan.problems).append(
@@ -108,6 +139,60 @@ def make_plan(spec: Spec, state: State, *, prune: bool) -> Plan:
     return plan
 
 
+def _owners(plan: Plan, spec: Spec, state: State) -> None:
+    """Refuse each change to what another application owns."""
+    ownership = plan.ownership
+    for thing in sorted(set(_changed(plan, spec, state))):
+        ownership.check_change(thing)
+    plan.lines[:0] = ownership.lines
+    plan.notes += ownership.notes
+    plan.risks += ownership.risks
+    plan.problems[:0] = ownership.problems
+    if ownership.record.revision is None and (plan.lines or spec.name):
+        plan.problems.append(f"To see what applications own, you need Read on {OWNERS_TOPIC}.")
+
+
+def _changed(plan: Plan, spec: Spec, state: State) -> Iterator[Thing]:
+    """Yield what the plan adds or changes. Whatever it prunes has been checked already."""
+    yield from (Thing(TOPIC, each.name) for each in plan.new_topics)
+    yield from (Thing(TOPIC, name) for name in (*plan.partitions, *plan.pauses))
+    yield from (config_thing(r, each.name) for r, has in plan.configs.items() for each in has)
+    for queue, lacks in state.queues.items():
+        yield from (Thing(TOPIC, each.name) for each in lacks.new_topics)
+        yield from (config_thing(each, "") for each in lacks.changes)
+        yield from [Thing(GROUP, queue.group)] * bool(lacks.new_topics)
+    yield from (login_thing(each.user) for each in plan.credentials)
+    yield from (quota_thing(frozenset(each.entity.items())) for each in plan.quotas)
+    for acl in plan.new_acls:
+        yield plan.ownership.acl_thing(acl)
+        resource = resource_of(acl)
+        if acl.permission is Permission.DENY:
+            is_harmless = acl.principal.removeprefix("User:") in (*spec.logins, *spec.users)
+        else:
+            is_harmless = acl.operation in (_USING if resource.kind == TOPIC else _LOOKING)
+        # A file without a name is the operator's, who may let anyone do anything.
+        if spec.name and not (is_harmless or acl.name == "*"):
+            yield resource
+
+
+def _webhook_topics(plan: Plan, spec: Spec, state: State) -> None:
+    """Create the topics that webhooks write, and give them the configs that nobody else does."""
+    of_queues = {t.name: t for each in state.queues.values() for t in each.new_topics}
+    for name, needed in spec.webhook_topics.items():
+        resource, is_missing = ConfigResource(ResourceType.TOPIC, name), name not in state.topics
+        if is_missing and name not in spec.topics:
+            new = of_queues.get(name) or NewTopic(name, -1, -1, {})
+            plan.new_topics.append(replace(new, configs={**needed, **new.configs}))
+            plan.lines += [f"+ topic {name}: for its webhook"] * (name not in of_queues)
+        elif not (is_missing or plan.ownership.holder(Thing(TOPIC, name))):
+            for key in (
+                needed.keys() - state.configs[resource] - spec.configs.get(resource, {}).keys()
+            ):
+                plan.lines.append(_difference(f"topic {name}", key, None, needed[key]))
+                change = ConfigChange(key, AlterOp.SET, needed[key])
+                plan.configs.setdefault(resource, []).append(change)
+
+
 def _topics(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
     made_by_queues = {t.name: t for each in state.queues.values() for t in each.new_topics}
     for name, wanted in spec.topics.items():
@@ -116,6 +201,7 @@ def _topics(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
             plan.problems.append(f"{name} is internal: only brokers create it and set its size.")
         elif has is None:
             given = spec.configs[ConfigResource(ResourceType.TOPIC, name)]
+            given = {**spec.webhook_topics.get(name, {}), **given}
             if name in made_by_queues:
                 given = {**made_by_queues[name].configs, **given}
             configs = {key: value for key, value in given.items() if value is not None}
@@ -143,14 +229,17 @@ def _topics(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
     listed = {each.name for each in plan.of_queues if each.kind is ResourceType.TOPIC}
     for name in sorted(state.topics.keys() - spec.topics.keys() - listed) if prune else ():
         is_store = state.store_partitions(name) is not None
-        if ("event_stores" if is_store else "topics") not in spec.sections:
+        if (
+            "event_stores" if is_store else "topics"
+        ) not in spec.sections or INTERNAL_TOPIC.fullmatch(name):
             continue
         is_used = any(fnmatchcase(name, each) for each in spec.used_topics)
-        if not (reason := "the application uses it" if is_used else state.owners.of_topic(name)):
+        if reason := "the application uses it" if is_used else state.owners.of_topic(name):
+            if plan.ownership.may_change(Thing(TOPIC, name)):
+                plan.notes.append(f"The topic {name} is kept, because {reason}.")
+        elif plan.ownership.may_prune(Thing(TOPIC, name)):
             plan.deleted_topics[name] = state.topics[name].id
             plan.lines.append(f"- {'event store' if is_store else 'topic'} {name}")
-        elif not INTERNAL_TOPIC.fullmatch(name):
-            plan.notes.append(f"The topic {name} is kept, because {reason}.")
 
 
 def _parsed(text: str, kind: ConfigType) -> object:
@@ -175,11 +264,16 @@ def _configs(plan: Plan, spec: Spec, resource: ConfigResource, state: State, pru
     subject = f"{resource.kind.name.lower()} {resource.name or 'default'}"
     has, wanted = state.configs[resource], dict(spec.configs.get(resource, {}))
     for name, each in has.items() if prune else ():
-        if name in plan.of_queues.get(resource, ()):
+        is_of_webhook = resource.kind is ResourceType.TOPIC and resource.name in spec.webhook_topics
+        if name in plan.of_queues.get(resource, ()) or (
+            is_of_webhook and name == "max.message.bytes"
+        ):
             continue
         # An export lacks secrets, so their absence from a file means nothing.
-        if not (each.value is None or state.owners.has_config(resource, name)):
-            wanted.setdefault(name, None)
+        if not (each.value is None or name in wanted or state.owners.has_config(resource, name)):
+            owners, thing = plan.ownership, config_thing(resource, name)
+            if owners.may_change(thing) if thing.kind == TOPIC else owners.may_prune(thing):
+                wanted[name] = None
     for name, new in wanted.items():
         entry = has.get(name)
         if state.owners.is_paused(resource, name, state.configs):
@@ -279,7 +373,8 @@ def _users(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
                 f"The user {name} is kept, because you or the nodes may need it. "
                 "`barnabas users delete` deletes it."
             )
-        elif doomed:
+        elif doomed and (name in spec.logins or plan.ownership.may_prune(login_thing(name))):
+            plan.ownership.ended.add(login_thing(name))
             plan.deleted_credentials += [Credential(name, each) for each in doomed]
             plan.lines.append(f"- user {name}: {', '.join(doomed)}")
 
@@ -330,7 +425,7 @@ def _acls(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
     plan.problems += filter(None, map(never_matches, plan.new_acls))
     plan.notes += filter(None, map(likely_mistake, plan.new_acls))
     for acl in plan.new_acls:
-        plan.lines.append(f"+ acl {_acl_text(acl)}")
+        plan.lines.append(f"+ acl {acl_text(acl)}")
         if acl.permission is Permission.DENY and is_vital(acl):
             plan.risks.append(f"This can lock out you or the nodes, unless super users: {acl}.")
     before, after = ({acl.resource_type for acl in each} for each in (state.acls, spec.acls))
@@ -345,9 +440,9 @@ def _acls(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
             plan.notes.append(note)
         elif acl.permission is Permission.ALLOW and is_vital(acl):
             plan.notes.append(f"This ACL is kept, because you or the nodes may need it: {acl}.")
-        else:
+        elif acl.principal in own or plan.ownership.may_prune(plan.ownership.acl_thing(acl)):
             plan.deleted_acls.append(acl)
-            plan.lines.append(f"- acl {_acl_text(acl)}")
+            plan.lines.append(f"- acl {acl_text(acl)}")
             stays = acl.principal.removeprefix("User:") in spec.users
             if acl.permission is Permission.DENY and stays and not prune:
                 plan.risks.append(f"Without this ACL, the login may get more rights: {acl}.")
@@ -358,14 +453,12 @@ def _acls(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
         )
 
 
-def _acl_text(acl: AclBinding) -> str:
-    return str(acl) if acl.host == "*" else f"{acl} from {acl.host}"
-
-
 def _quotas(plan: Plan, spec: Spec, state: State, prune: bool) -> None:
     for entity in sorted({*spec.quotas, *state.quotas}, key=item_text):
         has = state.quotas.get(entity, {})
-        wanted = dict.fromkeys(has if prune else ()) | spec.quotas.get(entity, {})
+        wanted = spec.quotas.get(entity, {})
+        if prune and has.keys() - wanted.keys() and plan.ownership.may_prune(quota_thing(entity)):
+            wanted = dict.fromkeys(has) | wanted
         changes = {key: value for key, value in wanted.items() if has.get(key) != value}
         if changes:
             plan.quotas.append(QuotaAlteration(dict(entity), changes))

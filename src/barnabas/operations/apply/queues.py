@@ -3,18 +3,26 @@
 from collections.abc import Iterable, Iterator
 
 from barnabas.client.admin.configs import ConfigResource, ResourceType
-from barnabas.client.admin.queues import BY_TOPIC, JOBS_TOPIC, LETTERS_TOPIC, NewQueue, QueuePlan
+from barnabas.client.admin.queues import (
+    BY_TOPIC,
+    JOBS_TOPIC,
+    LETTERS_TOPIC,
+    RESET,
+    NewQueue,
+    QueuePlan,
+)
 
 
 def differences(plan: QueuePlan) -> Iterator[str]:
-    """Yield a line for a new queue, or one for each setting that changes."""
+    """Yield a line for a new queue, and one for each setting that changes on what exists."""
     topic, group, attempts, letters = plan.result
     if plan.new_topics:
         yield f"+ queue {topic}: group {group}, attempts {attempts}, dead_letters {letters}"
-        return
     for resource, configs in plan.changes.items():
-        for key, value in configs.items():
-            yield f"~ queue {topic}, {resource.kind.name.lower()} {resource.name}: {key} {value}"
+        is_new = plan.new_topics and RESET in configs  # Every queue's group has that config.
+        for key, value in () if is_new else configs.items():
+            if not (plan.new_topics and key == BY_TOPIC):
+                yield f"~ queue {topic}, {resource.kind.name.lower()} {resource.name}: {key} {value}"
 
 
 def other_size(queue: NewQueue, plan: QueuePlan) -> str | None:

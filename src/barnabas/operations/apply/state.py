@@ -19,6 +19,7 @@ from barnabas.client.admin.queues import NewQueue, QueuePlan
 from barnabas.client.cluster import Cluster
 from barnabas.client.connection import Connection
 from barnabas.client.errors import AuthenticationFailed
+from barnabas.operations.apply.claims import Ownership, Record, Wishes
 from barnabas.operations.apply.spec import CONFIG_SECTIONS, Entity
 from barnabas.operations.ownership import ALL_BROKERS, Owners
 from barnabas.security.logins import NEEDED_USERS, NeededUsers
@@ -83,6 +84,8 @@ class State:
     """What each of the file's queues lacks."""
     access: Access = field(default_factory=Access)
     owners: Owners = field(default_factory=Owners)
+    ownership: Ownership = field(default_factory=lambda: Ownership(Wishes(), Record(), (), {}))
+    """What applications own. `owners` has what services do."""
 
     def store_partitions(self, topic: str) -> str | None:
         """The partitions that an event store uses, or None for any other topic."""
@@ -110,7 +113,7 @@ async def read_state(
         for user, has in (await admin.describe_user_scram_credentials()).items():
             state.users[user] = {c.mechanism.name.replace("_", "-"): c.iterations for c in has}
     if "acls" in sections or "users" in sections:
-        with _unless(ErrorCode.SECURITY_DISABLED):
+        with unless(ErrorCode.SECURITY_DISABLED):
             state.acls = set(await admin.describe_acls())
     if "quotas" in sections:
         for each in await admin.describe_client_quotas():
@@ -119,12 +122,20 @@ async def read_state(
 
 
 @contextmanager
-def _unless(code: ErrorCode) -> Iterator[None]:
+def unless(code: ErrorCode) -> Iterator[None]:
+    """Leave the block at an error with this code."""
     try:
         yield
     except KafkaError as error:
         if error.code is not code:
             raise
+
+
+async def visible_acls(admin: Admin) -> list[AclBinding]:
+    """The ACLs, or none if the cluster has no authorizer or the caller may not see them."""
+    with unless(ErrorCode.SECURITY_DISABLED), unless(ErrorCode.CLUSTER_AUTHORIZATION_FAILED):
+        return await admin.describe_acls()
+    return []
 
 
 async def _other_resources(admin: Admin, sections: Collection[str]) -> list[ConfigResource]:
@@ -133,7 +144,7 @@ async def _other_resources(admin: Admin, sections: Collection[str]) -> list[Conf
         brokers = (await admin.describe_cluster()).brokers
         found += [ALL_BROKERS, *(ConfigResource(ResourceType.BROKER, str(b.id)) for b in brokers)]
     if kinds := [CONFIG_SECTIONS[s] for s in ("groups", "client_metrics") if s in sections]:
-        with _unless(ErrorCode.UNSUPPORTED_VERSION):  # Kafka before 4.1 can't list them
+        with unless(ErrorCode.UNSUPPORTED_VERSION):  # Kafka before 4.1 can't list them
             found += await admin.list_config_resources(kinds)
     return found
 

@@ -6,7 +6,7 @@ from barnabas.server.metadata.controller.topic_names import check_topic_name
 from barnabas.server.metadata.image.cluster import ClusterImage
 from barnabas.server.metadata.image.partition import Partition
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.lineage import LINEAGE_TOPIC, SCHEMA_IDS_TOPIC
+from barnabas.wire.lineage import LINEAGE_TOPIC, OWNERS_TOPIC, SCHEMA_IDS_TOPIC
 
 #: The coordinators' topics. Clients may read them, but not write to them.
 INTERNAL_TOPICS: Final = frozenset(
@@ -14,8 +14,8 @@ INTERNAL_TOPICS: Final = frozenset(
 )
 #: The topics that are listed as internal, which pattern subscriptions skip. `LINEAGE_TOPIC` records
 #: which topics were restored from a backup. It is not in `INTERNAL_TOPICS`, because a restore
-#: writes to it as an ordinary client. So does a schema registry to `SCHEMA_IDS_TOPIC`.
-LISTED_AS_INTERNAL: Final = INTERNAL_TOPICS | {LINEAGE_TOPIC, SCHEMA_IDS_TOPIC}
+#: writes to it as an ordinary client. A schema registry and `apply` do so to the other two.
+LISTED_AS_INTERNAL: Final = INTERNAL_TOPICS | {LINEAGE_TOPIC, SCHEMA_IDS_TOPIC, OWNERS_TOPIC}
 
 
 def made_when_used(topic: str) -> bool:
