@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import runpy
 import threading
 from base64 import b64encode
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -15,12 +16,15 @@ from barnabas.client.admin.settings import admin_settings
 from barnabas.client.consumer.settings import consumer_settings
 from barnabas.client.producer.settings import producer_settings
 from barnabas.client.share.settings import share_settings
+from barnabas.host.credentials.environment import completed
 from barnabas.properties import dump
 from barnabas.serialization.registry.client import RegistryClient
 from barnabas.serialization.registry.settings import registry_from_settings
+from barnabas.streams import StreamsError
 from barnabas.streams.config import streams_settings
 from barnabas.testing import Broker
 from tests.server.security.secured import CA, PASSWORD, client, node
+from tests.support.ports import free_port
 
 VARIABLE = "BARNABAS_CLIENT_CONFIG"
 LOGIN = {
@@ -35,12 +39,20 @@ REGISTRY = {
     "schema.registry.ssl.truststore.type": "PEM",
     "schema.registry.ssl.truststore.certificates": CA.certificate,
 }
+
+
+def in_constructor(parse):
+    return lambda config, options: parse(completed(config, options), options)
+
+
 PARSERS = [
-    admin_settings,
-    producer_settings,
-    consumer_settings,
-    lambda config, options: share_settings(["jobs", {"group.id": "g", **config}], options),
-    lambda config, options: streams_settings({"application.id": "a", **config}, options),
+    in_constructor(admin_settings),
+    in_constructor(producer_settings),
+    in_constructor(consumer_settings),
+    in_constructor(
+        lambda config, more: share_settings(["jobs", {"group.id": "g", **config}], more)
+    ),
+    in_constructor(lambda config, more: streams_settings({"application.id": "a", **config}, more)),
 ]
 
 
@@ -124,14 +136,6 @@ def test_a_program_with_an_address_is_unchanged(parse, is_readable, name_file):
     assert [parse(*program) for program in programs] == before
 
 
-@pytest.mark.parametrize("prefix", ["producer.", "consumer.", "main.consumer.", "admin."])
-def test_streams_with_an_address_for_one_client_gets_no_login(prefix, name_file):
-    config = {"application.id": "a", f"{prefix}bootstrap.servers": "other:2"}
-    before = streams_settings(config, {})
-    name_file({"bootstrap.servers": "a:1", **LOGIN})
-    assert streams_settings(config, {}) == before
-
-
 def test_a_programs_own_login_replaces_the_files(secured, name_file):
     jaas = 'PlainLoginModule required username="nobody" password="wrong";'
     settings = client(secured, sasl_jaas_config=jaas)
@@ -159,7 +163,7 @@ def test_a_bad_file_never_means_localhost(text, message, name_file):
 
 def test_other_settings_in_the_file_are_named(name_file, caplog):
     name_file({"bootstrap.servers": "a:1", "acks": "1", "session.timeout.ms": "45000"})
-    assert producer_settings({}, {}).producer.acks == -1
+    assert producer_settings(completed({}), {}).producer.acks == -1
     assert "acks, session.timeout.ms. Set it in the program" in caplog.text
 
 
@@ -253,3 +257,38 @@ def test_streams_and_connect_run_by_the_file(
     assert not run(["streams", "check", f"{name}.py", "--application-id", name])
     with sync.Consumer(f"{name}-in", group_id=name, auto_offset_reset="earliest") as consumer:
         assert len(list(consumer.events(until_end=True))) == 1
+
+
+@pytest.mark.parametrize("variable", ["BARNABAS_BOOTSTRAP", "BARNABAS_COMMAND_CONFIG"])
+@pytest.mark.parametrize("origin", [VARIABLE, "bootstrap.servers"])
+def test_streams_goes_where_python_would(
+    variable, origin, secured, name_file, tmp_path, monkeypatch, capsys
+):
+    settings, other = client(secured, "nobody"), f"127.0.0.1:{free_port()}"
+    name_file(settings)
+    (admin := tmp_path / "admin.properties").write_text(f"bootstrap.servers={other}\n")
+    monkeypatch.setenv(variable, other if "BOOTSTRAP" in variable else str(admin))
+    own = {} if origin == VARIABLE else {"bootstrap.servers": secured.bootstrap_servers}
+    (program := tmp_path / "app.py").write_text(
+        "from barnabas.streams import KafkaStreams, StreamsBuilder\n"
+        "builder = StreamsBuilder()\nbuilder.stream('in').to('out')\n"
+        f"app = KafkaStreams(builder.build(), {own}, application_id='a')\n"
+    )
+    with pytest.raises(StreamsError, match=f"{secured.bootstrap_servers}.*address from {origin}"):
+        runpy.run_path(str(program))["app"].check()
+    assert run(["streams", "check", str(program)])
+    said = capsys.readouterr().err
+    assert f"{origin} wins over {variable}, so this goes to {secured.bootstrap_servers}" in said
+    assert f"(address from {origin}" in said
+
+
+def test_a_commands_error_names_the_source_of_its_address(name_file, monkeypatch, capsys):
+    name_file({"bootstrap.servers": (address := f"127.0.0.1:{free_port()}")})
+    monkeypatch.setenv("BARNABAS_BOOTSTRAP", f"{address},{address}")
+    for origin, words in [
+        ("-b", ["-b", address]),
+        ("-X", ["-X", f"bootstrap.servers={address}"]),
+        ("BARNABAS_BOOTSTRAP", []),
+    ]:
+        assert run(["topics", "list", *words])
+        assert f"(address from {origin})" in capsys.readouterr().err

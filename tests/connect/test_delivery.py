@@ -5,8 +5,18 @@ import threading
 
 import pytest
 
+from barnabas import AuthenticationFailed
 from barnabas.client.processing.dead_letters import read_reason
-from barnabas.connect import Batch, Record, RetriableError, Schema, Sink, Source, transform
+from barnabas.connect import (
+    Batch,
+    DataError,
+    Record,
+    RetriableError,
+    Schema,
+    Sink,
+    Source,
+    transform,
+)
 from barnabas.sync import Admin
 from tests.connect.workers import (
     COLLECTED,
@@ -334,3 +344,21 @@ def test_a_transform_is_retried_until_errors_retry_timeout(standalone, address, 
     assert collected(name, 2) == expected
     if "b" not in expected:
         assert [each.value for each in read_topic(address, f"{name}.d", 1)] == [b"b"]
+
+
+def test_a_refused_login_is_never_tolerated(standalone, address):
+    name, refusals = unique("login"), [AuthenticationFailed("wrong password")]
+
+    @transform
+    def lookup(record):
+        if record.value == "b" and refusals:
+            raise DataError("no such customer") from refusals.pop()
+        return record
+
+    produce(address, name, [b"a", b"b", b"c"])
+    config = {"connector.class": "Collector", "topics": name, **TOLERANT}
+    config |= {"transforms": "t", "transforms.t.type": "lookup", "errors.restart.backoff.ms": "10"}
+    with standalone(plugins=[lookup]) as worker:
+        worker.create(name, config)
+        eventually(lambda: sink_offset(worker, name) == 3)
+    assert "b" in collected(name, 3)

@@ -17,8 +17,8 @@ from barnabas.gateway.feeds import Feeds
 from barnabas.gateway.messages import Request, error_reply
 from barnabas.gateway.streams import Stream, Wanted, Watch, come_back
 from barnabas.host import HostPorts, open_ports
+from barnabas.host.credentials.environment import completed
 from barnabas.security.layers import merged
-from barnabas.serialization.default_cluster import with_default_cluster
 from barnabas.shielding import shield
 from barnabas.web.refusals import RefusalLog
 
@@ -51,7 +51,7 @@ class TopicEvents:
         **options: object,
     ) -> None:
         given = merged(settings or {}, {setting_name(n): v for n, v in options.items()})
-        self._settings = with_default_cluster(given)
+        self._settings = completed(given)
         self._nodes = known_nodes(consumer_settings(self._settings, {}).addresses)
         self._decoder, self._watch = RecordDecoder(schema_registry, self._settings), Watch()
         self._open: tuple[Feeds, HostPorts] | None = None

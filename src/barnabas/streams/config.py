@@ -15,7 +15,6 @@ from barnabas.client.consumer.config import ConsumerConfig
 from barnabas.client.consumer.settings import consumer_settings
 from barnabas.client.producer.settings import CLIENT, PRODUCER, producer_settings, setting_name
 from barnabas.security.layers import merged
-from barnabas.serialization.default_cluster import names_an_address
 from barnabas.streams.topology.config import TaskConfig
 from barnabas.streams.topology.errors import (
     ErrorHandler,
@@ -24,7 +23,7 @@ from barnabas.streams.topology.errors import (
     log_and_fail,
 )
 from barnabas.streams.topology.plan import TopologyPlan
-from barnabas.wire.addresses import DEFAULT, host_port
+from barnabas.wire.addresses import host_port
 
 MAX_COMMIT_INTERVAL_MS: Final = 1_000
 EXACTLY_ONCE_COMMIT_INTERVAL_MS: Final = 100
@@ -216,9 +215,6 @@ def streams_settings(
         if setting_name(option) in given:
             raise ValueError(f"{setting_name(option)} is given twice")
         given[setting_name(option)] = value
-    if names_an_address(given) and "metadata.broker.list" not in given:
-        # Where only some clients have an address, the others must not get the default cluster's.
-        given.setdefault("bootstrap.servers", DEFAULT)
     streams = StreamsConfig(**_take(given, _OWN))
     if not re.fullmatch(r"[a-zA-Z0-9_-][a-zA-Z0-9._-]{0,199}", streams.application_id):
         raise ValueError(

@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from barnabas import AuthenticationFailed
 from barnabas.serialization import Json, Long, String
 from barnabas.streams import (
     JoinWindows,
@@ -278,3 +279,14 @@ def test_a_topology_is_completed_by_following_each_message():
     with TopologyTestDriver(made.add_sink("out", "out", "keep", **JSON)) as driver:
         driver.input_topic("in").pipe("k", 3)
         assert driver.output_topic("out").read_values() == [3]
+
+
+def test_no_handler_skips_a_record_for_a_refused_login():
+    def look_up(_):
+        raise LookupError from AuthenticationFailed("wrong password")
+
+    def program(builder, _):
+        return sales(builder).map_values(look_up)
+
+    with pytest.raises(StreamsError, match="Processing failed"):
+        results(program, True, processing_exception_handler=log_and_continue)

@@ -9,7 +9,7 @@ from barnabas.cli.common.output import note
 from barnabas.client import unsupported_configs
 from barnabas.client.admin.settings import admin_settings
 from barnabas.client.config import ClientConfig, ProducerConfig
-from barnabas.operations.addresses import DEFAULT_BOOTSTRAP, parse_bootstrap
+from barnabas.operations.addresses import parse_bootstrap
 from barnabas.operations.exits import Exit, Failure, sentence
 from barnabas.security.layers import merged
 from barnabas.security.settings import CLIENT_NAMES
@@ -106,7 +106,7 @@ def _unknown(role: Role, name: str, value: str) -> str | None:
         # others, because the client would warn that it is unused.
         return None
     try:
-        _parser(role)({BOOTSTRAP_SERVERS: DEFAULT_BOOTSTRAP, name: value}, {})
+        _parser(role)({name: value}, {})
     except (ValueError, TypeError) as error:
         if str(error).startswith("unknown setting"):
             return str(error)

@@ -1,7 +1,7 @@
 """Options that several commands share, parsers for their values, and examples for help texts."""
 
 import re
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
@@ -69,17 +69,6 @@ class GivenSettings:
         if target.layer.rank is file_rank:
             self.defaults = target.settings
         return target
-
-    def overriding(self, own: Container[str]) -> dict[str, str]:
-        """The settings that override those of a Connect worker."""
-        from barnabas.security.layers import merged
-
-        file = self.file
-        if self.file_from_environment:
-            file = {
-                k: v for k, v in file.items() if k not in own and "security.protocol" not in own
-            }
-        return merged(file, self.flags)
 
     def warn_once(self, text: str, warn: Callable[[str], None]) -> None:
         """Pass `text` to `warn` only the first time, even if the command creates several clients."""

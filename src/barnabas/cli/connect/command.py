@@ -57,28 +57,17 @@ def _worker_options(command: Command) -> Command:
     )
     for option in options:
         command = option(command)
-    return bootstrap_option(command)
+    return bootstrap_option(command, has_own_settings=True)
 
 
-def _worker_settings(
-    documents: list[dict[str, Any]], bootstrap: str, overrides: tuple[str, ...]
-) -> dict[str, str]:
+def _worker_settings(documents: list[dict[str, Any]], overrides: tuple[str, ...]) -> dict[str, str]:
     from barnabas.connect.config_files import flatten
     from barnabas.security.layers import merged
-    from barnabas.serialization.default_cluster import with_default_cluster
+    from barnabas.security.target import ADDRESS, Layer, Rank
 
-    settings: dict[str, str] = {}
-    for document in documents:
-        settings = merged(settings, flatten(document))
-    given, last = given_settings(), parse_pairs(overrides, "--set")
-    settings = merged(settings, given.overriding(settings))
-    source = click.get_current_context().get_parameter_source("bootstrap")
-    if source is click.core.ParameterSource.COMMANDLINE:
-        settings["bootstrap.servers"] = bootstrap
-    settings = merged(settings, last)
-    return {"bootstrap.servers": bootstrap} | (
-        with_default_cluster(settings) if given.defaults else settings
-    )
+    own = Layer(Rank.OWN, ADDRESS, merged(*map(flatten, documents)))
+    last = Layer(Rank.SET, "--set", parse_pairs(overrides, "--set"))
+    return given_settings().target(own, last).settings
 
 
 @command.command(
@@ -128,7 +117,7 @@ def run(files: tuple[str, ...], config: str | None, **options: Any) -> None:
     if not own and len(paths) > 1 and not is_connector(read(paths[0])[0]):
         own = [paths.pop(0)]
     documents = [read(path)[0] for path in own]
-    settings = _worker_settings(documents, options["bootstrap"], options["overrides"])
+    settings = _worker_settings(documents, options["overrides"])
     connectors = [each for path in paths for each in connectors_in(path, read(path))]
     serve([WorkerPlan(settings, connectors)], own, how)
 
@@ -152,7 +141,7 @@ def start(config: str | None, **options: Any) -> None:
 
     own = [config] if config else []
     documents = [read_documents(path)[0] for path in own]
-    settings = _worker_settings(documents, options["bootstrap"], options["overrides"])
+    settings = _worker_settings(documents, options["overrides"])
     if config is None and "group.id" not in settings:
         topics = {"config": "configs", "offset": "offsets", "status": "status"}
         defaults = {f"{store}.storage.topic": f"connect-{name}" for store, name in topics.items()}

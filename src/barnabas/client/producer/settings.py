@@ -14,7 +14,6 @@ from barnabas.security.settings import CLIENT_NAMES, client_security
 from barnabas.security.target import of_connections
 from barnabas.security.unused import unused_by_client
 from barnabas.serialization.conversion import conversion
-from barnabas.serialization.default_cluster import with_default_cluster
 from barnabas.telemetry import get_logger
 from barnabas.wire.addresses import DEFAULT, parse_addresses
 
@@ -202,8 +201,6 @@ def named(
 ) -> dict[str, object]:
     """Merge `config` and `options` under Kafka's names, dropping settings without an effect here.
 
-    If they name no address, the default cluster's settings are added.
-
     Raises `ValueError` for a setting that is unsupported, or is in neither `known` nor
     `unsupported`. Raises `TypeError` if `config` is not a mapping, such as a bare address.
     """
@@ -226,7 +223,7 @@ def named(
         if name in found:
             raise ValueError(f"{name} is given twice")
         found[name] = value
-    given, found = with_default_cluster(found), {}
+    given, found = found, {}
     for name, value in given.items():
         if name in dotted:
             found[name] = value

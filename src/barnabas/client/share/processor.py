@@ -13,9 +13,10 @@ acknowledgement that is sent for its record (see `verdicts.py`):
 | running at the end of the grace time      |                                  |                 |
 | cannot run, because of an outage          | release, after `OUTAGE_PAUSE_MS` | no              |
 
-An outage is a failure that is not the record's fault: no process could be started, or the schema
-registry is unavailable. `on_error` can override the verdict on a failure. On Apache Kafka every
-release counts as an attempt, except as described in `plain_brokers`.
+An outage is a failure that is not the record's fault: no process could be started, the schema
+registry is unavailable, or a login was refused. `on_error` can override the verdict on a failure,
+except on a refused login. On Apache Kafka every release counts as an attempt, except as described in
+`plain_brokers`.
 
 A record may be delivered again while its handler is still running, for example after its lock was
 lost. No second call is started then. The running call takes over the new delivery, so one worker
@@ -36,6 +37,7 @@ from barnabas.client.handlers import check_plain, runs_on_loop
 from barnabas.client.processing.failures import (
     OUTAGE_PAUSE_MS,
     HandlerDidNotRun,
+    Refusals,
     Reject,
     RetryAfter,
     as_failure,
@@ -53,6 +55,7 @@ from barnabas.client.share.verdicts import UNSEEN, Verdict, failed, postponed, u
 from barnabas.host import open_ports
 from barnabas.host.subprocesses.protocol import NotStarted
 from barnabas.ports import Timer
+from barnabas.security.errors import is_refused_login
 from barnabas.serialization.base import DeserializationError
 from barnabas.telemetry import get_logger
 from barnabas.wire.share_tags import MAX_DELAY_MS
@@ -223,6 +226,7 @@ class ShareProcessor(Stoppable[Processed]):
         self._timer: Timer | None = None
         self._before = self._engine.confirmed.copy()
         self._unconfirmed = 0
+        self._refusals = Refusals()
 
     async def _open(self) -> None:
         await self._runner.open()
@@ -419,13 +423,22 @@ class ShareProcessor(Stoppable[Processed]):
         del self._jobs[call.key]
         call.timer = None
         self._failed.add(job := _Job(call.event))
+        is_refused = is_refused_login(error)
         if isinstance(error, RetryAfter) and error.delay_ms > MAX_DELAY_MS:
             error = ValueError(f"RetryAfter({error.delay_ms}) is more than 24 days")
         is_outage = isinstance(error, NotStarted)
         if is_undecodable := isinstance(error, _Undecodable):
             error = cast(DeserializationError, error.__cause__)
             is_outage = error.retriable
-        if isinstance(error, Reject):
+        if is_refused:
+            _log.warning("%s-%d at offset %d cannot run yet", *job.event[:3], exc_info=error)
+            # On Apache Kafka a stop would use an attempt, so the worker waits there.
+            if self._engine.hands_back_for_free and self._refusals.is_lasting(
+                self._clock.monotonic_ms()
+            ):
+                self._fail(error)
+            self._count(job, error, True, None)
+        elif isinstance(error, Reject):
             self._conclude(job, with_error(REJECT, error), error)
         elif isinstance(error, RetryAfter):
             self._conclude(job, postponed(error.delay_ms))

@@ -47,8 +47,7 @@ def client_problem(role: str, settings: Mapping[str, str]) -> str | None:
 
 @lru_cache(maxsize=1024)
 def _knows(role: str, name: str) -> bool:
-    settings = {"bootstrap.servers": "localhost", name: ""}  # It keeps the default cluster out.
-    return not (client_problem(role, settings) or "").startswith("unknown setting")
+    return not (client_problem(role, {name: ""}) or "").startswith("unknown setting")
 
 
 def translated(role: str, given: Mapping[str, str]) -> Translated:

@@ -21,7 +21,6 @@ from barnabas.streams.deployment.manifest_topic import ManifestTopic
 from barnabas.streams.topics import MetadataAccess
 from barnabas.streams.topology.errors import TopologyError
 from barnabas.streams.topology.plan import MANIFEST_SUFFIX
-from barnabas.wire.addresses import DEFAULT
 from barnabas.wire.errors import KafkaError
 
 INTERNAL_NAME: Final = re.compile(
@@ -54,10 +53,7 @@ async def application_topics(
     invalid id, and the client's errors, also if the login may not read the manifest.
     """
     admin, manifest = Admin.over(cluster), None
-    # The address only keeps the default cluster's file out. The connections are those of `cluster`.
-    settings = streams_settings(
-        {"application.id": application_id, "bootstrap.servers": DEFAULT}, {}
-    )
+    settings = streams_settings({"application.id": application_id}, {})
     access = MetadataAccess(cluster, admin, settings)
     with suppress(TopologyError):
         manifest = await ManifestTopic(access).manifest()
