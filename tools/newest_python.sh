@@ -18,7 +18,7 @@ if [ ! "$home/.made" -nt requirements/dev.txt ] || [ ! "$home/.made" -nt tools/n
   sed -n 's/^\([a-z].*\) \\$/\1/p' requirements/dev.txt >"$home/pins.txt"
   "${pip[@]}" --no-compile --constraint "$home/pins.txt" confluent-kafka \
     pytest pytest-randomly pytest-timeout pytest-xdist hypothesis ruff \
-    avro fastavro gevent googleapis-common-protos grpcio-tools jsonschema kazoo msgpack numpy \
+    avro fastavro gevent googleapis-common-protos grpcio-tools httptools jsonschema kazoo msgpack numpy \
     opentelemetry-proto opentelemetry-sdk protobuf pyarrow pydantic starlette uvicorn
   touch "$home/.made"
 fi

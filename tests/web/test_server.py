@@ -14,7 +14,6 @@ from barnabas.host.background import LoopThread
 from barnabas.host.credentials.certificates import issue, make_authority
 from barnabas.web import connections, refusals, server
 from barnabas.web.connections import while_connected
-from barnabas.web.fast_protocol import FastProtocol
 from tests.support.logins import basic
 from tests.support.waiting import PATIENCE_S, eventually, eventually_async
 
@@ -66,12 +65,12 @@ def status(client):
     return None
 
 
-@pytest.fixture(params=["h11", FastProtocol])
-def site(request, monkeypatch):
+@pytest.fixture
+def site(monkeypatch):
     made, thread, stack = Site(), LoopThread("site"), AsyncExitStack()
     monkeypatch.setattr(server, "_TICK_S", 0.005)
     monkeypatch.setattr(connections, "monotonic_ms", made.clock)
-    service = server.Service("test", connections=10, keep_alive_s=3600, protocol=request.param)
+    service = server.Service("test", connections=10, keep_alive_s=3600)
     with service.bind("127.0.0.1", 0, has_logins=False) as listener:
         made.address = listener.getsockname()
         made.call = thread.loop.call_soon_threadsafe
@@ -144,6 +143,18 @@ def test_running_requests_are_limited_and_end_with_their_callers(site, caplog):
     eventually(lambda: site.events.count("stopped") == 3)
     site.call(site.finish.set)
     assert [status(each) for each in clients[3:]] == [200] * 7
+
+
+def test_a_request_ends_with_its_caller_although_another_is_pipelined(site):
+    client = site.open(GET.replace(b"/ ", b"/wait ") + GET)
+    eventually(lambda: site.events == ["waits"])
+    client.close()
+    eventually(lambda: "stopped" in site.events)
+
+
+@pytest.mark.parametrize("path", [b"/a/../b", b"/a%2F%2e%2E", b"/a#/b"])
+def test_a_path_that_a_proxy_reads_otherwise_is_refused(site, path):
+    assert status(site.open(GET.replace(b"/ ", path + b" "))) == 400
 
 
 def test_a_tls_connection_that_is_closed_twice_does_not_stop_the_watch(tmp_path):

@@ -10,7 +10,6 @@ from typing import Final, Self, TypeVar
 from barnabas.gateway import limits
 from barnabas.gateway.errors import PASSING, Refusal
 from barnabas.gateway.messages import Request
-from barnabas.host.net.http_status import HAS_ARRIVED
 from barnabas.records.compression import Codec
 from barnabas.records.errors import CorruptRecord, InflateLimit
 from barnabas.records.kernels.inflating import decompress
@@ -88,24 +87,26 @@ class Body:
         data = await self.read_as_sent()
         return self._inflated(encoding, data) if data and encoding in _CODECS else data
 
-    async def read_as_sent(self) -> bytes:
-        """Return the whole body, whatever its encoding. Raises `Refusal`."""
-        request, parts, more = self._request, [], True
-        if int(request.headers.get(b"content-length", 0)) > limits.BODY_BYTES:
-            raise _too_large()
+    async def read_as_sent(self, most: int | None = None) -> bytes:
+        """Return the whole body, of up to `most` bytes, in any encoding. Raises `Refusal`."""
+        request, parts, more = self._request, list[bytes](), True
+        most = most or limits.BODY_BYTES
+        deadline = asyncio.get_running_loop().time() + limits.BODY_MS / 1000
+        if int(request.headers.get(b"content-length", 0)) > most:
+            raise _too_large(most)
         try:
-            # A timer is a large part of a small request's cost.
-            has_arrived = HAS_ARRIVED in request.scope
-            async with nullcontext() if has_arrived else asyncio.timeout(limits.BODY_MS / 1000):
-                while more:
+            while more:
+                # A timer is a large part of a small request's cost, so the first read has none.
+                # The server closes a connection on which no body arrives.
+                async with asyncio.timeout_at(deadline) if parts else nullcontext():
                     message = await request.receive()
-                    if message["type"] != "http.request":
-                        raise Refusal(400, "The connection closed before the body was complete.")
-                    parts.append(message.get("body", b""))
-                    more = message.get("more_body", False)
-                    self.hold(len(parts[-1]))
-                    if self._held > limits.BODY_BYTES:
-                        raise _too_large()
+                if message["type"] != "http.request":
+                    raise Refusal(400, "The connection closed before the body was complete.")
+                parts.append(message.get("body", b""))
+                more = message.get("more_body", False)
+                self.hold(len(parts[-1]))
+                if self._held > most:
+                    raise _too_large(most)
         except TimeoutError:
             raise Refusal(408, f"The body took over {limits.BODY_MS // 1000} s.") from None
         self._size = self._held
@@ -115,7 +116,7 @@ class Body:
         try:
             data = decompress(_CODECS[encoding], data, limits.BODY_BYTES)
         except InflateLimit:
-            raise _too_large() from None
+            raise _too_large(limits.BODY_BYTES) from None
         except CorruptRecord as error:
             raise Refusal(400, f"The body is not valid {encoding}: {error}") from None
         self.hold(len(data))
@@ -146,8 +147,8 @@ class Body:
             return await asyncio.to_thread(convert)
 
 
-def _too_large() -> Refusal:
-    return Refusal(413, f"A body may have {limits.BODY_BYTES >> 20} MiB, also when decompressed.")
+def _too_large(most: int) -> Refusal:
+    return Refusal(413, f"A body may have {most >> 20} MiB, also when decompressed.")
 
 
 def check_count(records: int) -> None:

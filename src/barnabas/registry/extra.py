@@ -3,7 +3,15 @@
 from importlib.util import find_spec
 from typing import Final
 
-LIBRARIES: Final = ("starlette", "uvicorn", "avro", "grpc_tools", "jsonschema", "pydantic_core")
+LIBRARIES: Final = (
+    "httptools",
+    "starlette",
+    "uvicorn",
+    "avro",
+    "grpc_tools",
+    "jsonschema",
+    "pydantic_core",
+)
 
 
 def is_installed() -> bool:

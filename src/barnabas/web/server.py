@@ -1,7 +1,6 @@
 """Listens, and serves an ASGI application with uvicorn on the caller's event loop."""
 
 import asyncio
-import logging
 import socket
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Iterator
@@ -12,7 +11,7 @@ from contextlib import (
     contextmanager,
     suppress,
 )
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import uvicorn
 from starlette.responses import PlainTextResponse
@@ -27,6 +26,8 @@ from barnabas.security.settings import TlsSettings
 from barnabas.telemetry import get_logger
 from barnabas.web.connections import CALLER, Connections, caller_of, unsent_bytes
 from barnabas.web.errors import CannotStart
+from barnabas.web.paths import routed_path
+from barnabas.web.protocol import Protocol
 from barnabas.web.refusals import RefusalLog
 from barnabas.wire.addresses import format_address, is_loopback
 
@@ -38,10 +39,6 @@ RELOAD_MS: Final = 2_000
 _TICK_S: Final = 1
 _WARN_EVERY_MS: Final = 60_000
 _log = get_logger("barnabas.web")
-# Java's HttpClient asks for HTTP/2 in each request, and is served without it.
-logging.getLogger("uvicorn.error").addFilter(
-    lambda record: not str(record.msg).startswith(("Unsupported upgrade", "No supported WebSocket"))
-)
 
 
 class Tls(NamedTuple):
@@ -65,8 +62,8 @@ class Service(NamedTuple):
     grace_s: int = 1
     """How long running requests may go on when the service stops."""
     sends_date: bool = True
-    protocol: type[asyncio.Protocol] | Literal["h11"] = "h11"
-    """What parses the requests of each connection."""
+    path_advice: str = ""
+    """It ends the refusal of a path with `..`."""
 
     def bind(self, host: str, port: int, *, has_logins: bool) -> socket.socket:
         """Open the listening socket, which without logins must be on loopback. Raises `CannotStart`."""
@@ -159,7 +156,7 @@ class HttpServer(uvicorn.Server):
         self._refusals, self._warn_after_ms = RefusalLog(), 0
         config = uvicorn.Config(
             self._respond,
-            http=service.protocol,
+            http=Protocol,
             ws="none",
             lifespan="off",
             interface="asgi3",
@@ -198,6 +195,14 @@ class HttpServer(uvicorn.Server):
             text = f"The {self._service.name} is busy with {most:,} requests. Send fewer at once."
             self._refusals.note(scope, 503, text)
             app = PlainTextResponse("Service Unavailable", 503, {"connection": "close"})
+        elif (path := routed_path(scope["raw_path"], scope["path"])) is None:
+            text = (
+                f"A path can't have '..' between slashes, even encoded.{self._service.path_advice}"
+            )
+            self._refusals.note(scope, 400, text)
+            app = PlainTextResponse(text, 400)
+        else:
+            scope["path"] = path
         await app(scope, counting_receive, counting_send)
 
     async def main_loop(self) -> None:

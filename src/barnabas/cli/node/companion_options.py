@@ -13,7 +13,7 @@ from barnabas.registry.extra import LIBRARIES
 if TYPE_CHECKING:
     from barnabas.launch.companions import Companions
 
-_WEB: Final = ("starlette", "uvicorn")
+_WEB: Final = ("httptools", "starlette", "uvicorn")
 
 
 class Service(NamedTuple):

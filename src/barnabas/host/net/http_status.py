@@ -7,8 +7,6 @@ if TYPE_CHECKING:
 
 SCOPE_KEY: Final = "barnabas.http_status"
 """The key under which an ASGI application finds its server's `HttpStatus` in a request's scope."""
-HAS_ARRIVED: Final = "barnabas.has_arrived"
-"""A server may put this key into a request's scope once the whole body is there."""
 
 
 class HttpStatus:
