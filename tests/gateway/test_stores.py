@@ -68,25 +68,60 @@ def test_an_append_needs_the_version_that_was_read(web, store, ann, caplog):
 
 
 @pytest.mark.parametrize(
-    ("headers", "status"),
+    ("match", "none_match", "appends", "reads"),
     [
-        ({}, 428),
-        ({"If-Match": "*"}, 428),
-        ({"If-None-Match": '"0"'}, 428),
-        ({"If-Match": '"0", "1"'}, 400),
-        ({"If-Match": '"-1"'}, 400),
-        ({"If-Match": f'"{"9" * 30}"'}, 400),
-        ({"If-Match": '"0"', "If-None-Match": '"0"'}, 400),
-        ({"If-None-Match": "*"}, 200),
-        ({"If-Match": 'W/"0"'}, 200),
-        ({"If-Match": "0"}, 200),
+        (None, None, (428, 428), (200, 200)),
+        ("*", None, (412, 200), (412, 200)),
+        (None, "*", (200, 412), (200, 304)),
+        (None, '"0"', (412, 200), (304, 200)),
+        (None, '"0", W/"2"', (412, 412), (304, 304)),
+        ('"0", "2","7"', None, (200, 200), (200, 200)),
+        ('"1", "a,2", "-2"', None, (412, 412), (412, 412)),
+        (f'"{"9" * 30}"', None, (412, 412), (412, 412)),
+        ('"0", "2"', '"0"', (412, 200), (304, 200)),
+        ('"0"', '"2"', (200, 412), (200, 412)),
+        ('W/"0"', None, (200, 412), (200, 412)),
+        ('"2-gzip"', None, (412, 200), (412, 200)),
+        ("0", None, (200, 412), (200, 412)),
+        ('*, "0"', None, (400, 400), (400, 400)),
+        ("undefined", None, (400, 400), (400, 400)),
     ],
-    ids=lambda each: each if isinstance(each, int) else "",
 )
-def test_an_append_has_one_condition(web, store, ann, headers, status):
-    answer = web.post(ann, b"1", headers)
-    assert (answer.status, store.read("ann").version) == (status, status == 200)
-    assert status == 200 or 'If-Match: "0"' in answer.json["message"]
+def test_conditions_at_the_versions_0_and_2(web, store, ann, match, none_match, appends, reads):
+    given = {"If-Match": match, "If-None-Match": none_match}
+    headers = {name: value for name, value in given.items() if value}
+    store.append("ann2", [b"1", b"2"], expected=0)
+    for version, append, read in zip((0, 2), appends, reads, strict=True):
+        for method in ("GET", "HEAD"):
+            answer = web.request(method, f"{ann}{version}", None, headers)
+            assert answer.status == read
+            assert read == 400 or answer.headers["ETag"] == f'"{version}"'
+        answer = web.post(f"{ann}{version}", b"1", headers)
+        assert answer.status == append
+        assert store.read(f"ann{version}").version == version + (append == 200)
+        assert append in (200, 412) or 'If-Match: "0"' in answer.json["message"]
+
+
+def test_a_repeat_gets_the_first_answer_whatever_its_condition(web, store, ann):
+    web.post(ann, b"1", at(0))
+    first = web.post(ann, b"2", {"If-Match": "*", "Idempotency-Key": "a"})
+    for condition in ({"If-Match": "*"}, at(2), {"If-Match": '"x"'}, {"If-None-Match": "*"}):
+        assert web.post(ann, b"2", condition | {"Idempotency-Key": "a"})[:2] == (200, first.body)
+    assert store.read("ann").version == 2
+
+
+def test_what_fetch_sends_is_checked_if_it_begins_as_json(web, ann):
+    headers = {"Content-Type": "text/plain;charset=UTF-8", "If-None-Match": '"9"'}
+    bodies = {b'{"cents": -2': 400, b" [object Object]": 400, b"text": 200, rb'["\ud83d"]': 200}
+    assert {each: web.post(ann, each, headers).status for each in bodies} == bodies
+    assert web.post(ann, rb'"\ud83d"', at(2)).status == 200
+    assert len(web.get(ann).json["events"]) == 3
+
+
+def test_bytes_are_not_taken_for_a_number(web, store, ann):
+    store.append("ann", [(23159395).to_bytes(8)], expected=0)
+    assert values(web.get(ann)) == [{"base64": "AAAAAAFhYmM="}]
+    assert values(web.get(f"{ann}?value_format=long")) == [23159395]
 
 
 def test_of_writers_who_race_one_wins_each_version(broker, web, store, ann):
@@ -147,6 +182,11 @@ def test_a_key_is_taken_exactly(web, store):
         path = f"/stores/{store.topic}/keys/{quote(key, safe='')}"
         assert web.post(path, key, at(0) | BYTES).status == 200
         assert web.get(path).json["version"] == 1
+        assert web.get(path.replace("/keys/", "/keys?key=")).json["version"] == 1
+    refused = web.post(f"/stores/{store.topic}/keys/..%2Fa", b"1", at(0))
+    assert (refused.status, b"keys?key=KEY" in refused.body) == (400, True)
+    assert web.post(f"/stores/{store.topic}/keys?key=../a", b"1", at(0)).status == 200
+    assert store.read("../a").version == 1
     assert [store.read(key)[0].value for key in keys] == keys
 
 
@@ -273,10 +313,11 @@ def test_each_caller_has_the_rights_of_its_own_login():
             "nobody": (403, 403),
             "anonymous": (401, 401),
         }
-        # Only a read can tell a repeat from a conflict.
-        unsettled = callers["writer"].post(path, b"1", at(0, "a"))
-        assert (unsettled.status, "Read" in unsettled.json["message"]) == (403, True)
-        assert [each.value for each in store.read("ann")] == [b"both", b"writer"]
+        assert callers["writer"].post(path, b"1", at(0, "a")).status == 412
+        for _ in range(2):
+            answer = callers["writer"].post(path, b"3", {"If-Match": "*", "Idempotency-Key": "a"})
+            assert outcome(answer) == (200, '"3"')
+        assert [each.value for each in store.read("ann")] == [b"both", b"writer", b"3"]
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """A webhook is stored if its sender has signed it, and opens nothing else."""
 
+import asyncio
 import hmac
 import json
 import sys
@@ -8,13 +9,16 @@ from base64 import b64encode
 from datetime import UTC, datetime
 from importlib import import_module
 from random import Random
+from threading import Event
 from urllib.parse import urlencode
 
 import pytest
 from click.testing import CliRunner
 
+from barnabas.admin import NewTopic
 from barnabas.cli import gateway as cli
-from barnabas.gateway import limits
+from barnabas.gateway import limits, webhooks
+from barnabas.gateway.producing import Producers
 from barnabas.operations.apply.application import read_application
 from barnabas.operations.exits import Failure
 from barnabas.security.webhook_signatures import SCHEMES, BadSignature, signing_key, verify
@@ -24,7 +28,7 @@ from tests.gateway.running import gateway, raw_socket, stored
 from tests.interop import outside
 from tests.support.logins import allow, basic, node
 from tests.support.ports import free_port
-from tests.support.waiting import eventually
+from tests.support.waiting import PATIENCE_S, eventually
 
 SECRET, OLD = (f"whsec_{b64encode(each * 32).decode()}" for each in (b"n", b"o"))
 
@@ -148,8 +152,9 @@ def test_each_scheme_is_stored_also_while_its_secret_rotates(broker, hooks, sign
 
 def test_a_signature_stores_the_request_and_opens_nothing_else(broker, hooks, topic):
     body, path = b'{"a":\r\n "\xff"}', "/webhooks/github"
-    kept = github(body) | {"X-GitHub-Event": "push", "Origin": "https://github.example"}
+    kept = {"X-GitHub-Event": "push", "Origin": "https://github.example"}
     sent = kept | {"Host": "tunnel.example", "Authorization": basic("a"), "Cookie": "a=b"}
+    sent |= github(body) | {"X-Hub-Signature": "sha1=00", "X-Shopify-Hmac-Sha256": "AA=="}
     entry = f"github: {{topic: {topic}, key: {{header: X-GitHub-Event}}, $}}"
     for passwords in ({}, {"ada": "secret"}):
         with gateway(broker.bootstrap_servers, webhooks=hooks(entry), passwords=passwords) as web:
@@ -160,7 +165,7 @@ def test_a_signature_stores_the_request_and_opens_nothing_else(broker, hooks, to
             for wrong in ({"Authorization": basic("ada")}, github(body, OLD), github(b"")):
                 answer = web.post(path, body, wrong)
                 assert answer.status == 401
-                assert kept["X-Hub-Signature-256"][7:] not in answer.json["message"]
+                assert sent["X-Hub-Signature-256"][7:] not in answer.json["message"]
     found = [(e.key, e.value, dict(e.headers)) for e in stored(broker.bootstrap_servers, topic)]
     assert found == [(b"push", body, {k.lower(): v.encode() for k, v in kept.items()})] * 2
 
@@ -183,6 +188,60 @@ def test_the_key_is_a_field_of_json_or_of_a_form(broker, hooks, topic, caplog):
             assert web.post("/webhooks/a", body, github(body)).status == 200
     assert [each.key for each in stored(broker.bootstrap_servers, topic)] == list(keys.values())
     assert caplog.text.count("no text or number in the field a.1.id") == 1
+
+
+def test_githubs_form_is_stored_as_its_json(broker, hooks, topic, seed):
+    draw, form = Random(seed), {"Content-Type": "application/x-www-form-urlencoded"}
+    texts = ["".join(draw.choices("a +%=&_\r\n\té😀3D", k=draw.randrange(99))) for _ in range(20)]
+    events = [json.dumps({"a": each}, ensure_ascii=False, indent=1).encode() for each in texts]
+    with gateway(broker.bootstrap_servers, webhooks=hooks(f"github: {{topic: {topic}, $}}")) as web:
+        for body in (urlencode({"payload": each}).encode() for each in events):
+            assert web.post("/webhooks/github", body, github(body) | form).status == 200
+    found = [(e.value, list(e.headers)) for e in stored(broker.bootstrap_servers, topic)]
+    assert found == [(each, [("content-type", b"application/json")]) for each in events]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [3_000_000, pytest.param(25 << 20, marks=pytest.mark.release)])
+def test_a_large_event_lifts_the_topics_limit_unless_it_has_its_own(broker, hooks, topic, size):
+    event = b'{"a":"%b"}' % Random(0).randbytes(size * 2 // 5).hex().encode().ljust(size - 8, b",")
+    form, limited = urlencode({"payload": event}).encode(), f"{topic}-limited"
+    entries = f"a: {{scheme: github, topic: {topic}, $}}", f"github: {{topic: {limited}, $}}"
+    with (
+        Admin(bootstrap_servers=broker.bootstrap_servers) as admin,
+        gateway(broker.bootstrap_servers, webhooks=hooks(*entries)) as web,
+    ):
+        admin.create_topics([NewTopic(limited, 1, 1, {"max.message.bytes": "100000"})])
+        assert web.post("/webhooks/a", form, github(form)).status == 200
+        refused = web.post("/webhooks/github", event, github(event))
+        assert (refused.status, "max.message.bytes" in refused.json["message"]) == (413, True)
+        assert web.metric("body_bytes") == 0
+    assert [each.value == event for each in stored(broker.bootstrap_servers, topic)] == [True]
+
+
+def test_a_sender_is_answered_in_time_and_its_event_is_still_stored(
+    broker, hooks, topic, monkeypatch
+):
+    monkeypatch.setattr(webhooks, "_MARGIN_MS", 0)
+    monkeypatch.setitem(limits.HASTY_SENDERS_MS, b"x-slack-signature", 0)
+    may_go_on, store = Event(), Producers.store
+
+    async def slow(*arguments):
+        await asyncio.to_thread(may_go_on.wait, PATIENCE_S)
+        return await store(*arguments)
+
+    monkeypatch.setattr(Producers, "store", slow)
+    with gateway(broker.bootstrap_servers, webhooks=hooks(f"slack: {{topic: {topic}, $}}")) as web:
+        assert web.post("/webhooks/slack", b"{}", slack(b"{}")).status == 503
+        may_go_on.set()
+        eventually(lambda: web.metric("records_stored_total") == 1)
+
+
+def test_the_topic_of_the_secrets_is_not_served(web):
+    for path in ("_webhooks/events", "a,_webhooks/events", "east.%5Fwebhooks/events"):
+        assert web.get(f"/topics/{path}").status == 403
+    for path in ("_webhooks/raw", "_webhooks", "_webhooks/partitions/0"):
+        assert web.post(f"/topics/{path}", b"{}").status == 403
 
 
 def test_a_webhook_names_its_headers_but_no_credential(broker, hooks, topic):
@@ -279,6 +338,8 @@ def test_on_a_secured_cluster_each_webhook_has_its_own_rights(hooks, monkeypatch
         ("github: {topic: a b, $}", "name and topic"),
         ("github: {key: id, $}", "{field: PATH} or {header: NAME}"),
         ("github: {key: {field: a, header: b}, $}", "{field: PATH} or {header: NAME}"),
+        ("github: {keep_headers: [X-Hub-Signature-256], $}", "can't store a signature"),
+        ("shopify: {key: {header: X-Shopify-Hmac-Sha256}, $}", "can't store a signature"),
         ("github: {user: a, $}", "a user and a password"),
         ("github: {user: a, password: hunter2, $}", "expected {env: VARIABLE}"),
         ("github: {user: a, password: {env: ODD}, mechanism: hunter2, $}", "SCRAM-SHA-256"),

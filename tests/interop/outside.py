@@ -184,6 +184,7 @@ SINGER_TAP = _wheels("singer-tap", "tap-jsonl==0.3.1")
 SINGER_TARGET = _wheels("singer-target", "meltanolabs-target-csv==0.3.0")
 
 BRIDGE_CLIENT = _wheels("kafka-bridge-client", "kafka-bridge-client==0.7.1")
+CADDY = conda("caddy", "caddy=2.11.2")
 HELM = conda("helm", "kubernetes-helm=4.2.0")
 KUBERNETES_VALIDATE = _wheels("kubernetes-validate", "kubernetes-validate==1.37.0")
 LOGROTATE = _unpacked("logrotate", "logrotate libpopt0")

@@ -1,6 +1,7 @@
 """`barnabas gateway`."""
 
 import asyncio
+import os
 import re
 
 import click
@@ -135,6 +136,7 @@ def command(
         tls_key,
         hooks,
         local_readers,
+        webhooks if webhooks and os.path.isfile(webhooks) else None,
     )
 
     async def serve(stop: asyncio.Event) -> None:

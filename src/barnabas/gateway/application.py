@@ -15,6 +15,7 @@ from barnabas.telemetry import get_logger
 from barnabas.web.errors import AccessError
 from barnabas.web.guard import Guard
 from barnabas.web.logins import Login
+from barnabas.wire.secret_topics import is_webhooks
 
 _CODES: Final = {401: 40101, 403: 40301, PASSING: 0}
 _BY_STATUS: Final = {
@@ -80,6 +81,8 @@ class Application:
             if method == "OPTIONS":
                 return guard.preflight(request)
             raise routes.no_route(path)
+        if path.startswith("/topics/") and any(map(is_webhooks, parts[0].split(","))):
+            raise Refusal(403, "That topic has the webhooks' secrets, so it is not served.", 40301)
         if isinstance(caller, Login) and route.uses_clients:
             with gateway.pool.lent(caller) as clients:
                 call = Call(gateway, request, parts, caller.user, clients, send)

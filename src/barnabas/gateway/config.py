@@ -29,3 +29,5 @@ class GatewayConfig:
     webhooks: Sequence[Webhook] = ()
     local_readers: bool = False
     """Whether the pages of localhost, at any port, may read without being listed."""
+    webhooks_file: str | None = None
+    """The file that `webhooks` came from, if it can be read again."""

@@ -1,7 +1,7 @@
 """Chooses the HTTP headers that become a record's headers. Credentials never do.
 
 Readers of a topic are not the sender, and proxies add logins of their own. So a wildcard also leaves
-out what only looks like a credential. A webhook's signature is kept, since it opens nothing.
+out what only looks like a credential.
 """
 
 import re

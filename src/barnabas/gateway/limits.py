@@ -18,6 +18,14 @@ OBJECTS: Final = 1_000_000
 STORE_MS: Final = 15_000
 STORE_LOGS_MS: Final = 8_000
 """OpenTelemetry's SDKs give up after 10 s."""
+SENDER_MS: Final = 10_000
+"""How long GitHub waits for a webhook's response. Stripe and Svix wait longer."""
+HASTY_SENDERS_MS: Final = {
+    b"x-slack-signature": 3_000,
+    b"x-shopify-hmac-sha256": 5_000,
+    b"shopify-hmac-sha256": 5_000,
+}
+"""The senders that wait less, by a header, since the webhook may not be known yet."""
 
 LOGINS: Final = 200
 AFTER_LOGIN_MS: Final = 500

@@ -72,6 +72,8 @@ class Reply(NamedTuple):
 
     async def __call__(self, _scope: Scope, _receive: Receive, send: Send) -> None:
         headers = [(b"content-type", self.media_type), (b"content-length", b"%d" % len(self.body))]
+        if self.status == 304:  # They would describe the body that the client has.
+            headers = []
         start = {"type": "http.response.start", "status": self.status}
         await send(start | {"headers": [*headers, *self.headers]})
         await send({"type": "http.response.body", "body": self.body})

@@ -27,22 +27,25 @@ from barnabas.gateway.errors import (
     no_topic,
     refusal_for,
 )
+from barnabas.operations.apply.webhooks import MAX_MESSAGE_BYTES
 from barnabas.records.record import Headers
 from barnabas.wire.errors import ErrorCode, KafkaError
 
 DEFAULTS: Final = {
     # The topic's own limit decides how large a record may be.
-    "max.request.size": limits.BODY_BYTES + (1 << 20),
+    "max.request.size": MAX_MESSAGE_BYTES,
     # A record that was reported as failed should not arrive minutes later.
     "delivery.timeout.ms": limits.STORE_MS,
     "max.block.ms": limits.STORE_MS,
     "request.timeout.ms": 10_000,
 }
+_GZIP: Final[dict[str, object]] = {"compression.type": "gzip", "compression.gzip.level": 1}
+"""Only gzip needs no plug-in in any client."""
 _KINDS: Final[dict[str, dict[str, object]]] = {
     "usual": {},
     "alone": {"linger.ms": 0},
-    # Each log repeats its resource, so compress them. Only gzip needs no plug-in in any client.
-    "logs": {"compression.type": "gzip", "compression.gzip.level": 1},
+    "logs": _GZIP,  # Each log repeats its resource.
+    "large": _GZIP,
 }
 _CREATION_MS: Final = 1_500
 """How long to wait for a topic to be auto-created. Kafka reports it as unknown both while it is
@@ -196,7 +199,7 @@ class Producers:
     async def _start(self, kind: str) -> Producer[Any, Any]:
         async with self._starting:
             if kind not in self._running:
-                chosen = "compression.type" in self._settings and kind == "logs"
+                chosen = "compression.type" in self._settings and _KINDS[kind] is _GZIP
                 settings = {**self._settings, **({} if chosen else _KINDS[kind])}
                 self._running[kind] = await Producer(settings).start()
         return self._running[kind]

@@ -75,8 +75,12 @@ async def _logs(call: Call) -> Reply:
 
 
 async def _webhook(call: Call) -> Reply:
+    async def refuse(refusal: Refusal) -> None:
+        call.gateway.refusals.note(call.request.scope, refusal.status, str(refusal))
+        await error_reply(refusal)(call.request.scope, call.request.receive, call.send)
+
     with call._replace(user=webhooks.ACCOUNT).body() as body:
-        return await call.gateway.webhooks.receive(call.parts[0], call.request, body)
+        return await call.gateway.webhooks.receive(call.parts[0], call.request, body, refuse)
 
 
 async def _events(call: Call) -> None:
@@ -137,6 +141,8 @@ ROUTES: Final = (
     Route("GET", "/topics/{topics}/events", _events, wait_ms=limits.OPEN_STREAM_MS),
     Route("GET HEAD", "/stores/{store}/keys/{key}", histories.read),
     Route("POST", "/stores/{store}/keys/{key}", histories.append),
+    Route("GET HEAD", "/stores/{store}/keys", histories.read),
+    Route("POST", "/stores/{store}/keys", histories.append),
     Route("GET", "/brokers", _listing),
     Route("GET", "/topics", _listing),
     Route("GET", "/topics/{topic}", _listing),

@@ -4,7 +4,6 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from importlib.util import find_spec
 from typing import Final
 
 from barnabas.client.errors import ClientError
@@ -20,7 +19,11 @@ from barnabas.web.server import Service, Tls, url_of
 from barnabas.wire.addresses import is_loopback
 
 _SERVICE: Final = Service(
-    "gateway", limits.CONNECTIONS, keep_alive_s=limits.IDLE_CONNECTION_MS // 1000, grace_s=5
+    "gateway",
+    limits.CONNECTIONS,
+    keep_alive_s=limits.IDLE_CONNECTION_MS // 1000,
+    grace_s=5,
+    path_advice=" Send such a key as /stores/S/keys?key=KEY.",
 )
 
 
@@ -41,20 +44,12 @@ async def serving(config: GatewayConfig) -> AsyncIterator[str]:
         stack.push_async_callback(gateway.close)
         listener = stack.enter_context(_SERVICE.bind(config.host, config.port, has_logins=True))
         tls = Tls(config.tls_file, config.tls_key_file) if config.tls_file else None
-        await stack.enter_async_context(_service().serving(application, listener, tls))
+        await stack.enter_async_context(_SERVICE.serving(application, listener, tls))
         stack.callback(gateway.watch.stop)
         stack.callback(asyncio.create_task(gateway.pool.run()).cancel)
         stack.callback(asyncio.create_task(_learn_nodes(gateway)).cancel)
+        stack.callback(asyncio.create_task(gateway.webhooks.sources.start()).cancel)
         yield url_of(config.host, listener.getsockname()[1], secure=tls is not None)
-
-
-def _service() -> Service:
-    """An installation that was upgraded without its extras lacks httptools, and is only slower."""
-    if find_spec("httptools") is None:
-        return _SERVICE
-    from barnabas.web.fast_protocol import FastProtocol
-
-    return _SERVICE._replace(protocol=FastProtocol)
 
 
 def _check(config: GatewayConfig) -> None:

@@ -5,6 +5,7 @@ in how the digest is written, so each is one function that reads a request's hea
 """
 
 import hmac
+import re
 from base64 import b64decode, b64encode
 from binascii import hexlify
 from collections.abc import Callable, Iterable, Mapping
@@ -12,6 +13,8 @@ from typing import Final, NamedTuple
 
 TOLERANCE_S: Final = 300
 """How far a signed time may be from ours, as in the libraries of Stripe, Slack and Svix."""
+SIGNATURE_HEADER: Final = re.compile("signature|hmac", re.IGNORECASE)
+"""Finds the names of headers with which a reader could send a stored event again, as another."""
 _Headers = Mapping[bytes, bytes]
 
 

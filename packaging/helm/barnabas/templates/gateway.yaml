@@ -39,4 +39,9 @@ spec:
             - {{ printf "--allow-origin=%s" . | quote }}
             {{- end }}
           {{- include "barnabas.httpsPort" 8082 | nindent 10 }}
+          # Go on serving until the Service has dropped this pod, since GitHub repeats no delivery.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, "5"]
 {{- end }}

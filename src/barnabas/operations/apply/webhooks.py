@@ -1,16 +1,22 @@
 """Reads the section `webhooks` of an application's file. docs/gateway.md has the format."""
 
+import os
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from yaml import MappingNode, Node
 
-from barnabas.operations.apply.document import Document
-from barnabas.operations.apply.spec import read_secret
+from barnabas.operations.apply.document import Document, is_null
+from barnabas.operations.apply.spec import ALL_SECTIONS, read_secret
+from barnabas.operations.exits import Failure
 from barnabas.security.scram import MECHANISMS
-from barnabas.security.webhook_signatures import SCHEMES, signing_key
+from barnabas.security.webhook_signatures import SCHEMES, SIGNATURE_HEADER, signing_key
 
+PAYLOAD_BYTES: Final = 25 << 20
+"""The largest event that GitHub sends."""
+MAX_MESSAGE_BYTES: Final = PAYLOAD_BYTES + (1 << 20)
+"""The `max.message.bytes` with which a topic takes such an event and its headers."""
 _MECHANISMS: Final = (*MECHANISMS, "PLAIN")
 _MECHANISM: Final = "SCRAM-SHA-512"
 _KEYS: Final = ("topic", "scheme", "secret", "key", "keep_headers", "user", "password", "mechanism")
@@ -32,15 +38,40 @@ class Webhook:
     mechanism: str = _MECHANISM
     keep_headers: str = "*"
     application: str | None = None
-    """The name of the file that has deployed it."""
+    """The `name` of the file that has deployed it, or that a gateway has read it from."""
 
 
 def webhooks_in(file: Document, section: Node | None, *, passwords: bool) -> list[Webhook]:
     """Read the webhooks, with their secrets. A cluster without logins needs no `passwords`."""
-    return [_webhook(file, name, node, passwords) for name, node in file.mapping(section).items()]
+    return [
+        read_webhook(file, name, node, passwords) for name, node in file.mapping(section).items()
+    ]
 
 
-def _webhook(file: Document, name: str, node: Node, passwords: bool) -> Webhook:
+def reread_webhooks(path: str, *, passwords: bool) -> tuple[dict[str, Webhook] | None, list[str]]:
+    """Return a running gateway's webhooks by name, and a warning for each mistake in the file.
+
+    A mistake in one webhook stops only that. The result is None if the file can't be parsed, as
+    while it is being edited. A file that is gone or empty has no webhooks.
+    """
+    file, found, problems = Document(path), {}, []
+    try:
+        given = {k: v for k, v in file.fields(file.root(), ALL_SECTIONS).items() if not is_null(v)}
+        owner = file.text(given["name"]) if "name" in given else None
+        entries = file.mapping(given.get("webhooks"))
+    except (Failure, RecursionError) as error:
+        if not os.path.exists(path) or str(error) == f"{path} is empty.":
+            return {}, [f"The file's webhooks have stopped: {error}"]
+        return None, [f"The file's webhooks keep their earlier secrets and settings: {error}"]
+    for name, node in entries.items():
+        try:
+            found[name] = replace(read_webhook(file, name, node, passwords), application=owner)
+        except Failure as error:
+            problems.append(f"The file's webhook {name} is left out: {error}")
+    return found, problems
+
+
+def read_webhook(file: Document, name: str, node: Node, passwords: bool) -> Webhook:
     given = file.fields(node, _KEYS)
     texts = {k: file.text(given[k]) for k in ("topic", "scheme", "user", "mechanism") if k in given}
     topic, scheme = texts.get("topic", name), texts.get("scheme", name).lower()
@@ -68,6 +99,8 @@ def _webhook(file: Document, name: str, node: Node, passwords: bool) -> Webhook:
     key = _key(file, given["key"]) if "key" in given else {}
     login = texts.get("user"), password, mechanism
     kept = ",".join(file.texts(given["keep_headers"])) if "keep_headers" in given else "*"
+    if SIGNATURE_HEADER.search(f"{kept},{key.get('header')}"):
+        raise file.error(node, f"{name} can't store a signature, with which readers could post.")
     return Webhook(name, topic, scheme, keys, key.get("field"), key.get("header"), *login, kept)
 
 
