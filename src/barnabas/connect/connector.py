@@ -27,6 +27,7 @@ from barnabas.connect.access import FileAccess
 from barnabas.connect.changes import ChangePolicy
 from barnabas.connect.config import Config, Refused, Setting, Unused
 from barnabas.connect.errors import BadRecord, ConnectError, RetriableError
+from barnabas.connect.patterns import topic_pattern
 from barnabas.connect.records import Batch, Position, Record
 from barnabas.telemetry import get_logger
 from barnabas.wire import lineage
@@ -474,6 +475,16 @@ class Source(Connector):
         del config, context
         return [{}]
 
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """Return the topics that the source writes with this `config`, before any transform.
+
+        `barnabas apply` grants rights on them, if the class is installed where it runs. A final `*`
+        makes a prefix. The default, `*` alone, means that the config does not tell.
+        """
+        del config
+        return ["*"]
+
     def poll(self) -> MaybeAsync[Polled]:
         """Return the next records, or None if there are none. The worker then waits briefly.
 
@@ -487,6 +498,18 @@ class Source(Connector):
 
         Called once these `offsets` are stored and all records up to them are in Kafka.
         """
+
+
+class TopicSource(Source):
+    """A built-in source that writes to the topic in its setting `topic`."""
+
+    topic_variables: ClassVar[Sequence[str]] = ()
+    """The variables that the source replaces in that setting, such as `${file}`."""
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`."""
+        return [topic_pattern(config["topic"], *cls.topic_variables)]
 
 
 class Sink(Connector):

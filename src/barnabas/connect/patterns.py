@@ -22,6 +22,13 @@ def topic_name(text: str) -> str:
     return re.sub(r"[^A-Za-z0-9._-]", "_", text)
 
 
+def topic_pattern(template: str, *variables: str) -> str:
+    """Return the name in `template`, or if it has a variable, the text before that and a `*`."""
+    for each in variables:
+        template = template.replace(each, "*")
+    return "".join(template.partition("*")[:2])
+
+
 def check_distinct_topics(tables: Iterable[tuple[str, str]]) -> None:
     """Raise `ConnectError` if two tables would be written to the same topic.
 

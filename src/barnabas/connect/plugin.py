@@ -35,6 +35,9 @@ class Plugin:
     Normally, a new connector imitates Java's output if its class name would also work in Kafka
     Connect. These names are exempt, because Barnabas's manual uses them in its examples.
     """
+    without_driver: str = ""
+    """If the class can't be imported without a database's driver: a module that can, and whose
+    `SourceBase` has the class's settings and `topics_written`."""
 
     @property
     def names(self) -> set[str]:

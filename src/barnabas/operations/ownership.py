@@ -24,12 +24,13 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from barnabas.backup.manifest import NO_RETENTION
+from barnabas.backup.manifest import NO_RETENTION, SCHEMAS
 from barnabas.backup.pauses import TIERED, TIERING, Pause, read_pauses
 from barnabas.backup.topic_service import LINEAGE_ACL, binding_of
 from barnabas.client.admin.acls import AclBinding
 from barnabas.client.admin.api import Admin
 from barnabas.client.admin.configs import ConfigEntry, ConfigResource, ResourceType
+from barnabas.client.admin.data_loss import partial_results
 from barnabas.client.admin.errors import AdminError
 from barnabas.client.admin.offsets import OffsetSpec
 from barnabas.client.cluster import Cluster
@@ -38,17 +39,29 @@ from barnabas.client.errors import ClientError, is_denial
 from barnabas.records.errors import CorruptRecord
 from barnabas.records.record import Record
 from barnabas.wire.errors import KafkaError
+from barnabas.wire.lineage import LINEAGE_TOPIC, SCHEMA_IDS_TOPIC
+from barnabas.wire.secret_topics import WEBHOOKS, is_webhooks
+from barnabas.wire.share_tags import RETRY_PREFIX
 
 Configs: TypeAlias = Mapping[ConfigResource, Mapping[str, ConfigEntry]]
 """The configs that are set on each resource itself."""
 _Records: TypeAlias = list[tuple[bytes, bytes]]
 
+MANIFEST: Final = "-streams-manifest"
 ALL_BROKERS: Final = ConfigResource(ResourceType.BROKER, "")
-INTERNAL_TOPIC: Final = re.compile(
-    "__(consumer_offsets|transaction_state|share_group_state|remote_log_metadata|barnabas_.*)"
+_OF_BROKERS: Final = (
+    *("__consumer_offsets", "__transaction_state", "__share_group_state"),
+    *("__remote_log_metadata", LINEAGE_TOPIC, SCHEMA_IDS_TOPIC, "__barnabas_owners"),
 )
+INTERNAL_TOPIC: Final = re.compile("|".join((*_OF_BROKERS, "__barnabas_.*")))
+INTERNAL_NAMES: Final = (
+    *(*_OF_BROKERS, WEBHOOKS, SCHEMAS),
+    *("connect-configs", "connect-offsets", "connect-status"),
+)
+"""The usual names of internal topics, which may not exist yet. `internal_topics` finds the others."""
+_OF_MIRRORS: Final = re.compile(r"mm2-.*\.internal|.*\.checkpoints\.internal")
 _CONNECT_NAME: Final = re.compile(r".*connect.*[-_.](configs?|offsets?|status(es)?)")
-_OTHER_NAME: Final = re.compile(r"_.*|.*\.internal|heartbeats")
+_OTHER_NAME: Final = re.compile(rf"_.*|.*\.internal|heartbeats|{re.escape(RETRY_PREFIX)}.*")
 _MIRRORED: Final = re.compile(r'\["__barnabas\.written\.(.*?)",.*"topic":"(.*?)"')
 _CONFIGS: Final = "it has Connect's configs"
 _STATUSES: Final = "it has Connect's statuses"
@@ -71,6 +84,10 @@ class _Connector(msgspec.Struct):
     properties: dict[str, str | None]
 
 
+class _SessionKey(msgspec.Struct):
+    topics: list[str] = msgspec.field(name="barnabas.topics")
+
+
 @dataclass
 class Owners:
     """What the services own. Each reason completes the sentence "It is kept, because ..."."""
@@ -79,6 +96,8 @@ class Owners:
     """The topics in which a service keeps its state. Their configs are the service's too."""
     used_topics: dict[str, str] = field(default_factory=dict)
     """The topics that a service needs, but whose configs are the operator's."""
+    internal: set[str] = field(default_factory=set)
+    """The topics of Connect and the registry. Unlike `state_topics`, it has no mere guesses."""
     pauses: dict[str, Pause | None] = field(default_factory=dict)
     """The restored topics that wait for `backup finish`. None if the record can't be read."""
 
@@ -153,6 +172,34 @@ async def read_owners(cluster: Cluster, configs: Configs, *, services: bool) -> 
     return owners
 
 
+async def internal_topics(cluster: Cluster) -> dict[str, bool]:
+    """Return each topic of the cluster, and whether it is internal. Raises the client's errors.
+
+    A name like those of Streams counts only under the id of a manifest or a group.
+    """
+    admin, owners = Admin.over(cluster), Owners()
+    topics = await admin.list_topics(list_internal=True)
+    ids = {each.removesuffix(MANIFEST) for each in topics if each.endswith(MANIFEST)}
+    found = {each + MANIFEST for each in ids}
+    ids.update(await admin.list_groups())
+    for name in filter(is_of_streams, topics):
+        cuts = [at for at, letter in enumerate(name) if letter == "-" and name[:at] in ids]
+        if any(is_of_streams(name[at + 1 :]) for at in cuts):
+            found.add(name)
+    others = [ConfigResource(ResourceType.TOPIC, name) for name in topics.keys() - found]
+    allowed = await partial_results(admin.describe_configs(others, ["cleanup.policy"]))
+    await _add_connect_and_registry(owners, cluster, [each.name for each in allowed])
+    found |= {t for t in topics if is_webhooks(t) or t.startswith(RETRY_PREFIX)}
+    found |= {t for t in topics if INTERNAL_TOPIC.fullmatch(t) or _OF_MIRRORS.fullmatch(t)}
+    return dict.fromkeys(topics, False) | dict.fromkeys(found | owners.internal, True)
+
+
+def is_of_streams(topic: str) -> bool:
+    """Whether a topic is named like one that Streams creates for itself."""
+    kinds = "changelog|repartition|subscription-(registration|response)(-[0-9]+)?-topic"
+    return topic.endswith(MANIFEST) or bool(re.search(f"(?i)-({kinds})$", topic))
+
+
 async def _add_streams(owners: Owners, cluster: Cluster, topics: Collection[str]) -> None:
     # Streams is imported late, because a node that applies a file at its start does not need it.
     from barnabas.streams.deployment.ownership import INTERNAL_NAME, application_topics
@@ -186,6 +233,7 @@ async def _add_connect_and_registry(
             texts = [key + b"\0" + value for key, value in sample]
             if kinds := [why for why, form in _FORMS.items() if any(map(form.match, texts))]:
                 state[name] = kinds[0]
+                owners.internal.add(name)
             if state.get(name) in (_CONFIGS, _STATUSES) or (sample and "mm2-offsets." in name):
                 connect += dict(await read_records(cluster, name, size)).items()
             elif not sample:
@@ -193,6 +241,10 @@ async def _add_connect_and_registry(
         except _UNREADABLE as error:
             why = "you lack Read on it" if is_denial(error) else str(error).rstrip(".")
             state[name] = unread[name] = f"{name} may have a service's records, and {why}"
+    owners.internal.update(filter(_CONNECT_NAME.fullmatch, (*empty, *unread)))
+    for value in (value for key, value in connect if key == b"session-key"):
+        with suppress(msgspec.DecodeError):
+            owners.internal.update(msgspec.json.decode(value, type=_SessionKey).topics)
     used = owners.used_topics = _connectors_topics(connect)
     # A worker's status and offsets topics can't be recognised while they are empty. So if fewer
     # than two are found for each config topic, any empty compacted topic may be one of them.

@@ -210,8 +210,6 @@ def test_connectors_work_with_their_own_rights(app, admin, tmp_path, caplog):
     caplog.set_level("INFO", "barnabas.audit")
     with worker_on(admin) as running, Admin(admin) as root:
         url = f"--connect-url={running.url}"
-        assert "the connector in writes topics that its settings" in app.apply(file, url).err
-        file["connectors"]["in"]["writes"] = "lines"
         app.deploy(file, url)
         eventually(lambda: "1" in (tmp_path / "out").read_text(), ignoring=OSError)
         eventually(lambda: "bad" in root.list_topics() and running.offsets("out"))
@@ -300,6 +298,11 @@ def stored(acl):
 
 
 CAPTURE = "connector.class: PostgresSource, topic.prefix: db"
+BY_FIELD = "transforms: t, transforms.t: {type: ExtractNewRecordState, route.by.field: f}"
+BEATING = (
+    "connector.class: MySqlConnector, topic.prefix: db, include.schema.changes: false, "
+    "heartbeat.interval.ms: 1, topic.heartbeat.name: pulse"
+)
 
 
 @pytest.mark.parametrize(
@@ -312,13 +315,22 @@ CAPTURE = "connector.class: PostgresSource, topic.prefix: db"
         ("connector.class: SqlSource, topic.prefix: db-", "db-*"),
         ("connector.class: SqlSource, topic.prefix: db, query: q", "db"),
         (f"{CAPTURE}, transforms: t, transforms.t.type: ExtractNewRecordState", "db.*"),
-        (f"{CAPTURE}, heartbeat.interval.ms: 1", "__debezium-heartbeat.db db.*"),
+        (f"{CAPTURE}, heartbeat.interval.ms: 1, output.form: java", "__debezium-heartbeat.db db.*"),
+        (f"{CAPTURE}, database.port: '${{env:PORT}}', offsets.storage.topic: o", "db.* o"),
+        (f"{CAPTURE}, {BY_FIELD}, writes: a", "db.* a"),
+        (f"{CAPTURE}, {BY_FIELD}", None),
+        (f"{BEATING}, transforms: t, transforms.t.type: EventRouter, writes: a", "a pulse"),
+        ("connector.class: MySqlConnector, database.server.name: db", "db db.*"),
+        ("connector.class: SqlSink, topics: a, errors.deadletterqueue.topic.name: d", "a d"),
+        ("connector.class: MirrorSource, source.cluster.alias: east", "east.*"),
+        ("connector.class: MirrorHeartbeat", "heartbeats"),
+        ("connector.class: MirrorCheckpoint", "source.checkpoints.internal"),
         ("connector.class: MySqlConnector, topic.prefix: db", "db db.*"),
         ("connector.class: SqlSink, topics.regex: a.*", None),
         ("connector.class: SqlSink, topics: '${file:a:b}'", None),
         ("connector.class: SqlSource", None),
         ("connector.class: SingerSource", None),
-        ("connector.class: MirrorSource, topics: a", None),
+        ("connector.class: MirrorSource, replication.policy.class: Identity", None),
         ("connector.class: sources.Mine, topic: a", None),
         (f"{CAPTURE}, transforms: t, transforms.t.type: EventRouter", None),
         (f"{CAPTURE}, transforms: t, transforms.t.type: mine.route", None),

@@ -173,17 +173,20 @@ BUILT_IN = (
         "PostgresSource",
         ("PostgresSource",),
         own_names=("PostgresConnector",),
+        without_driver="barnabas.connect.connectors.postgres.settings",
     ),
     Plugin(
         "source",
         "io.debezium.connector.mysql.MySqlConnector",
         "barnabas.connect.connectors.mysql.source",
         "MySqlSource",
+        without_driver="barnabas.connect.connectors.mysql.settings",
     ),
     Plugin(
         "source",
         "io.debezium.connector.mariadb.MariaDbConnector",
         "barnabas.connect.connectors.mysql.source",
         "MariaDbSource",
+        without_driver="barnabas.connect.connectors.mysql.settings",
     ),
 )

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from barnabas.connect.config import Config, Setting
-from barnabas.connect.connector import BulkSink, Context, Offsets, Polled, Source
+from barnabas.connect.connector import BulkSink, Context, Offsets, Polled, TopicSource
 from barnabas.connect.connectors.tail_cursor import SAMPLE_BYTES, Sample
 from barnabas.connect.errors import BadRecord, ConfigError, ConnectError, DataError
 from barnabas.connect.logical import text_of
@@ -29,7 +29,7 @@ def _check_file(config: Config, context: Context) -> None:
         raise ConfigError("file", f"{config['file']} is a folder, not a file")
 
 
-class FileSource(Source):
+class FileSource(TopicSource):
     """Reads the lines of one file, and follows the file as it grows.
 
     The offset is the byte position after the last complete line. It includes a digest of sampled

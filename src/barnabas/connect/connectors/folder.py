@@ -37,7 +37,7 @@ from typing import IO, Any, Final
 
 from barnabas.connect.access import AccessDenied
 from barnabas.connect.config import Config, Setting
-from barnabas.connect.connector import Context, Polled, Source, SourceOffsets
+from barnabas.connect.connector import Context, Polled, SourceOffsets, TopicSource
 from barnabas.connect.connectors.csv_types import parse_types, time_zone
 from barnabas.connect.connectors.file_writers import WRITER_WAIT_MS, has_writer
 from barnabas.connect.connectors.folder_formats import (
@@ -79,7 +79,7 @@ def _check_glob(pattern: str) -> None:
         raise ValueError("** must stand alone between slashes, as in **/*.csv")
 
 
-class FolderSource(Source):
+class FolderSource(TopicSource):
     """Reads the CSV, JSON Lines and Parquet files in a folder, and writes one record per row.
 
     The header `file` has the file's path inside the folder. Files are read oldest first, and text
@@ -194,6 +194,7 @@ class FolderSource(Source):
         Setting("finished.path", "path", None, "Where cleanup.policy=move puts files."),
     )
     exactly_once = True
+    topic_variables = ("${file}",)
 
     _reading: Generator[Batch] | None = None
 

@@ -58,8 +58,9 @@ from barnabas.connect.connectors.mirror_config import (
     matcher,
     patterns,
     periodic,
+    replication_policy,
 )
-from barnabas.connect.connectors.mirror_formats import COPY_HEADER, encode_sync
+from barnabas.connect.connectors.mirror_formats import COPY_HEADER, HEARTBEATS, encode_sync
 from barnabas.connect.errors import ConnectError
 from barnabas.connect.records import Batch, Position
 from barnabas.connect.runtime.topics import create_topic
@@ -134,6 +135,14 @@ class MirrorSource(MirrorConnector):
     def task_configs(cls, config: Config, context: Context) -> Sequence[Mapping[str, str]]:
         """Run `tasks.max` tasks with the same config. Each picks its partitions by its task id."""
         return list(super().task_configs(config, context)) * int(config["tasks.max"])
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`. Under the policy `Identity`, only the copies of heartbeats are known."""
+        policy, side = replication_policy(config), config["offset-syncs.topic.location"]
+        has_syncs = config["emit.offset-syncs.enabled"] and side == "target"
+        beats = [policy.remote(HEARTBEATS)] * config["heartbeats.replication.enabled"]
+        return [policy.remote("*"), *beats, *[policy.offset_syncs(side)] * has_syncs]
 
     def start(self) -> None:
         """Connect to both clusters, create the copies, and assign this task's partitions."""

@@ -11,10 +11,11 @@ starts.
 
 import struct
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from barnabas import admin
+from barnabas.connect.config import Config
 from barnabas.connect.connector import Polled
 from barnabas.connect.connectors.mirror_config import (
     COMMON,
@@ -24,6 +25,7 @@ from barnabas.connect.connectors.mirror_config import (
     matcher,
     patterns,
     periodic,
+    replication_policy,
 )
 from barnabas.connect.connectors.mirror_formats import (
     COPY_HEADER,
@@ -68,6 +70,11 @@ class MirrorCheckpoint(MirrorConnector):
             enabled=False,
         ),
     )
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`."""
+        return [replication_policy(config).checkpoints]
 
     def start(self) -> None:
         """Connect to both clusters, and create the checkpoints topic."""
@@ -204,6 +211,12 @@ class MirrorHeartbeat(MirrorConnector):
         factor("heartbeats.topic.replication.factor"),
         *periodic("emit.heartbeats", 1, "Whether to write heartbeats."),
     )
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`."""
+        del config
+        return [HEARTBEATS]
 
     def start(self) -> None:
         """Create the heartbeats topic."""

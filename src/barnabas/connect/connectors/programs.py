@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, ClassVar, Final, NamedTuple
 
 from barnabas.connect.config import Config, Setting, suggestion
-from barnabas.connect.connector import Context, Polled, Source, SourceContext
+from barnabas.connect.connector import Context, Polled, SourceContext, TopicSource
 from barnabas.connect.converters.json_data import dumps
 from barnabas.connect.errors import ConfigError, ConnectError, DataError, Unavailable
 from barnabas.connect.patterns import topic_name
@@ -255,7 +255,7 @@ class Program:
         self._folder.cleanup()
 
 
-class ProgramSource(Source):
+class ProgramSource(TopicSource):
     """The base of sources that run a program at intervals, and store its states as offsets."""
 
     settings: ClassVar[Sequence[Setting]] = (
@@ -275,6 +275,7 @@ class ProgramSource(Source):
             minimum=1,
         ),
     )
+    topic_variables = ("${stream}", "${namespace}")
 
     def __init__(self, config: Config, context: SourceContext) -> None:
         super().__init__(config, context)

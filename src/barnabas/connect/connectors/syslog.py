@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from barnabas.connect.config import Refused, Setting, Unused
-from barnabas.connect.connector import Polled, Source
+from barnabas.connect.connector import Polled, TopicSource
 from barnabas.connect.connectors.csv_types import time_zone
 from barnabas.connect.connectors.syslog_format import SCHEMA, Framer, parse
 from barnabas.connect.errors import ConnectError, RetriableError
@@ -24,7 +24,7 @@ READ_BYTES: Final = 1 << 16
 UDP_BUFFER_BYTES: Final = 8 << 20
 
 
-class SyslogSource(Source):
+class SyslogSource(TopicSource):
     """Receives syslog messages over UDP and TCP, and writes one record for each.
 
     The key is the host name in the message, or else the sender's address. The value has `format`,

@@ -36,7 +36,7 @@ from typing import Any, Final
 
 from barnabas.connect.access import AccessDenied
 from barnabas.connect.config import Config, Setting
-from barnabas.connect.connector import Context, Polled, Source
+from barnabas.connect.connector import Context, Polled, TopicSource
 from barnabas.connect.connectors.file_writers import WRITER_WAIT_MS
 from barnabas.connect.connectors.tail_cursor import Cursor, Moved, StoredCursor, Unreadable
 from barnabas.connect.connectors.tail_files import Finder, path_text
@@ -63,7 +63,7 @@ def _check_encoding(name: str) -> None:
         raise ValueError(f"{name!r} is not a text encoding; try utf-8 or cp1252") from None
 
 
-class LogTailSource(Source):
+class LogTailSource(TopicSource):
     """Follows log files through rotations, and writes one record per line or multi-line entry.
 
     The key is the log's path. A line ends with LF or CR LF. The encoding must be a superset of

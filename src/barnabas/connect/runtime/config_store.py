@@ -209,9 +209,10 @@ def log_level_record(logger: str, level: str) -> Entry:
     return _entry(f"logger-cluster-{logger}", {"level": level})
 
 
-def session_key_record(key: bytes, now_ms: int) -> Entry:
-    """Return the record that distributes a new key for signing requests between workers."""
-    text = base64.b64encode(key).decode()
-    return _entry(
-        "session-key", {"key": text, "algorithm": "HmacSHA256", "creation-timestamp": now_ms}
-    )
+def session_key_record(key: bytes, now_ms: int, topics: Sequence[str] = ()) -> Entry:
+    """Return the record that distributes a new key for signing requests between workers.
+
+    It also names the workers' `topics`, which can't be recognised while they are empty.
+    """
+    value = {"key": base64.b64encode(key).decode(), "algorithm": "HmacSHA256"}
+    return _entry("session-key", {**value, "creation-timestamp": now_ms, "barnabas.topics": topics})

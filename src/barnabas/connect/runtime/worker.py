@@ -39,7 +39,7 @@ from barnabas.connect.runtime.source_task import transactional_id
 from barnabas.connect.runtime.standby import StandbyGroup
 from barnabas.connect.runtime.status_store import StatusStore
 from barnabas.connect.runtime.supervisor import Supervisor
-from barnabas.connect.runtime.worker_config import WorkerConfig
+from barnabas.connect.runtime.worker_config import STORES, WorkerConfig
 from barnabas.host.clock import wall_ms
 from barnabas.metrics.prometheus import Metrics
 from barnabas.telemetry import get_logger
@@ -246,8 +246,10 @@ class Worker:
         key, ttl = self.state.session_key, self.config["inter.worker.key.ttl.ms"]
         expired = key is None or 0 < ttl < wall_ms() - key[1]
         if self.config.distributed and self.group.is_leader and expired:
+            topics = [self.config[f"{store}.storage.topic"] for store in STORES]
             async with self.leading:
-                await self.write([config_store.session_key_record(os.urandom(32), wall_ms())])
+                record = config_store.session_key_record(os.urandom(32), wall_ms(), topics)
+                await self.write([record])
 
     async def put_task_configs(self, name: str, configs: Sequence[Mapping[str, str]]) -> None:
         """Have the leader store a connector's task configs."""

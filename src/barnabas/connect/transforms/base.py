@@ -58,6 +58,22 @@ class Transform(_Configured):
         """Return the changed record, or None to drop it. Raises `DataError` for a bad record."""
         raise NotImplementedError
 
+    def topics_written(self, topic: str) -> Sequence[str]:
+        """Return the topics to which the records of `topic` may go. By default that is unknown.
+
+        `topic` and the result are names or patterns, as in `Source.topics_written`.
+        """
+        del topic
+        return ["*"]
+
+
+class KeepsTopic(Transform):
+    """A built-in transform that leaves each record in its topic."""
+
+    def topics_written(self, topic: str) -> Sequence[str]:
+        """See `Transform`."""
+        return [topic]
+
 
 class Predicate(_Configured):
     """Decides whether a transform applies to a record. `config` holds its parsed `settings`.
@@ -133,7 +149,7 @@ def _setting(parameter: inspect.Parameter) -> Setting:
     return Setting(parameter.name.replace("_", "."), _TYPES.get(name, "string"), default)
 
 
-class PartTransform(Transform):
+class PartTransform(KeepsTopic):
     """A transform of either the key or the value, which a config selects by `$Key` or `$Value`."""
 
     on_key: ClassVar[bool] = False

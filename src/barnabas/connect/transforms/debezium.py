@@ -1,5 +1,6 @@
 """Debezium's ExtractNewRecordState, which replaces a change event by the row's new state."""
 
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from barnabas.connect import forms
@@ -133,6 +134,10 @@ class ExtractNewRecordState(PartTransform):
         if self._deletes == "rewrite":
             added.insert(0, (DELETED, Schema.STRING.as_optional()))
         return row.with_fields([*row.fields, *added])
+
+    def topics_written(self, topic: str) -> Sequence[str]:
+        """See `Transform`. A row without a value for `route.by.field` stays in its topic."""
+        return [topic, "*"] if self.config["route.by.field"] else [topic]
 
     def __call__(self, record: Record) -> Record | None:
         """See `Transform`."""

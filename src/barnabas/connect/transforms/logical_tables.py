@@ -1,5 +1,6 @@
 """Debezium's ByLogicalTableRouter, which routes the shards of one logical table to one topic."""
 
+from collections.abc import Sequence
 from functools import lru_cache
 
 from barnabas.connect.change_events import avro_name, is_change_event
@@ -89,6 +90,10 @@ class ByLogicalTableRouter(Transform):
             raise ConfigError("key.field.replacement", "set both this and key.field.regex")
         if config["key.field.regex"] is not None:
             self._identifier = Rewrite(config, "key.field.regex", "key.field.replacement")
+
+    def topics_written(self, topic: str) -> Sequence[str]:
+        """See `Transform`."""
+        return ["*" if topic.endswith("*") else topic_name(self._topic(topic) or topic)]
 
     def __call__(self, record: Record) -> Record:
         """See `Transform`."""

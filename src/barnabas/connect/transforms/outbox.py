@@ -170,6 +170,10 @@ class EventRouter(Transform):
             config["table.field.additional.missing"] == "error"
         )
 
+    def topics_written(self, topic: str) -> Sequence[str]:
+        """See `Transform`. The rows choose their topics, and a source's heartbeats pass unchanged."""
+        return ["*"] if topic.endswith("*") else [topic, "*"]
+
     def __call__(self, record: Record) -> Record | None:
         """See `Transform`."""
         if record.value is not None and not is_change_event(record):

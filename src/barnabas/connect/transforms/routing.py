@@ -1,6 +1,7 @@
 """Kafka's predicates, and its transforms that route or drop records or change their headers."""
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from barnabas.connect import logical
@@ -8,8 +9,9 @@ from barnabas.connect.config import Config, Setting
 from barnabas.connect.converters.headers import guess
 from barnabas.connect.dates import DatePattern
 from barnabas.connect.errors import ConfigError, DataError
+from barnabas.connect.patterns import topic_pattern
 from barnabas.connect.records import Record
-from barnabas.connect.transforms.base import Predicate, Transform
+from barnabas.connect.transforms.base import KeepsTopic, Predicate, Transform
 
 _REFERENCE: Final = re.compile(r"\\(.)|\$(\d)|\$\{(\w+)\}")
 
@@ -66,6 +68,10 @@ class RegexRouter(Transform):
             record.topic = topic
         return record
 
+    def topics_written(self, topic: str) -> Sequence[str]:
+        """See `Transform`."""
+        return ["*" if topic.endswith("*") else self._rewrite(topic) or topic]
+
 
 class TimestampRouter(Transform):
     """Adds the record's timestamp, formatted as a date, to the name of its topic."""
@@ -99,8 +105,13 @@ class TimestampRouter(Transform):
         record.topic = name.replace("${timestamp}", stamp)
         return record
 
+    def topics_written(self, topic: str) -> Sequence[str]:
+        """See `Transform`."""
+        name = self.config["topic.format"].replace("${topic}", topic)
+        return [topic_pattern(name, "${timestamp}")]
 
-class InsertHeader(Transform):
+
+class InsertHeader(KeepsTopic):
     """Adds a constant header."""
 
     settings = (
@@ -118,7 +129,7 @@ class InsertHeader(Transform):
         return record
 
 
-class DropHeaders(Transform):
+class DropHeaders(KeepsTopic):
     """Removes the headers with the given names."""
 
     settings = (Setting("headers", "list", doc="The names of the headers to remove."),)
@@ -129,7 +140,7 @@ class DropHeaders(Transform):
         return record
 
 
-class Filter(Transform):
+class Filter(KeepsTopic):
     """Drops every record that it gets; use it with a predicate."""
 
     def __call__(self, record: Record) -> None:

@@ -5,6 +5,10 @@ it. Names are patterns here: one that ends in `*` is a prefix.
 
 Streams names its own topics and transactional ids, so it needs the prefix `APP-`. That prefix may
 also cover the file's other topics, ids and applications, such as `APP-2`. The login is denied those.
+
+No wildcard or prefix reaches an internal topic, since some hold passwords and others a service's state.
+The login is denied all of such a topic, which also hides it from a subscription by pattern. A login
+that needs one names it exactly.
 """
 
 import re
@@ -13,14 +17,19 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, Literal, TypeAlias
 
+from barnabas.backup.manifest import SCHEMAS
 from barnabas.client.admin.acls import AclBinding
+from barnabas.client.admin.queues import NewQueue
 from barnabas.operations.apply.application import Application, Connector, Needs
 from barnabas.operations.apply.connector_needs import connector_needs, has_own_login
 from barnabas.operations.apply.spec import Spec
 from barnabas.operations.apply.webhooks import Webhook
 from barnabas.operations.exits import Exit, Failure
+from barnabas.operations.ownership import INTERNAL_NAMES, MANIFEST, is_of_streams
 from barnabas.security.acls import PatternType, Permission
 from barnabas.security.operations import Operation, ResourceType
+from barnabas.wire.lineage import LINEAGE_TOPIC
+from barnabas.wire.share_tags import RETRY_PREFIX, retry_topic
 
 _TOPIC, _GROUP, _ID = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID
 _ON_RECORDS: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER_CONFIGS)
@@ -28,8 +37,6 @@ _ON_RECORDS: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operati
 _OF_STREAMS: Final = (*_ON_RECORDS, Operation.CREATE)
 """AlterConfigs implies DescribeConfigs, which Streams needs too."""
 _Right: TypeAlias = tuple[ResourceType, str, Operation]
-_SCHEMAS: Final = "_schemas"
-_MANIFEST: Final = "-streams-manifest"
 
 
 def login_of(
@@ -50,8 +57,13 @@ def logins_of(application: Application) -> dict[str, Needs | Connector | Webhook
     }
 
 
-def least_rights(spec: Spec, application: Application) -> dict[str, set[AclBinding]]:
-    """Return each login's ACLs. Raises `Failure` where the file says too little, or conflicts."""
+def least_rights(
+    spec: Spec, application: Application, existing: Mapping[str, bool] | None = None
+) -> dict[str, set[AclBinding]]:
+    """Return each login's ACLs. Raises `Failure` where the file says too little, or conflicts.
+
+    `existing` is the result of `internal_topics`. It matters only to rights with a wildcard.
+    """
     parts = {}
     for login, owner in logins_of(application).items():
         if isinstance(owner, Needs):
@@ -66,14 +78,25 @@ def least_rights(spec: Spec, application: Application) -> dict[str, set[AclBindi
     named = listed.union(*((*each.reads, *each.writes) for each in parts.values()))
     streams = {name for each in parts.values() for name in each.streams}
     ids = {name for each in parts.values() for name in _ids(each)}
+    is_internal = dict.fromkeys(named, False) | dict(existing or {})
+    is_internal |= dict.fromkeys(filter(is_of_streams, spec.topics), False)
+    is_internal |= dict.fromkeys(_foreseen(spec, application, streams), True)
     rights = {}
     for login, needs in parts.items():
         allowed = list(_allowed(needs, spec, listed))
         denied = [*_denied(needs, allowed, named, streams), *_denied_ids(needs, ids, streams)]
         allowed += [(_TOPIC, f"{name}-*", each) for name in needs.streams for each in _OF_STREAMS]
+        listed_acls = [each for each in spec.acls if each.principal == f"User:{login}"]
+        denied += _denied_internal(needs, allowed, listed_acls, is_internal)
         rights[login] = {_acl(login, *each, Permission.ALLOW) for each in _widest(allowed)}
         rights[login] |= {_acl(login, *each, Permission.DENY) for each in denied}
     return rights
+
+
+def has_wildcard(rights: Mapping[str, set[AclBinding]]) -> bool:
+    """Whether any of these ACLs is on more than one topic."""
+    acls = (acl for each in rights.values() for acl in each if acl.resource_type is _TOPIC)
+    return any(_pattern(acl).endswith("*") for acl in acls)
 
 
 def used_topics(application: Application) -> set[str]:
@@ -87,7 +110,10 @@ def used_topics(application: Application) -> set[str]:
 
 
 def _with_queues(needs: Needs, spec: Spec) -> Needs:
-    """A queue's worker reads its topic, in its group. The node writes the dead letters."""
+    """A queue's worker reads its topic, in its group. The node writes the dead letters.
+
+    Those that are retried come back through another topic.
+    """
     groups = list(needs.groups)
     for topic in needs.queues:
         known = [each.group for each in spec.queues if each.topic == topic]
@@ -99,7 +125,17 @@ def _with_queues(needs: Needs, spec: Spec) -> Needs:
         elif set(known).isdisjoint(needs.groups):
             hint = f"Add one, as in `group: {known[0]}`."
             raise Failure(f"{needs.place} names none of the groups of {topic}.", Exit.USAGE, hint)
-    return needs._replace(reads=(*needs.reads, *needs.queues), groups=tuple(groups))
+    needs = needs._replace(reads=(*needs.reads, *needs.queues), groups=tuple(groups))
+    retries = (retry_topic(each.group, each.topic) for each in _worked(needs, spec))
+    return needs._replace(reads=(*needs.reads, *retries))
+
+
+def _worked(needs: Needs, spec: Spec) -> Iterator[NewQueue]:
+    """Yield the queues whose topic and group a program may read."""
+    for queue in spec.queues:
+        reads = any(covers(each, queue.topic) for each in needs.reads)
+        if reads and any(covers(each, queue.group) for each in needs.groups):
+            yield queue
 
 
 def _allowed(needs: Needs, spec: Spec, listed: set[str]) -> Iterator[_Right]:
@@ -110,8 +146,8 @@ def _allowed(needs: Needs, spec: Spec, listed: set[str]) -> Iterator[_Right]:
         yield _TOPIC, name, Operation.WRITE
         if name not in listed:  # Then the first write creates it, as it does under `dev`.
             yield _TOPIC, name, Operation.CREATE
-        if spec.is_event_store(name):  # After a lost answer, an append reads what was stored.
-            yield _TOPIC, name, Operation.READ
+        if needs.connector == "mirror":  # A copy follows its topic's partitions and configs.
+            yield from ((_TOPIC, name, each) for each in (Operation.ALTER, Operation.ALTER_CONFIGS))
     if needs.streams or needs.connector == "source":
         # They look up a topic's limits, to treat a record beyond them as a bad one and go on.
         for name in (*needs.reads, *needs.writes):
@@ -120,10 +156,13 @@ def _allowed(needs: Needs, spec: Spec, listed: set[str]) -> Iterator[_Right]:
         yield _GROUP, name, Operation.READ
         if needs.connector == "sink":  # A reset of its offsets deletes the group.
             yield _GROUP, name, Operation.DELETE
+    for queue in _worked(needs, spec):
+        # Apache Kafka doesn't tell a worker which attempt is the last, so it looks up the limit.
+        yield _GROUP, queue.group, Operation.DESCRIBE_CONFIGS
     for name in _ids(needs):
         yield _ID, name, Operation.WRITE
     if needs.registers_schemas:
-        yield _TOPIC, _SCHEMAS, Operation.WRITE
+        yield _TOPIC, SCHEMAS, Operation.WRITE
 
 
 def _ids(needs: Needs) -> list[str]:
@@ -145,7 +184,7 @@ def _denied(
     """Yield what a Streams application's prefix would give it of the file's other parts."""
     others = [f"{name}-*" for name in streams if name not in needs.streams]
     foreign = [*others, *(name for name in topics if not is_of_streams(name))]
-    own = [(_TOPIC, name + _MANIFEST, each) for name in needs.streams for each in _ON_RECORDS]
+    own = [(_TOPIC, name + MANIFEST, each) for name in needs.streams for each in _ON_RECORDS]
     for prefix in (f"{name}-*" for name in needs.streams):
         for name in (each for each in foreign if each != prefix and covers(prefix, each)):
             held = {op for kind, each, op in allowed if kind is _TOPIC and covers(each, name)}
@@ -159,6 +198,46 @@ def _denied(
                         f"ACLs can't express that. Rename one, so that {prefix} doesn't cover it.",
                     )
             yield from ((_TOPIC, name, each) for each in (lacking if held else [Operation.ALL]))
+
+
+def _foreseen(spec: Spec, application: Application, streams: Iterable[str]) -> Iterator[str]:
+    """Yield the internal topics, and prefixes of such, that are known before they exist."""
+    yield from (*INTERNAL_NAMES, f"{RETRY_PREFIX}*")
+    yield from (retry_topic(each.group, each.topic) for each in spec.queues)
+    yield from (name + end for name in streams for end in (MANIFEST, "-*"))
+    for _, config in application.connectors:
+        yield from re.findall(r"^[\w.-]+$", config.get("offsets.storage.topic", ""))
+
+
+def _denied_internal(
+    needs: Needs, allowed: list[_Right], acls: list[AclBinding], is_internal: Mapping[str, bool]
+) -> Iterator[_Right]:
+    """Yield what a login's wildcards would give it of internal topics. `acls` are the file's own."""
+    granted = [(name, operation) for kind, name, operation in allowed if kind is _TOPIC]
+    asked = [(LINEAGE_TOPIC, Operation.READ)]  # After a restore, every reader needs that.
+    asked += [(name, operation) for name, operation in granted if not name.endswith("*")]
+    asked += [
+        (_pattern(acl), acl.operation)
+        for acl in acls
+        if (acl.resource_type, acl.permission) == (_TOPIC, Permission.ALLOW)
+    ]
+    # A denial wins over every other ACL, so a prefix is denied only if nothing under it is wanted.
+    wanted = [
+        *(n for n, _ in (*granted, *asked)),
+        *(n for n, is_ in is_internal.items() if not is_),
+    ]
+    hidden = [name for name, is_ in is_internal.items() if is_]
+    prefixes = [n for n in hidden if n.endswith("*") and not any(covers(n, w) for w in wanted)]
+    for name in (*prefixes, *(each for each in hidden if not each.endswith("*"))):
+        is_own = is_of_streams(name) and any(name.startswith(f"{id}-") for id in needs.streams)
+        is_copy = needs.connector == "mirror" and name not in INTERNAL_NAMES
+        is_copy &= any(each != "*" and covers(each, name) for each in needs.writes)
+        if is_own or is_copy or any(each != name and covers(each, name) for each in prefixes):
+            continue
+        held = {operation for each, operation in asked if covers(each, name)}
+        excess = {operation for each, operation in granted if covers(each, name)} - held
+        if excess and Operation.ALL not in held:
+            yield from ((_TOPIC, name, each) for each in (excess if held else [Operation.ALL]))
 
 
 def _denied_ids(needs: Needs, ids: Iterable[str], streams: Iterable[str]) -> Iterator[_Right]:
@@ -183,11 +262,7 @@ def overlaps(
     acls = ours | {
         a for a in existing if a.principal not in logins or a.permission is Permission.DENY
     }
-    names = {
-        acl: acl.name + "*" * (acl.pattern_type is PatternType.PREFIXED)
-        for acl in acls
-        if acl.resource_type is _TOPIC
-    }
+    names = {acl: _pattern(acl) for acl in acls if acl.resource_type is _TOPIC}
     for acl, prefix in sorted(names.items()):
         deletes = (acl.operation, acl.permission) == (Operation.DELETE, Permission.ALLOW)
         if deletes and prefix.endswith("-*"):
@@ -203,15 +278,13 @@ def overlaps(
                     )
 
 
-def is_of_streams(topic: str) -> bool:
-    """Whether a topic is named like one that Streams creates for itself."""
-    kinds = "changelog|repartition|subscription-(registration|response)(-[0-9]+)?-topic"
-    return topic.endswith(_MANIFEST) or bool(re.search(f"(?i)-({kinds})$", topic))
-
-
 def covers(pattern: str, other: str) -> bool:
     """Whether `pattern` matches every name that `other` does."""
     return other.startswith(pattern[:-1]) if pattern.endswith("*") else other == pattern
+
+
+def _pattern(acl: AclBinding) -> str:
+    return acl.name + "*" * (acl.pattern_type is PatternType.PREFIXED)
 
 
 def _acl(
@@ -238,9 +311,9 @@ def line_to_add(
     streams = [each for each in (needs.streams if needs else ()) if name.startswith(f"{each}-")]
     if kind is _TOPIC and streams and is_of_streams(name):
         return f"{name} has the prefix of another Streams application. Rename one of the two."
-    if kind is _TOPIC and name.endswith(_MANIFEST):
-        line = f"`streams: {name.removesuffix(_MANIFEST)}`"
-    elif (kind, name) == (_TOPIC, _SCHEMAS) and needs:
+    if kind is _TOPIC and name.endswith(MANIFEST):
+        line = f"`streams: {name.removesuffix(MANIFEST)}`"
+    elif (kind, name) == (_TOPIC, SCHEMAS) and needs:
         line = "`registers_schemas: true`"
     elif kind is _TOPIC and operation is Operation.READ:
         line = f"`reads: {name}`"

@@ -38,6 +38,22 @@ _BOUNDARY: Final = struct_named(
 _BOUNDARY_KEY: Final = struct_named("common.TransactionMetadataKey", id=_TEXT)
 
 
+def heartbeat_topic(config: Config) -> str:
+    """Return the topic of the heartbeat records."""
+    name = config["topic.heartbeat.name"]
+    return name or joined(config, config["topic.heartbeat.prefix"], config["topic.prefix"])
+
+
+def transaction_topic(config: Config) -> str:
+    """Return the topic of the BEGIN and END records."""
+    return joined(config, config["topic.prefix"], config["topic.transaction"])
+
+
+def joined(config: Config, *parts: str) -> str:
+    """Return the topic name that has these parts."""
+    return topic_name(config["topic.delimiter"].join(parts))
+
+
 class Notices:
     """Builds heartbeats and transaction metadata.
 
@@ -55,14 +71,9 @@ class Notices:
         """Serialise the open transaction's counts for the offset. None if there are none."""
         return json.dumps(self._counts) if self._counts else None
 
-    def _topic(self, *parts: str) -> str:
-        return topic_name(self._config["topic.delimiter"].join(parts))
-
     def heartbeat(self, now_ms: int) -> Record:
         """Return a heartbeat record, which is sent every `heartbeat.interval.ms`."""
-        topic = self._config["topic.heartbeat.name"]
-        topic = topic or self._topic(self._config["topic.heartbeat.prefix"], self._prefix)
-        key = {"serverName": self._prefix}
+        topic, key = heartbeat_topic(self._config), {"serverName": self._prefix}
         return Record(topic, {"ts_ms": now_ms}, key, _BEAT, _BEAT_KEY, partition=0)
 
     def boundary(self, status: str, name: str, time_ms: int) -> list[Record]:
@@ -73,7 +84,7 @@ class Notices:
             tables = java_hash_order(list(counts))
             listed = [{"data_collection": each, "event_count": counts[each]} for each in tables]
             value |= {"event_count": counts.total(), "data_collections": listed or None}
-        topic = self._topic(self._prefix, self._config["topic.transaction"])
+        topic = transaction_topic(self._config)
         return [Record(topic, value, {"id": name}, _BOUNDARY, _BOUNDARY_KEY)]
 
     def count(self, records: Iterable[Record], name: str) -> None:

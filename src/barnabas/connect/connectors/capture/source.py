@@ -13,16 +13,24 @@ Events carry no offsets. An offset reaches the worker in one of two ways:
 """
 
 from abc import abstractmethod
+from collections.abc import Sequence
 from contextlib import ExitStack
 from functools import cache, partial
 from typing import Any
 
+from barnabas.connect.config import Config
 from barnabas.connect.connector import Source
 from barnabas.connect.connectors.capture.jobs import Jobs
 from barnabas.connect.connectors.capture.large_offsets import LargeField
-from barnabas.connect.connectors.capture.notices import Notices
+from barnabas.connect.connectors.capture.notices import (
+    Notices,
+    heartbeat_topic,
+    joined,
+    transaction_topic,
+)
 from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.capture.signal_topic import SignalTopic
+from barnabas.connect.forms import Capture
 from barnabas.connect.records import Batch, Position
 
 
@@ -32,6 +40,16 @@ class CaptureSource(Source):
     _partition: dict[str, Any]
     _offset: Position
     """The last offset that was handed to the worker, with records or by `_store`."""
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`. A setting that comes from a secret is taken to turn its records on."""
+        topics = [joined(config, config["topic.prefix"], "") + "*"]
+        if config.get("provide.transaction.metadata", True):
+            topics.append(transaction_topic(config))
+        if config.get("heartbeat.interval.ms", 1) and Capture(config).heartbeats_and_messages:
+            topics.append(heartbeat_topic(config))
+        return topics
 
     def _load(self, *fields: str) -> None:
         """Read the offset. `fields` are the subclass's own fields that may outgrow a record."""

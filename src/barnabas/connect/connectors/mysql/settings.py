@@ -1,5 +1,6 @@
 """Debezium's settings for MySQL and MariaDB: the supported, ignored and refused ones."""
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from barnabas.connect.config import JAVA, Config, Refused, Setting, Unused
@@ -12,7 +13,9 @@ from barnabas.connect.connectors.capture.settings import (
     choice,
     lists,
 )
+from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.errors import ConfigError
+from barnabas.connect.patterns import topic_name
 
 SYSTEM_DATABASES: Final = ("mysql", "sys", "performance_schema", "information_schema")
 SSL_MODES: Final = {
@@ -231,6 +234,19 @@ REFUSED: Final = (
     Refused("gtid.source.includes gtid.source.excludes", "Transactions of all sources are read."),
     Refused("gtid.ignore.on.recovery", "Remove gtids from the offset.", unless=["false"]),
 )
+
+
+class SourceBase(CaptureSource):
+    """The part of `MySqlSource` that needs no driver."""
+
+    settings = SETTINGS
+    only_form = JAVA
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`."""
+        changes = [topic_name(config["topic.prefix"])] * config.get("include.schema.changes", True)
+        return [*super().topics_written(config), *changes]
 
 
 class BooleanRule(NamedTuple):

@@ -32,7 +32,7 @@ from contextlib import ExitStack, closing
 from itertools import islice
 from typing import Any, ClassVar, Final
 
-from barnabas.connect.config import JAVA, Config
+from barnabas.connect.config import Config
 from barnabas.connect.connector import Context, Polled
 from barnabas.connect.connectors.capture.coverage import NO_ROWS, Coverage
 from barnabas.connect.connectors.capture.jobs import DEBEZIUMS_JOBS, Jobs, snapshot_is_due
@@ -41,7 +41,6 @@ from barnabas.connect.connectors.capture.pacing import Pacer
 from barnabas.connect.connectors.capture.selection import Selection, table_topic
 from barnabas.connect.connectors.capture.settings import ACCEPTED
 from barnabas.connect.connectors.capture.signal_topic import consumer_settings
-from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.connectors.mysql.binlog import FORMAT, MALFORMED, BinlogPosition, version_of
 from barnabas.connect.connectors.mysql.changes import Changes, undecodable
 from barnabas.connect.connectors.mysql.connection import (
@@ -60,8 +59,8 @@ from barnabas.connect.connectors.mysql.server import ACCESS_DENIED_CODES, Server
 from barnabas.connect.connectors.mysql.settings import (
     CONVERTER_KEYS,
     REFUSED,
-    SETTINGS,
     UNUSED,
+    SourceBase,
     boolean_rules,
 )
 from barnabas.connect.connectors.mysql.snapshots import Snapshot, snapshot_query
@@ -80,7 +79,7 @@ Waking up and sending cost more than a small transaction does. A lone change is 
 _RECOVERY: Final = ("recovery", "schema_only_recovery")
 
 
-class MySqlSource(CaptureSource):
+class MySqlSource(SourceBase):
     """Sends a snapshot of a MySQL or MariaDB server's tables, and then every logged change.
 
     One task reads one server. Where a setting's description says SCHEMA, use the name of the
@@ -91,9 +90,7 @@ class MySqlSource(CaptureSource):
     applies to the record's key. So a masked key column needs `column.clear.list`.
     """
 
-    settings = SETTINGS
     exactly_once = True
-    only_form = JAVA
     accepted = (*ACCEPTED, *CONVERTER_KEYS)
     unused = UNUSED
     refused = REFUSED

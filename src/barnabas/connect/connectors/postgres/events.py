@@ -17,6 +17,7 @@ from barnabas.connect.connectors.capture.notices import struct_named
 from barnabas.connect.connectors.capture.protection import Protection
 from barnabas.connect.connectors.postgres.java_types import source_type
 from barnabas.connect.connectors.postgres.pgoutput import Column, Logical, Relation
+from barnabas.connect.connectors.postgres.settings import message_topic
 from barnabas.connect.connectors.postgres.tables import Attribute
 from barnabas.connect.connectors.postgres.types import BINARY, Types
 from barnabas.connect.records import Record
@@ -96,7 +97,7 @@ class Messages:
     """Builds the events for messages that were written with `pg_logical_emit_message`."""
 
     def __init__(self, config: Config) -> None:
-        self._topic = f"{config['topic.prefix']}.message"
+        self._topic = message_topic(config)
         self._content = BINARY[config["binary.handling.mode"]]
         parts = {"prefix": _TEXT, "content": self._content.schema.as_optional()}
         self._schema = struct_named(

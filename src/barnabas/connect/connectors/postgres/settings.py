@@ -15,6 +15,7 @@ from barnabas.connect.connectors.capture.settings import (
     choice,
     lists,
 )
+from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.errors import ConfigError
 
 
@@ -224,3 +225,20 @@ REFUSED: Final = (
     Refused("database.initial.statements", "Use ALTER ROLE ... SET."),
     Refused("slot.stream.params"),
 )
+
+
+def message_topic(config: Config) -> str:
+    """Return the topic for messages that were written with `pg_logical_emit_message`."""
+    return f"{config['topic.prefix']}.message"
+
+
+class SourceBase(CaptureSource):
+    """The part of `PostgresSource` that needs no driver."""
+
+    settings = SETTINGS
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`."""
+        messages = [message_topic(config)] if forms.Capture(config).heartbeats_and_messages else []
+        return [*super().topics_written(config), *messages]

@@ -37,7 +37,6 @@ from barnabas.connect.connectors.capture.output import Output
 from barnabas.connect.connectors.capture.selection import Selection
 from barnabas.connect.connectors.capture.settings import ACCEPTED
 from barnabas.connect.connectors.capture.signal_topic import consumer_settings
-from barnabas.connect.connectors.capture.source import CaptureSource
 from barnabas.connect.connectors.postgres.catalog import Catalog
 from barnabas.connect.connectors.postgres.connection import explained, psycopg2
 from barnabas.connect.connectors.postgres.envelopes import Envelopes
@@ -47,9 +46,9 @@ from barnabas.connect.connectors.postgres.replication import Replication
 from barnabas.connect.connectors.postgres.review import REVIEW_MS, CatalogReview
 from barnabas.connect.connectors.postgres.settings import (
     REFUSED,
-    SETTINGS,
     UNUSED,
     UNUSED_WITHOUT_JAVA,
+    SourceBase,
     check_form,
 )
 from barnabas.connect.connectors.postgres.snapshots import read_snapshot
@@ -62,7 +61,7 @@ from barnabas.host.clock import monotonic_ms, wall_ms
 _MESSAGES_IN_LOG: Final = 140000
 
 
-class PostgresSource(CaptureSource):
+class PostgresSource(SourceBase):
     """Sends a snapshot of a PostgreSQL database's tables, and then every change from its log.
 
     One task reads one database. Both the snapshot and the stream respect the publication's column
@@ -91,7 +90,6 @@ class PostgresSource(CaptureSource):
     To send a TRUNCATE, the connector needs the DescribeConfigs permission on the table's topic.
     """
 
-    settings = SETTINGS
     exactly_once = True
     accepted = ACCEPTED
     unused = UNUSED

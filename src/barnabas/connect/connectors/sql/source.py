@@ -40,7 +40,7 @@ from barnabas.connect.connectors.sql.querier import (
     column_mapping,
 )
 from barnabas.connect.errors import ConfigError, ConnectError
-from barnabas.connect.patterns import check_distinct_topics, compile_pattern, name_parts
+from barnabas.connect.patterns import check_distinct_topics, compile_pattern, name_parts, topic_name
 from barnabas.connect.records import Batch
 
 _MODES: Final = ("bulk", "incrementing", "timestamp", "timestamp+incrementing")
@@ -250,6 +250,12 @@ class SqlSource(Source):
                 "Java's drivers ignore it; catalog.pattern names a database."
             )
         return ignored
+
+    @classmethod
+    def topics_written(cls, config: Config) -> Sequence[str]:
+        """See `Source`. A query may come from a secret, so only its presence counts."""
+        has_query = config.get("query") != ""
+        return [topic_name(config["topic.prefix"]) + ("" if has_query else "*")]
 
     @classmethod
     def validate(cls, config: Config, context: Context) -> None:
