@@ -1,6 +1,7 @@
 """A console in a process of its own, and calls to its API."""
 
 import json
+import os
 import subprocess
 import sys
 import urllib.error
@@ -39,9 +40,11 @@ class Console:
 
 
 @contextmanager
-def console(bootstrap, *options):
+def console(bootstrap, *options, **variables):
     command = [*PROGRAM, "console", "-b", bootstrap, "--port", "0", *options]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, text=True, env=os.environ | variables
+    ) as process:
         try:
             yield Console(process.stdout.readline().split()[1])
         finally:

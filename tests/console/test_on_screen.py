@@ -1,12 +1,15 @@
 """The console does what is on the screen. One node, one worker and headless Chromium."""
 
 import json
+import time
 from urllib.parse import urlencode
 
 import pytest
 
-from barnabas.sync import EventStore, Producer
+from barnabas.host.net.announcements import STREAMS_FOLDER, StreamsFailure, announce_failure
+from barnabas.sync import Admin, EventStore, Producer
 from barnabas.testing import Broker
+from tests.client.share.jobs import Queue, take
 from tests.connect.workers import LocalWorker
 from tests.console.browser import Page
 from tests.console.running import console
@@ -37,8 +40,14 @@ def worker(broker, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def served(broker, worker):
-    with console(broker.bootstrap_servers, "--connect", worker.url, "--sql-timeout=90") as found:
+def streams_folder(tmp_path_factory):
+    return str(tmp_path_factory.mktemp("streams"))
+
+
+@pytest.fixture(scope="module")
+def served(broker, worker, streams_folder):
+    options = "--connect", worker.url, "--sql-timeout=90"
+    with console(broker.bootstrap_servers, *options, **{STREAMS_FOLDER: streams_folder}) as found:
         yield found
 
 
@@ -134,7 +143,7 @@ def test_a_pasted_id_is_found_and_stores_are_marked(page, broker):
         page.shows(f"at version {version}.")
     page.open("topics")
     page.shows("accounts Event store", "tbody")
-    assert page.text("tbody").count("Event store") == 1
+    assert "orders" in page.column(1)
     page.first("[type=search]").send_keys("accounts ")
     eventually(lambda: page.column(1) == ["accounts Event store"])
     page.first("[type=search]").clear()
@@ -251,3 +260,63 @@ def test_numbers_keep_their_digits(page):
     page.shows(str(BIG + 1), "tbody")
     page.click("big")
     assert page.column(5) == [str(BIG), str(BIG + 1)]
+
+
+def test_a_queue_shows_its_jobs_and_retries_one_for_its_group_alone(page, broker):
+    broker.create_topic("dlq.jobs", configs={"errors.deadletterqueue.group.enable": "true"})
+    configs = {
+        "errors.deadletterqueue.topic.name": "dlq.jobs",
+        "barnabas.share.dead.letter.whole.record": "true",
+    }
+    queue, late = Queue(broker, 3, configs), Queue(broker)
+    with Producer(bootstrap_servers=queue.address) as producer:
+        producer.send(late.name, b"old", timestamp_ms=int(time.time() - 2 * 3600) * 1000)
+    with late.consumer() as consumer:
+        take(consumer, 1)
+        page.open(f"groups/{late.name}")
+        page.shows(f"{late.name}\t0\t1\t0\t1\t2 hours", "tbody")
+    with queue.consumer() as consumer:
+        consumer.reject(take(consumer, 1)[0])
+        page.open("dead-letters/dlq.jobs")
+        page.shows("Retry Re-drive", "tbody")
+    page.picture("queue-dead-letters")
+    page.click("Retry")
+    page.shows("No dead letters are waiting.")
+    with Admin(bootstrap_servers=queue.address) as admin:
+        assert admin.list_offsets({(queue.name, 0): -1})[queue.name, 0].offset == 3
+    page.open(f"groups/{queue.name}")
+    page.shows(f"{queue.name}\t3\t0\t0\t3\t", "tbody")
+    page.picture("queue")
+
+
+def test_only_a_queue_gets_a_stores_dead_letter_back(page, broker):
+    EventStore("ledger", bootstrap_servers=broker.bootstrap_servers).close()
+    broker.create_topic("ledger.dlq", 1)
+    with Producer(bootstrap_servers=broker.bootstrap_servers) as producer:
+        producer.send("ledger.dlq", b"entry", headers={"__dlq.errors.topic": b"ledger"})
+    page.open("dead-letters/ledger.dlq")
+    page.shows("an event store takes none back", ".warning")
+    assert page.all("main .write") == []
+
+
+def test_a_change_to_a_connector_of_a_file_is_refused(page, worker, monkeypatch):
+    config = {"connector.class": "Collector", "topics": "ordres"}
+    worker.create("owned", config)
+    monkeypatch.setitem(worker.config.owners, "owned", "barnabas.yaml")
+    page.open("connectors/owned")
+    page.click("Config")
+    page.fill(config=json.dumps(config | {"topics": "orders"}))
+    page.click("Save")
+    page.shows("managed by barnabas.yaml", "dialog .error")
+    page.click("Cancel")
+    page.click("Delete")
+    page.click("Delete for good")
+    page.shows("managed by barnabas.yaml", "dialog .error")
+    assert page.text("#toasts div") == ""
+
+
+def test_a_failed_streams_application_is_shown(page, streams_folder):
+    announce_failure(streams_folder, "views", StreamsFailure("views", "KeyError: <b>id</b>"))
+    page.open("streams")
+    page.shows("views\nFAILED\nKeyError: <b>id</b>", "main")
+    page.picture("failed-streams")

@@ -23,7 +23,7 @@ from barnabas.console.requests import Operation, Search
 from barnabas.console.rights import ALL, Page, refused_by_brokers
 from barnabas.console.sql_pool import Query, Reader, SqlPool
 from barnabas.host import HostPorts
-from barnabas.host.net.announcements import announcements
+from barnabas.host.net.announcements import announcements, failures
 from barnabas.operations.doctor.running import judge_cluster
 from barnabas.operations.doctor.survey import look_at_cluster
 from barnabas.security.operations import Operation as Right
@@ -85,7 +85,7 @@ class Api:
             "version": __version__,
             "name": self.config.name,
             "clusters": self._clusters,
-            "bootstrap": self.config.admin.get("bootstrap.servers"),
+            "bootstrap": str(self.config.admin.get("bootstrap.servers")),
             "read_only": self.config.read_only,
             "connect": self.config.connect_url is not None,
             "schema_registry": self._schemas.has_registry,
@@ -131,7 +131,12 @@ class Api:
 
         urls, folder = self.config.streams_urls, self.config.streams_folder
         instances = await asyncio.gather(*map(instance, [*urls, *announcements(folder)]))
-        return {"instances": instances, "rates": overview.current_rates(self.monitor)}
+        failed = [each._asdict() for each in failures(folder)]
+        return {
+            "instances": instances,
+            "failed": failed,
+            "rates": overview.current_rates(self.monitor),
+        }
 
     async def sql(self, request: Query) -> bytes:
         """Run a SQL query in a worker process, and return the result as JSON."""

@@ -19,6 +19,7 @@ from barnabas.console import sql_worker
 from barnabas.console.config import ConsoleConfig
 from barnabas.console.errors import ConsoleError
 from barnabas.extras import install_hint
+from barnabas.host.credentials.environment import renewed
 from barnabas.host.subprocesses.parents import OWN_GROUP
 from barnabas.host.subprocesses.protocol import module_command
 from barnabas.wire.addresses import DEFAULT, parse_addresses
@@ -167,7 +168,7 @@ class SqlPool:
         worker.send(
             {
                 "nodes": [addresses, *known_nodes(addresses).cluster],
-                "settings": dict(reader.settings),
+                "settings": dict(renewed(reader.settings)),
                 "schema_registry": self._config.schema_registry,
                 "memory_mb": self._config.sql_memory_mb,
                 "directory": worker.directory,

@@ -10,6 +10,7 @@ from barnabas.client.admin.groups import SHARE
 from barnabas.client.admin.lag import Lag, group_lag
 from barnabas.client.admin.lag_diagnosis import Diagnosis
 from barnabas.client.admin.positions import committed_offsets, is_share_group
+from barnabas.client.admin.queue_jobs import queue_jobs
 from barnabas.client.positions import parse_start
 from barnabas.console import overview
 from barnabas.console.errors import ConsoleError
@@ -90,8 +91,10 @@ class Groups:
         lags = await group_lag(
             monitor.admin, group, monitor.probes(name), timeout_ms=_OFFSETS_TIMEOUT_MS
         )
+        jobs = await queue_jobs(monitor.client, name) if is_share else {}
         return {
             "type": group.kind,
+            "jobs": [{"topic": topic, **each._asdict()} for topic, each in jobs.items()],
             "subtopologies": [asdict(each) for each in group.subtopologies],
             "state": group.state,
             "coordinator": group.coordinator,

@@ -41,6 +41,14 @@ export const clock = (ms) => time(ms).replace(/^\S+ /, "").replace(/\.\d+Z?/, " 
 export const minute = (ms) => time(ms).replace(/:\d\d\.\d+Z?/, " UTC");
 export const counted = (count, noun) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
 
+const SPANS = [["day", 86_400_000], ["hour", 3_600_000], ["minute", 60_000], ["second", 1000]];
+
+/** Formats a duration in the largest unit that it reaches, with one decimal. */
+export function span(ms) {
+  const [unit, length] = SPANS.find(([, each]) => ms >= each) ?? SPANS.at(-1);
+  return counted(+(ms / length).toFixed(1), unit);
+}
+
 export function bytes(size) {
   if (size == null) return "–";
   const power = Math.min(4, Math.floor(Math.log2(size || 1) / 10));

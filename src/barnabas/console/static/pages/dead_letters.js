@@ -1,37 +1,51 @@
 // Dead letter topics, and sending their records back.
 
 import { api, live } from "../api.js";
-import { h } from "../dom.js";
+import { h, render } from "../dom.js";
 import { content, counted, number, preview, records, time } from "../format.js";
 import { table } from "../table.js";
 import { button, captioned, card, dialog, empty, heading, link, offlineNote, toast } from "../widgets.js";
 
+/** The ways back, each with its button's label and title, its `own_group`, and a letter's destination. */
+const WAYS = [
+  ["Retry", "Only the group in which the job failed gets it again", true, (letter) => letter.retry_to],
+  ["Re-drive", "Every group that reads the topic gets the record again", false, (letter) => letter.to !== letter.retry_to && letter.to],
+];
+
 export function deadLettersPage({ name }) {
   if (!name) return listPage();
   let refused = [];
-  const all = Object.assign(button("Re-drive all", "primary.write", () => redrive(null)), { hidden: true });
-  const send = async (chosen) => {
-    const { sent } = await api("redrive", { name, records: chosen });
-    toast(`${counted(sent, "record")} sent back.`);
-    await body.reload();
+  const all = h(".row");
+  const redrive = async (chosen, own_group) => {
+    const { records: found, warnings } = await api("preview_redrive", { name, records: chosen, own_group });
+    const send = async () => {
+      const { sent } = await api("redrive", { name, records: found, own_group });
+      toast(`${counted(sent, "record")} sent back.`);
+      await body.reload();
+    };
+    if (chosen && !warnings.length) return send();
+    const where = own_group ? "the group it failed in, and to no other" : "the topic it came from. A job from an event store, or one that was retried before, goes only to its group";
+    const text = h("span", `${counted(found.length, "record")} will be sent back, each to ${where}.`, !chosen && " The limit is 10,000 at a time.");
+    dialog(`${own_group ? "Retry" : "Re-drive"} ${name}`, [text, warnings.map((each) => h(".warning", each))], "Send them back", send);
   };
-  const redrive = async (chosen) => {
-    const { records: found, warnings } = await api("preview_redrive", { name, records: chosen });
-    if (chosen && !warnings.length) return send(found);
-    const text = h("span", `${counted(found.length, "record")} will be sent back, each to the topic it came from.`, !chosen && " The limit is 10,000 at a time.");
-    dialog(`Re-drive ${name}`, [text, warnings.map((each) => h(".warning", each))], "Send them back", () => send(found));
-  };
+  /** The buttons for some letters. `chosen` is null for all, also those that are not listed. */
+  const actions = (letters, chosen) =>
+    WAYS.map(([label, title, own_group, destination]) => {
+      const topics = letters.map(destination).filter(Boolean);
+      const isOffered = topics.length > 0 && !topics.some((each) => refused.includes(each));
+      return isOffered && [" ", Object.assign(button(chosen ? label : `${label} all`, chosen ? "small.write" : "primary.write", () => redrive(chosen, own_group)), { title })];
+    });
   const columns = [
     ["Error", ({ reason }) => [h("div", { title: why(reason) }, why(reason)), reason.message && h(".help", { title: reason.exception }, reason.exception?.split(".").at(-1))], "reason"],
     ["From", (letter) => [h("div", origin(letter.reason)), h(".help", time(letter.timestamp))], "", (letter) => letter.timestamp],
     ["Value", (letter) => (letter.has_record ? preview(letter.value) : h("span.muted", "Not copied, so it cannot be re-driven")), "wide"],
-    ["", (letter) => letter.reason.topic != null && letter.has_record && !refused.includes(letter.reason.topic) && button("Re-drive", "small.write", () => redrive([[letter.partition, letter.offset]])), "number"],
+    ["", (letter) => actions([letter], [[letter.partition, letter.offset]]), "number"],
   ];
   const body = live(async () => {
-    const { letters, more, offline, ...rights } = await api("dead_letters", { name });
+    const { letters, more, offline, warnings, ...rights } = await api("dead_letters", { name });
     refused = rights.refused;
-    all.hidden = refused.length > 0 || !letters.length;
-    return [offlineNote(offline, "Dead letters there are not shown."), card(null, table(columns, letters, { none: "No dead letters are waiting.", onclick: show }), more && empty(`The oldest ${letters.length} are shown.`))];
+    render(all, actions(letters, null));
+    return [offlineNote(offline, "Dead letters there are not shown."), warnings.map((text) => h(".warning", text)), card(null, table(columns, letters, { none: "No dead letters are waiting.", onclick: show }), more && empty(`The oldest ${letters.length} are shown.`))];
   }, 0);
   return [heading(name, button("Refresh", "", body.reload), all), body];
 }
@@ -40,6 +54,7 @@ const why = ({ message, exception }) => message || exception || "Unknown";
 
 function origin({ topic, partition, offset }) {
   if (topic == null) return "Unknown";
+  if (partition < 0) return `${topic}, retried`;
   return partition == null || offset == null ? topic : `${topic}-${partition} at ${offset}`;
 }
 

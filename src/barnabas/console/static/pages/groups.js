@@ -3,7 +3,7 @@
 import { api, live, noneVisible } from "../api.js";
 import { fullWidth, lineChart } from "../charts.js";
 import { h } from "../dom.js";
-import { counted, lag, number, rate, time, zone } from "../format.js";
+import { counted, lag, number, rate, span, time, zone } from "../format.js";
 import { table } from "../table.js";
 import { badge, button, card, contains, dialog, field, heading, href, link, searchBox, select, stat, toast } from "../widgets.js";
 
@@ -28,6 +28,9 @@ const MEMBERS = [
 const LAG = ["Lag", lag, "number", (row) => row.lag];
 const OFFSETS = [...PARTITION, ["End", (row) => number(row.end), "number"], LAG, ["Client", (row) => row.client ?? "–"]];
 const SHARE_OFFSETS = [...PARTITION.slice(0, 2), ["First unfinished", (row) => number(row.offset), "number"], OFFSETS[3], LAG];
+const jobs = (title, key, isBound) => [title, (row) => lag({ lag: row[key], bound: isBound && !row.exact && row[key] != null && "at most" }), "number", (row) => row[key]];
+const OLDEST = ["Age of the oldest", (row) => (row.oldest_seconds == null ? "–" : span(1000 * row.oldest_seconds)), "number", (row) => row.oldest_seconds];
+const JOBS = [PARTITION[0], jobs("Ready", "ready", true), jobs("Running", "running"), jobs("Delayed", "delayed"), jobs("Unfinished", "unfinished", true), OLDEST];
 const GIVEN_UP = [
   ["Time", (row) => time(row.timestamp), "", (row) => row.timestamp],
   ...PARTITION.slice(0, 2),
@@ -59,15 +62,16 @@ export function groupsPage({ name }) {
   };
   const body = live(async () => {
     const group = await api("group", { name });
-    if (!asking) diagnose();
     const isShare = group.type === "share";
+    if (!asking && !isShare) diagnose();
     return [
-      h(".stats", stat("State", group.state), stat("Type", group.type), stat("Members", group.members.length), stat("Lag", lag(group.total)), !isShare && delay(why), stat("Coordinator", `Broker ${group.coordinator}`)),
+      h(".stats", stat("State", group.state), stat("Type", group.type), stat("Members", group.members.length, !group.members.length && group.jobs.some((row) => row.unfinished) ? "warn" : ""), stat("Lag", lag(group.total)), !isShare && delay(why), stat("Coordinator", `Broker ${group.coordinator}`)),
       Object.entries(why.reasons).map(([kind, text]) => h(kind === "catching up" ? "div" : ".warning", h("b", `${kind}: `), text)),
-      !isShare && why.notes.map((text) => h(".muted", text)),
+      why.notes.map((text) => h(".muted", text)),
       group.offsets.some((row) => row.bound) && h(".warning", "Some assigned partitions have no committed offset. All their records count as lag, though a member may be further."),
       group.offsets.some((row) => row.lag == null) && h(".warning", "The lag of some partitions is unknown: " + (isShare ? "no member has fetched from them yet, or they are offline." : "they are offline or cannot be read, or the committed offset is beyond their end.")),
       group.offsets.some((row) => row.lost) && h(".warning", "Some records were deleted before the group read them. They do not count as lag."),
+      isShare && card("Jobs", table(JOBS, group.jobs, { none: "No worker has subscribed yet." }), group.jobs.flatMap((row) => row.notes).map((text) => h(".help", text))),
       card("Lag over time", lineChart([["Lag", group.lag]], { width: fullWidth() })),
       card("Members", table(group.type === "streams" ? STREAMS_MEMBERS : MEMBERS, group.members, { none: "No members." })),
       group.subtopologies.length > 0 && card("Topology", table(SUBTOPOLOGIES, group.subtopologies)),

@@ -27,8 +27,8 @@ export function streamsPage() {
     return { ...task, url, rate: then === undefined ? null : (1000 * Math.max(0, task.processed - processed)) / (now - then) };
   };
   const body = live(async () => {
-    const { instances, rates } = await api("streams");
-    if (!instances.length) return card(null, empty("Give the application an ", h("code", "http.listener"), ", and start the console with ", h("code", "--streams http://HOST:PORT"), "."));
+    const { instances, failed, rates } = await api("streams");
+    if (!instances.length && !failed.length) return card(null, empty("Give the application an ", h("code", "http.listener"), ", and start the console with ", h("code", "--streams http://HOST:PORT"), "."));
     const running = instances.filter((instance) => !instance.error);
     const applications = [...new Set(running.map((instance) => instance.application_id))].map((id) => {
       const own = running.filter((instance) => instance.application_id === id);
@@ -39,7 +39,8 @@ export function streamsPage() {
         card("Tasks", table(TASKS, tasks, { none: "No tasks are assigned." })),
       ];
     });
-    return [applications, instances.filter((instance) => instance.error).map((instance) => h(".error", instance.error))];
+    const failures = failed.map(({ application_id, error }) => card([h("h2", application_id), badge("FAILED")], h(".error", error)));
+    return [failures, applications, instances.filter((instance) => instance.error).map((instance) => h(".error", instance.error))];
   }, 2000);
   return [heading("Streams"), body];
 }

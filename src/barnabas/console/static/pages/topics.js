@@ -3,7 +3,7 @@
 import { api, live, noneVisible } from "../api.js";
 import { fullWidth, lineChart } from "../charts.js";
 import { h } from "../dom.js";
-import { bytes, counted, number, rate, records, stored, zone } from "../format.js";
+import { bytes, counted, number, rate, records, span, stored, zone } from "../format.js";
 import { table } from "../table.js";
 import { badge, button, card, contains, dialog, field, heading, href, link, offlineNote, replicas, searchBox, SETTINGS, settings, tabs, toast } from "../widgets.js";
 import { configsTab } from "./configs.js";
@@ -13,7 +13,6 @@ import { produce } from "./produce.js";
 import { recordsTab } from "./records.js";
 
 const HEALTH = [["Healthy", "good"], ["Under-replicated", "warn"], ["Offline", "bad"]];
-const SPANS = [["day", 86_400_000], ["hour", 3_600_000], ["minute", 60_000], ["second", 1000]];
 const STORES_EVERY_MS = 10_000;
 const TABS = [["", "Records", recordsTab, "needs-records"], ["partitions", "Partitions", partitionsTab], ["groups", "Groups", groupsTab], ["configuration", "Configuration", (name) => configsTab("topic", name), "needs-topic_configs"], ["history", "History", historyTab, "needs-records of-store"]];
 
@@ -52,8 +51,7 @@ function summary(name) {
   const load = async () => {
     const topic = await api("topic_summary", { name });
     const [policy, ms, size] = [topic["cleanup.policy"] ?? "", +topic["retention.ms"], +topic["retention.bytes"]];
-    const [unit, length] = SPANS.find(([, length]) => ms >= length) ?? SPANS.at(-1);
-    const limits = policy.includes("delete") ? [ms >= 0 && counted(+(ms / length).toFixed(1), unit), size >= 0 && `${bytes(size)} per partition`] : [];
+    const limits = policy.includes("delete") ? [ms >= 0 && span(ms), size >= 0 && `${bytes(size)} per partition`] : [];
     const kept = policy ? [...limits, policy.includes("compact") && "compacted"].filter(Boolean).join(", ") || "for ever" : "–";
     return h("span.muted", topic.is_store && h("span.store", "Event store · "), `Records: ${records(topic)} · Size: ${stored(topic)} · Partitions: ${number(topic.partitions)} · Kept: ${kept}`);
   };
