@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from barnabas.sync import Admin, Producer
 from tests.support.paths import REPOSITORY
 
 PAGE = REPOSITORY / "docs" / "testing.md"
@@ -36,6 +37,17 @@ def test_the_pages_tests_pass_and_notice_a_bug(
     command = [sys.executable, "-m", "pytest", "-q", f"test_{test}.py"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert outcome in done.stdout, done.stdout
+
+
+class TestTheShop:
+    @pytest.fixture
+    def kafka_application_file(self) -> Path:
+        return REPOSITORY / "examples" / "shop" / "barnabas.yaml"
+
+    def test_the_example_that_takes_the_file_runs(self, kafka_application: object) -> None:
+        [code] = (each for each in EXAMPLES if "(kafka_application)" in each)
+        exec(code, names := {"Admin": Admin, "Producer": Producer})
+        names["test_an_order_waits_for_its_invoice"](kafka_application)
 
 
 def test_there_is_an_example_of_each_kind() -> None:

@@ -486,8 +486,7 @@ def test_a_failed_streams_application_shows_as_failed_until_a_save(dev):
     dev.shows("b has failed")
 
     def failed():
-        instances = dev.console("streams")["instances"]
-        return sorted(each["application_id"] for each in instances if "error" in each)
+        return sorted(each["application_id"] for each in dev.console("streams")["failed"])
 
     eventually(lambda: failed() == ["app", "totals"], failed)
     dev.write("app.py", EMBEDDED % 1)

@@ -2,15 +2,6 @@
 
 `dev` acts on an entry's `event` and its fields, and never on its message. Messages are for people:
 they get reworded, and they quote names and records that anyone may have chosen.
-
-  event      from     fields
-  ---------  -------  ---------------------------------------
-  started    node     address
-  member     node     member, port
-  denied     node     principal, operation, kind, resource
-  plaintext  node
-  log_level  node     target
-  failed     worker   connector
 """
 
 import json

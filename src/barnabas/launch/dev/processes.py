@@ -13,14 +13,8 @@ from pathlib import Path
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from barnabas.host.clock import HostClock, monotonic_ms
-from barnabas.host.net.announcements import (
-    STREAMS_FOLDER,
-    StreamsFailure,
-    announce_failure,
-    announcements,
-    failures,
-    withdraw,
-)
+from barnabas.host.net import announcements as reports
+from barnabas.host.net.announcements import STREAMS_FOLDER, StreamsFailure
 from barnabas.host.subprocesses.children import Child, start_child, start_command
 from barnabas.launch.dev.events import Entry, read_entry
 from barnabas.launch.dev.sources import Stamp, forget_bytecode
@@ -94,7 +88,7 @@ class Process:
 
     def new_failures(self) -> list[StreamsFailure]:
         """The failures of its Streams applications that are yet to be shown. It may still run."""
-        found = [] if self.is_stopping else failures(self.folder)
+        found = [] if self.is_stopping else reports.failures(self.folder)
         return [each for each in found if each.application_id not in self.reported]
 
     @property
@@ -121,14 +115,16 @@ class Process:
             self._announce_death(text)
         elif not self.is_stopping:
             self._show("dev", f"{self._name} has finished.")
-        withdraw(self.folder, "*.url")  # A program that was killed has not done that itself.
+        reports.withdraw(
+            self.folder, "*.url"
+        )  # A program that was killed has not done that itself.
         return child.returncode
 
     def _announce_death(self, text: str) -> None:
         """Report for Streams applications that could not, as after a kill or a syntax error."""
-        if not failures(self.folder):
-            for name in self.run.streams or [self._name] * bool(announcements(self.folder)):
-                announce_failure(self.folder, name, StreamsFailure(name, text))
+        if not reports.failures(self.folder):
+            for name in self.run.streams or [self._name] * bool(reports.announcements(self.folder)):
+                reports.announce_failure(self.folder, name, StreamsFailure(name, text))
                 self.reported.add(name)
 
     async def _read_log(self, stream: asyncio.StreamReader | None) -> None:
@@ -204,7 +200,7 @@ class Processes:
             await asyncio.wait(removed, timeout=_HANDOVER_S)
         for name, each in list(self.started.items()):
             if each.is_stopping and each.ended.done():
-                withdraw(self.started.pop(name).folder, "*.failed")
+                reports.withdraw(self.started.pop(name).folder, "*.failed")
         for name, run in wanted.items():
             if name not in self.started:
                 await self.start(name, run)
@@ -214,4 +210,4 @@ class Processes:
         stopped = {name: self.started[name] for name in names}
         await asyncio.gather(*(each.stop() for each in stopped.values()))
         for name in stopped:
-            withdraw(self.started.pop(name).folder, "*.failed")
+            reports.withdraw(self.started.pop(name).folder, "*.failed")

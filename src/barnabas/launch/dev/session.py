@@ -87,8 +87,7 @@ def read_file(path: str, *, secure: bool) -> Application:
     The same file may describe a production cluster, so what needs more nodes or logins is left out.
     So is a connector that has a mistake. `spec.warnings` says both.
     """
-    mistakes: dict[str, Failure] = {}
-    application = read_application(path, key_of, logins=secure, on_mistake=mistakes.__setitem__)
+    application = read_application(path, key_of, logins=secure, keep_going="connectors")
     if secure and application.name is None:
         hint = "Add a line such as `name: shop`."
         raise Failure(f"--secure makes logins from a name, which {path} lacks.", Exit.USAGE, hint)
@@ -100,9 +99,9 @@ def read_file(path: str, *, secure: bool) -> Application:
         try:
             least_rights(spec, application._replace(connectors=[each], needs={}, webhooks=[]))
         except Failure as error:
-            mistakes[each.config["name"]] = error
+            application.mistakes[each.config["name"]] = error
             application.connectors.remove(each)
-    for name, mistake in mistakes.items():
+    for name, mistake in application.mistakes.items():
         spec.warnings.append(f"error: {mistake}\n{_has_failed(name, path)}")
     return application
 

@@ -1,7 +1,8 @@
 """Reads `barnabas.yaml`, for every command that takes it. docs/dev.md has the format."""
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import PurePath
 from typing import Final, Literal, NamedTuple
 
@@ -17,7 +18,7 @@ from barnabas.operations.apply.spec import (
     read_value,
     spec_in,
 )
-from barnabas.operations.apply.webhooks import MAX_MESSAGE_BYTES, Webhook, webhooks_in
+from barnabas.operations.apply.webhooks import MAX_MESSAGE_BYTES, Webhook, read_webhook
 from barnabas.operations.exits import Exit, Failure
 
 OWN_LABELS: Final = ("dev", "node", "console", "registry", "gateway", "connect")
@@ -73,6 +74,8 @@ class Application(NamedTuple):
     local_values: dict[object, str]
     secrets: set[str]
     """These three are as in `Document`."""
+    mistakes: dict[str, Failure]
+    """The entries that `keep_going` has left out."""
 
 
 def read_application(
@@ -82,7 +85,7 @@ def read_application(
     sections: Collection[str] = ALL_SECTIONS,
     deploying: bool = False,
     logins: bool = True,
-    on_mistake: Callable[[str, Failure], None] | None = None,
+    keep_going: Literal["", "connectors", "webhooks"] = "",
 ) -> Application:
     """Parse a file, and read the variables and files that it refers to.
 
@@ -94,63 +97,55 @@ def read_application(
         sections: The sections to read.
         deploying: Leave out the programs' commands, and all that runs if the file has no `name`.
         logins: False leaves out `users`, `acls` and the webhooks' passwords.
-        on_mistake: Gets the name and the error of a connector that has a mistake. That connector
-            is then left out, and nothing is raised.
+        keep_going: In this section, leave out an entry that has a mistake, instead of raising.
 
     Raises:
         Failure: The file has a mistake. The message names its line.
     """
-    file = Document(path)
-    try:
+    file, mistakes = Document(path), dict[str, Failure]()
+
+    @contextmanager
+    def reading(section: str = "", entry: str = "") -> Iterator[None]:
+        try:
+            yield
+        except RecursionError:
+            raise Failure(f"{path} is nested too deeply, or contains itself.", Exit.USAGE) from None
+        except Failure as error:
+            if not section or section != keep_going:
+                raise
+            mistakes[entry] = error
+
+    programs, needs, connectors, of_connectors, webhooks = {}, {}, [], {}, []
+    with reading():
         found = {k: v for k, v in file.fields(file.root(), ALL_SECTIONS).items() if not is_null(v)}
         without = {*DEV_SECTIONS} if deploying and "name" not in found else set()
         without |= set() if logins else {"users", "acls"}
         given = {k: v for k, v in found.items() if k in sections and k not in without}
         spec = spec_in(file, {k: v for k, v in given.items() if k not in DEV_SECTIONS}, key_of)
-        spec.left_out = [name for name in found if name not in spec.sections]
+        spec.left_out = [each for each in found if each not in spec.sections]
+        name = spec.name = file.text(found["name"]) if "name" in found else None
+        if name is not None and not re.fullmatch(r"[A-Za-z0-9_-]{1,40}", name):
+            raise file.error(found["name"], "the name has 1 to 40 of a-z, A-Z, 0-9, '_' and '-'.")
         # A topic's config may happen to have the same value as a connector's setting.
         file.local_values, file.secrets = {}, set()
-        spec.name = _name(file, found["name"]) if "name" in found else None
-        return _application(file, spec, given, deploying, logins, on_mistake)
-    except RecursionError:
-        raise Failure(f"{path} is nested too deeply, or contains itself.", Exit.USAGE) from None
-
-
-def _name(file: Document, node: Node) -> str:
-    if not re.fullmatch(r"[A-Za-z0-9_-]{1,40}", name := file.text(node)):
-        raise file.error(node, "the name has 1 to 40 of a-z, A-Z, 0-9, '_' and '-'.")
-    return name
-
-
-def _application(
-    file: Document,
-    spec: Spec,
-    sections: Mapping[str, Node],
-    deploying: bool,
-    logins: bool,
-    on_mistake: Callable[[str, Failure], None] | None,
-) -> Application:
-    name, programs, needs = spec.name, {}, {}
-    for program, node in file.mapping(sections.get("programs")).items():
-        given = _fields(file, program, node, is_named=name is not None)
-        needs[program] = _needs(file, f"the program {program}", node, given)
-        if "command" in given and not deploying:
-            programs[program] = _program(file, node, given)
-    connectors, of_connectors = [], {}
-    for each, node in file.mapping(sections.get("connectors")).items():
-        try:
-            connector, of_connectors[each] = _connector(file, each, node, is_named=bool(name))
-            connectors.append(connector)
-        except Failure as error:
-            if on_mistake is None:
-                raise
-            on_mistake(each, error)
-    webhooks = webhooks_in(file, sections.get("webhooks"), passwords=logins)
-    for hook in webhooks:
-        configs = spec.webhook_topics.setdefault(hook.topic, {})
-        configs |= {"max.message.bytes": str(MAX_MESSAGE_BYTES)} if hook.scheme == "github" else {}
+        for each, node in file.mapping(given.get("programs")).items():
+            keys = _fields(file, each, node, is_named=bool(name))
+            needs[each] = _needs(file, f"the program {each}", node, keys)
+            if "command" in keys and not deploying:
+                programs[each] = _program(file, node, keys)
+        for each, node in file.mapping(given.get("connectors")).items():
+            with reading("connectors", each):
+                connector, of_connectors[each] = _connector(file, each, node, is_named=bool(name))
+                connectors.append(connector)
+        for each, node in file.mapping(given.get("webhooks")).items():
+            with reading("webhooks", each):
+                webhooks.append(hook := read_webhook(file, each, node, logins))
+                configs = spec.webhook_topics.setdefault(hook.topic, {})
+                if hook.scheme == "github":
+                    configs["max.message.bytes"] = str(MAX_MESSAGE_BYTES)
     # To hide a value as short as "1" would only garble messages.
-    read = file.fallbacks, file.local_values, {each for each in file.secrets if len(each) > 3}
+    secrets = {each for each in file.secrets if len(each) > 3}
+    read = file.fallbacks, file.local_values, secrets, mistakes
     return Application(spec, programs, connectors, webhooks, name, needs, of_connectors, *read)
 
 
