@@ -161,3 +161,24 @@ def test_an_open_connection_leaves_the_user_whose_rights_end(path, monkeypatch):
         with pytest.raises(AuthenticationFailed) as refused:
             sync.Admin()
         assert str(refused.value).count(f"(address from BARNABAS_CLIENT_CONFIG={path})") == 1
+
+
+def test_a_worker_keeps_its_jobs_when_its_user_changes(path, monkeypatch):
+    monkeypatch.setattr(connection, "FILE_CHECK_MS", 0)
+    with Broker(node("SASL_SSL")) as broker, sync.Admin(client(broker)) as admin:
+        admin.create_queue("jobs")
+        path.write_text(dump(client(broker)))
+        with sync.Producer() as producer, sync.ShareConsumer("jobs", group_id="jobs") as worker:
+            deliveries = []
+
+            def work(job):
+                deliveries.append((job.offset, job.delivery_count))
+                path.write_text(dump(client(broker, ("alice", "admin")[job.offset % 2])))
+                if job.offset < 2:
+                    producer.send("jobs", b"next").result()
+                else:
+                    worker.stop_processing()
+
+            producer.send("jobs", b"first")
+            done = worker.process(work, concurrency=2)
+    assert (deliveries, done.accepted, done.unconfirmed) == ([(0, 1), (1, 1), (2, 1)], 3, 0)

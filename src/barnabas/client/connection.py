@@ -71,6 +71,10 @@ class Connection(Channel):
     """The TLS settings and the login. They differ from the config's after its file has changed."""
     _session_ends_ms: int | None = None
     """When the connection must log in again, if its session expires."""
+    _file_check_ms = 0
+    _is_old = False
+    closes_when_old = True
+    """False if the connection's owner replaces it; see `has_old_login`."""
 
     @classmethod
     async def open(
@@ -191,19 +195,30 @@ class Connection(Channel):
     def _plan_login(self) -> None:
         due_ms = self._session_ends_ms
         if file_of(self._config.security.source.get(ADDRESS)):
-            check_ms = self._clock.monotonic_ms() + FILE_CHECK_MS
-            due_ms = min(due_ms or check_ms, check_ms)
+            due_ms = min(due_ms or self._file_check_ms, self._file_check_ms)
         self._reauthenticate_ms = due_ms
 
-    async def _renew_login(self) -> None:
-        """Log in again if the session ends, and close if the program's file names another user.
+    def has_old_login(self) -> bool:
+        """Whether the program's file names another user or mechanism by now.
 
-        A connection cannot change its user or mechanism, and the old user may soon lose its rights.
+        A connection cannot change those, and its user may soon lose its rights. A new password is
+        simply kept for the next login.
         """
-        old, self._security = self._security.sasl, current_security(self._config.security)
-        new, ends_ms = self._security.sasl, self._session_ends_ms
-        if old and new and (old.username, old.mechanism) != (new.username, new.mechanism):
-            # Responses come in order, so every earlier request has its own after this one.
+        if (now_ms := self._clock.monotonic_ms()) >= self._file_check_ms:
+            self._file_check_ms = now_ms + FILE_CHECK_MS
+            security = current_security(self._config.security)
+            old, new = self._security.sasl, security.sasl
+            self._is_old = bool(
+                old and new and (old.username, old.mechanism) != (new.username, new.mechanism)
+            )
+            self._security = self._security if self._is_old else security
+        return self._is_old
+
+    async def _renew_login(self) -> None:
+        """Close the connection if its login is old, and log in again if its session ends."""
+        ends_ms = self._session_ends_ms
+        if self.has_old_login() and self.closes_when_old:
+            # Responses come in order, so every earlier request has its own before this one.
             await self._ask(MetadataRequest(topics=[]), MetadataResponse)
             self._fail(ConnectionLost(f"{self.host}:{self.port}: the client has a new login"))
         elif ends_ms is not None and ends_ms <= self._clock.monotonic_ms():

@@ -8,7 +8,7 @@
 
 The broker releases a session's records when its connection ends. So a session has a connection of
 its own, and is never resumed. After a failure it is over, with all its locks, and the engine starts
-another.
+another. Only a new login moves it to another connection, while the old one is still open.
 
 A verdict is the acknowledgement chosen for a record (see `verdicts`). The application's verdicts
 wait in `outbox`, and are in `in_flight` until the response arrives. The engine then reports each as
@@ -20,6 +20,7 @@ they may be the same request. Lock renewals are sent separately. Requests are pi
 its epoch just as it is written to the connection, so the broker receives the epochs in order.
 """
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from operator import itemgetter
@@ -38,6 +39,8 @@ from barnabas.telemetry import get_logger
 from barnabas.wire.errors import ErrorCode, KafkaError
 from barnabas.wire.messages import share_acknowledge_request as ack
 from barnabas.wire.messages import share_fetch_request as fetch
+from barnabas.wire.messages.metadata_request import MetadataRequest
+from barnabas.wire.messages.metadata_response import MetadataResponse
 from barnabas.wire.messages.share_acknowledge_response import ShareAcknowledgeResponse
 from barnabas.wire.messages.share_fetch_response import PartitionData, ShareFetchResponse
 from barnabas.wire.partitions import TopicIdPartition
@@ -73,6 +76,7 @@ class Session:
         self._member_id = member_id
         self.node = node
         self._connection: Connection | None = None
+        self._connecting = asyncio.Lock()
         self._epoch = OPEN
         self._known: set[TopicIdPartition] = set()
         self._ended = False
@@ -132,13 +136,36 @@ class Session:
             self._connection.close()
 
     async def connect(self) -> None:
-        """Open the connection."""
+        """Open the connection, or replace one whose login is old."""
+        async with self._connecting:
+            if (old := self._connection) is None:
+                await self._open()
+            elif old.has_old_login():
+                await self._move(old)
+
+    async def _move(self, old: Connection) -> None:
+        """Open the session anew on another connection. The member keeps its locks that way."""
+        # Responses come in order, so no request with an old epoch is left after this one.
+        await old.request(MetadataRequest(topics=[]), MetadataResponse, timeout_ms=self._timeout_ms)
+        await self._open()
+        try:
+            self._epoch, self._known = OPEN, set()
+            await self._request(
+                fetch.ShareFetchRequest(max_records=1, batch_size=1), ShareFetchResponse
+            )
+        finally:
+            old.close()
+            if self._ended:
+                self.disconnect()
+
+    async def _open(self) -> None:
         cluster = self._cluster
         address = cluster.metadata.nodes.get(self.node)
         if address is None:
             raise ConnectionLost(f"node {self.node} is not in the cluster's metadata")
-        self._connection = await cluster.own_connection(address.host, address.port, self._awaited)
-        if self._connection.version(fetch.ShareFetchRequest) < _WITH_RENEWAL:
+        connection = await cluster.own_connection(address.host, address.port, self._awaited)
+        self._connection, connection.closes_when_old = connection, False
+        if connection.version(fetch.ShareFetchRequest) < _WITH_RENEWAL:
             raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, UNSUPPORTED)
 
     def _awaited(self) -> Awaited:
@@ -168,14 +195,17 @@ class Session:
             self.lock_ms = response.acquisition_lock_timeout_ms
         return response
 
-    async def _request(self, request: ack.ShareAcknowledgeRequest, kind: type[R]) -> R:
+    async def _request(
+        self, request: fetch.ShareFetchRequest | ack.ShareAcknowledgeRequest, kind: type[R]
+    ) -> R:
         connection = self._stamp(request)
         return self.checked(await connection.request(request, kind, timeout_ms=self._timeout_ms))
 
     @property
     def is_new(self) -> bool:
         """Whether `connect` has to be awaited before `fetch`."""
-        return self._connection is None
+        connection = self._connection
+        return connection is None or self._connecting.locked() or connection.has_old_login()
 
     def fetch(
         self, partitions: Sequence[TopicIdPartition], wait_ms: int, ranges: Ranges, then: Callback
@@ -223,6 +253,8 @@ class Session:
 
         Raises `ClientError` or `KafkaError` if the whole request fails.
         """
+        if self._epoch > OPEN and self.is_new:
+            await self.connect()
         topics: dict[bytes, list[ack.AcknowledgePartition]] = defaultdict(list)
         for (topic_id, index), batches in _batches(ranges, ack.AcknowledgementBatch).items():
             topics[topic_id].append(ack.AcknowledgePartition(index, batches))
