@@ -6,7 +6,10 @@ webhook. The file's copy is then out of date, as when it comes from this process
 """
 
 import asyncio
+import os
 from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from barnabas.client.background_tasks import cancel_all
@@ -15,8 +18,10 @@ from barnabas.client.errors import AuthenticationFailed, is_denial
 from barnabas.gateway.config import GatewayConfig
 from barnabas.gateway.errors import CLIENT_ERRORS, PASSING, Refusal
 from barnabas.host.clock import monotonic_ms
+from barnabas.operations.apply.application import read_application
 from barnabas.operations.apply.webhook_topic import TOPIC, stored_webhooks
-from barnabas.operations.apply.webhooks import Webhook, reread_webhooks
+from barnabas.operations.apply.webhooks import Webhook
+from barnabas.operations.exits import Failure
 from barnabas.telemetry import get_logger
 
 _FRESH_MS: Final = 1_000
@@ -56,7 +61,7 @@ class Sources:
         """It is None until a read has succeeded."""
         self._outdated: set[tuple[str, tuple[bytes, ...]]] = set()
         """The names and keys of the file's webhooks that `apply` has changed or deleted."""
-        self._problems: list[str] = []
+        self._warning = ""
         self._file, self._topic = _Reads(self._read_file), _Reads(self._read_topic)
 
     async def start(self) -> None:
@@ -92,14 +97,23 @@ class Sources:
         )
 
     async def _read_file(self) -> None:
-        if self._path is None:
+        """A mistake in one webhook stops only that. A typo that breaks the whole file stops none."""
+        if (path := self._path) is None:
             return
-        found, problems = await asyncio.to_thread(
-            reread_webhooks, self._path, passwords=self._has_users
-        )
-        if problems and problems != self._problems:
-            _log.warning("%s", "\n".join(problems))
-        self.own, self._problems = self.own if found is None else found, problems
+        read = partial(read_application, path, sections=["webhooks"], logins=self._has_users)
+        try:
+            file = await asyncio.to_thread(read, keep_going="webhooks")
+            self.own = {each.name: replace(each, application=file.name) for each in file.webhooks}
+            warning = " ".join(
+                f"The webhook {n} is left out: {e}" for n, e in file.mistakes.items()
+            )
+        except Failure as error:
+            warning = f"The webhooks keep their earlier secrets: {error}"
+            if not os.path.exists(path) or str(error) == f"{path} is empty.":
+                self.own, warning = {}, f"The file's webhooks have stopped: {error}"
+        if warning not in ("", self._warning):
+            _log.warning("%s", warning)
+        self._warning = warning
 
     async def _read_topic(self) -> str | None:
         try:

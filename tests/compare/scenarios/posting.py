@@ -1,13 +1,18 @@
 """What senders post to the gateway, and the records that it becomes."""
 
 import gzip
+import hmac
 import json
+import os
 import struct
 from contextlib import suppress
 from math import isfinite
+from pathlib import Path
+from unittest.mock import patch
 from urllib.error import HTTPError
 from urllib.request import ProxyHandler, Request, build_opener
 
+from barnabas.sync import EventStore
 from tests.compare.processes import Node
 from tests.gateway import logs
 from tests.support.waiting import PATIENCE_S
@@ -44,6 +49,16 @@ PROXY = {
     "json": ['{"n": 1.10}', '"\\ud83d\\ude00"', '"\\\\ud83d"', '"\\ud83d"', "null"],
     "binary": ['"AA=="', '"AA\\nAA"', '"AA"', '"!"', '""'],
     "text": ['"null"', '"é"', "1"],
+}
+APPENDS = {
+    "first": ("ann", b"1", {"If-Match": '"0"', "Idempotency-Key": "a"}),
+    "repeat": ("ann", b"1", {"If-Match": '"0"', "Idempotency-Key": "a"}),
+    "stale": ("ann", b"2", {"If-Match": '"0"'}),
+    "weak": ("ann", b"2", {"If-Match": 'W/"1"'}),
+    "text": ("ann", b"text", {"If-Match": "2", "Content-Type": "text/plain"}),
+    "no condition": ("ann", b"4", {}),
+    "new key with slashes": ("a%2F.%2Fb..", b"1", {"If-None-Match": "*"}),
+    "read": ("ann", None, {}),
 }
 NESTING = ("array_value", "kvlist_value")
 
@@ -97,6 +112,30 @@ class Sender:
         """In both formats, the number is the end of the value. Protobuf leaves out a zero."""
         if records and right and any(right):
             self._seen.checked(f"{name}/number", records[0].value[-len(right) :], right=right)
+
+
+def stores_and_webhooks(seen, _chance):
+    """The ordinary requests of an event store's client, and of GitHub."""
+    Path("secret").write_text("s")
+    Path("barnabas.yaml").write_text(
+        "webhooks: {github: {secret: {file: secret}, key: {field: a}}}"
+    )
+    variables = {"BARNABAS_GATEWAY_WEBHOOKS": str(Path("barnabas.yaml").resolve())}
+    with patch.dict(os.environ, variables), Node("gateway") as node:
+        EventStore("s", **node.client).close()
+        sender = Sender(seen, node)
+        for name, (key, body, headers) in APPENDS.items():
+            url = f"{node.urls['gateway']}/stores/s/keys/{key}"
+            try:
+                response = build_opener(ProxyHandler({})).open(Request(url, body, headers))
+            except HTTPError as error:
+                response = error
+            with response:
+                seen.result(f"store/{name}", [response.status, response.headers["ETag"]])
+        for name, body in {"JSON": b'{"a": "b c"}', "form": b"payload=%7B%22a%22%3A1%7D"}.items():
+            signature = f"sha256={hmac.digest(b's', body, 'sha256').hex()}"
+            headers = {"X-Hub-Signature-256": signature, "X-GitHub-Event": "push"}
+            sender.post(f"github/{name}", "github", "/webhooks/github", body, headers)
 
 
 def records(seen, chance):

@@ -1,15 +1,13 @@
 """Reads the section `webhooks` of an application's file. docs/gateway.md has the format."""
 
-import os
 import re
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
 from yaml import MappingNode, Node
 
-from barnabas.operations.apply.document import Document, is_null
-from barnabas.operations.apply.spec import ALL_SECTIONS, read_secret
-from barnabas.operations.exits import Failure
+from barnabas.operations.apply.document import Document
+from barnabas.operations.apply.spec import read_secret
 from barnabas.security.scram import MECHANISMS
 from barnabas.security.webhook_signatures import SCHEMES, SIGNATURE_HEADER, signing_key
 
@@ -39,36 +37,6 @@ class Webhook:
     keep_headers: str = "*"
     application: str | None = None
     """The `name` of the file that has deployed it, or that a gateway has read it from."""
-
-
-def webhooks_in(file: Document, section: Node | None, *, passwords: bool) -> list[Webhook]:
-    """Read the webhooks, with their secrets. A cluster without logins needs no `passwords`."""
-    return [
-        read_webhook(file, name, node, passwords) for name, node in file.mapping(section).items()
-    ]
-
-
-def reread_webhooks(path: str, *, passwords: bool) -> tuple[dict[str, Webhook] | None, list[str]]:
-    """Return a running gateway's webhooks by name, and a warning for each mistake in the file.
-
-    A mistake in one webhook stops only that. The result is None if the file can't be parsed, as
-    while it is being edited. A file that is gone or empty has no webhooks.
-    """
-    file, found, problems = Document(path), {}, []
-    try:
-        given = {k: v for k, v in file.fields(file.root(), ALL_SECTIONS).items() if not is_null(v)}
-        owner = file.text(given["name"]) if "name" in given else None
-        entries = file.mapping(given.get("webhooks"))
-    except (Failure, RecursionError) as error:
-        if not os.path.exists(path) or str(error) == f"{path} is empty.":
-            return {}, [f"The file's webhooks have stopped: {error}"]
-        return None, [f"The file's webhooks keep their earlier secrets and settings: {error}"]
-    for name, node in entries.items():
-        try:
-            found[name] = replace(read_webhook(file, name, node, passwords), application=owner)
-        except Failure as error:
-            problems.append(f"The file's webhook {name} is left out: {error}")
-    return found, problems
 
 
 def read_webhook(file: Document, name: str, node: Node, passwords: bool) -> Webhook:
