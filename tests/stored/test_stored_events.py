@@ -1,4 +1,4 @@
-"""A node serves the event store that 270050b5 wrote, from the stored index and the log after it."""
+"""A node serves the event store that 270050b5 wrote, and knows its ids from a new index."""
 
 import pytest
 
@@ -16,8 +16,6 @@ from tests.stored.events_data import HISTORIES, LONG, LONG_EVENTS
 def test_each_key_goes_on_from_its_stored_version(end, tmp_path):
     unpack("events-270050b5", tmp_path)
     data = tmp_path / end
-    (index,) = data.glob("accounts-0/barnabas-keys-*")
-    written_ns = index.stat().st_mtime_ns
     with Broker(NEVER_EXPIRE, directory=data) as node:
         with EventStore("accounts", **client_of(node), create=False) as store:
             for key, values in HISTORIES.items():
@@ -26,6 +24,8 @@ def test_each_key_goes_on_from_its_stored_version(end, tmp_path):
                 store.append(key, [b"new"], expected=len(values))
                 found = [(event.version, event.value) for event in store.read(key)]
                 assert found == list(enumerate([*values, b"new"], 1))
+                id = store.read(key)[0].id
+                first = store.append(key, values[:-1], expected=len(values) + 1, id=id)
+                assert first.version == len(values) - 1
             assert store.append(LONG, [b"new"], expected=LONG_EVENTS).version == LONG_EVENTS + 1
         assert "(1 in accounts-0)" in " ".join(on(node, "doctor", code=None).out.split())
-    assert index.stat().st_mtime_ns == written_ns, "the index is used, not built again"

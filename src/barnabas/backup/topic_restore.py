@@ -6,6 +6,8 @@ are used up. The restore uses them up in two ways:
 - Offsets below the log start are filled with empty records (*filler*), which are then deleted.
 - Later offsets that have no committed record are filled with abort markers, which no consumer sees.
 
+An event store has a batch for each append, so its batches are joined, to share requests and syncs.
+
 The offset of each append is checked, in case another producer has written to the partition.
 """
 
@@ -38,7 +40,7 @@ from barnabas.client.compacted_topic import Entry, ensure_topic
 from barnabas.client.errors import broker_error, only
 from barnabas.records import batch
 from barnabas.records.batch import BatchHeader, iter_batches, read_header
-from barnabas.records.builder import build_batch
+from barnabas.records.builder import NewRecord, build_batch, record_size_bound
 from barnabas.records.compression import Codec
 from barnabas.records.control import ControlType
 from barnabas.records.record import read_records
@@ -70,6 +72,7 @@ MAX_MARKERS: Final = 5_000_000
 MAX_FILLER: Final = 5_000_000_000
 MARKERS_AT_ONCE: Final = 1000
 FILLER_AT_ONCE: Final = 50_000
+JOINED_BYTES: Final = 256 * 1024
 _UNBOUNDED: Final = str(2**63 - 1)
 _WHILE_LOADING: Final = {
     **NO_RETENTION,
@@ -102,9 +105,18 @@ class TopicPlan(NamedTuple):
         """Whether the topic keeps its name and offsets, so that groups' offsets stay valid."""
         return self.name == self.topic.name and not self.renumber
 
+    @property
+    def is_store(self) -> bool:
+        """Whether the topic becomes an event store."""
+        return int(self.configs.get(events.CONFIG, 0)) > 0
+
 
 async def check_plan(admin: Admin, manifest: Manifest, plan: TopicPlan) -> None:
     """Check that the topic can be restored. Raises `BackupError` or `AdminError` if it cannot."""
+    if plan.is_store and not plan.renumber and any(each.start for each in plan.topic.partitions):
+        raise BackupError(
+            f"{plan.name} does not begin at offset 0, as a store must. Add --renumber."
+        )
     new = NewTopic(plan.name, len(plan.topic.partitions), plan.replication_factor, plan.configs)
     await admin.create_topics([new], validate_only=True)
     if plan.keeps_progress:
@@ -153,7 +165,7 @@ async def restore_topic(
         producer_ids = await _producer_id(cluster), await _producer_id(cluster)
         for index, log in enumerate(logs):
             writer = _Writer(source, (plan.name, index), *producer_ids)
-            await _fill(admin, writer, log, plan.renumber, progress)
+            await _fill(admin, writer, log, plan, progress)
         changes = [
             ConfigChange(name, AlterOp.SET, plan.configs[name])
             if name in plan.configs
@@ -336,10 +348,35 @@ def _dense(data: bytes, header: BatchHeader, start: int) -> Iterator[Buffer]:
         )
 
 
+async def _joined(batches: AsyncIterator[Buffer], most: int) -> AsyncIterator[Buffer]:
+    """Join adjacent batches into uncompressed ones of up to `most` bytes. None is split."""
+    records: list[NewRecord] = []
+    start = size = 0
+    async for data in batches:
+        new = read_records(data, limit=INFLATE_LIMIT) if len(data) < most else []
+        more = sum(record_size_bound(each.key, each.value, each.headers) for each in new) or most
+        if records and (size + more > most or new[0].offset != start + len(records)):
+            yield build_batch(records, base_offset=start)
+            records = []
+        if batch.HEADER_SIZE + more > most:
+            yield data
+            continue
+        if not records:
+            start, size = new[0].offset, batch.HEADER_SIZE
+        records += ((each.key, each.value, each.timestamp, each.headers) for each in new)
+        size += more
+    if records:
+        yield build_batch(records, base_offset=start)
+
+
 async def _fill(
-    admin: Admin, writer: _Writer, log: _Log, renumber: bool, progress: Callable[[int], None]
+    admin: Admin, writer: _Writer, log: _Log, plan: TopicPlan, progress: Callable[[int], None]
 ) -> None:
     """Write one partition: first the filler, then the records, with abort markers in the gaps."""
+    renumber, batches = plan.renumber, log.committed(progress)
+    if plan.is_store:
+        most = int(plan.configs.get("max.message.bytes", JOINED_BYTES))
+        batches = _joined(batches, min(most, JOINED_BYTES))
     start = 0 if renumber else log.partition.start
     filler: Buffer = b""
     while count := min(start - writer.end, FILLER_AT_ONCE):
@@ -348,7 +385,7 @@ async def _fill(
         await writer.append(filler)
     if start:
         await admin.delete_records({writer.name: start})
-    async for data in log.committed(progress):
+    async for data in batches:
         if not renumber:
             await writer.skip_to(read_header(data).base_offset)
         await writer.append(data)

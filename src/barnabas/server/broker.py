@@ -155,14 +155,14 @@ class Broker:
 
     def _opened(self, hosted: HostedPartition) -> None:
         self.producer_state_limit.watch(hosted)
-        if hosted.config.events_partitions:
+        if hosted.config.events_partitions > 0:
             self.events.of(hosted)
 
     def _configured(self, _old: MetadataImage, _new: MetadataImage, delta: MetadataDelta) -> None:
         """Begin to index the open replicas of a topic that has just become an event store."""
         for kind, name in () if delta.configs is None else delta.configs.changed:
             for hosted in self.partitions.by_topic.get(name, {}).values() if kind == TOPIC else ():
-                if hosted.config.events_partitions:
+                if hosted.config.events_partitions > 0:
                     self.events.of(hosted)
 
     @property
@@ -240,6 +240,8 @@ class Broker:
 
     async def stop(self) -> None:
         """Fail the requests that wait for a coordinator, and cancel running tasks."""
+        if self.used_events is not None:
+            await self.used_events.save()
         if self.used_shares is not None:
             self.used_shares.sessions.stop()
         self.coordinators.stop()

@@ -191,7 +191,7 @@ _TABLE: Final = (
     Api(92, "DeleteShareGroupOffsets", 0, 0, 0, on_broker=True),
     Api(93, "StreamsGroupTopologyDescriptionUpdate", 0, 0, 0, on_broker=True),
     Api(94, "UnregisterController", 0, 0, 0, on_broker=True, on_controller=True, forwarded=True),
-    Api(16_000, "Events", 0, 0, 0, on_broker=True, own=True),
+    Api(16_000, "Events", 0, 1, 0, on_broker=True, own=True),
 )
 # fmt: on
 

@@ -35,6 +35,9 @@ BALANCER_YIELD: Final = 16_411
 NODES: Final = 16_420
 #: On a partition in a DeleteRecords response, which has no field for a message. It holds one.
 REASON: Final = 16_430
+#: On a topic in IncrementalAlterConfigs, with no payload. The sender is a broker that has checked
+#: that the topic can become an event store.
+STORE_CHECKED: Final = 16_440
 #: On a `StateBatch` of share state, in requests and in stored records. It holds the wall time
 #: (int64, ms) before which the batch's available records are not redelivered.
 REDELIVERY_TIME: Final = 16_100

@@ -16,6 +16,7 @@ from random import Random
 
 from barnabas import ClientError, KafkaError
 from barnabas.events import Conflict, EventStore, OutcomeUnknown
+from barnabas.testing.checkers import Violation
 from barnabas.testing.checkers.stores import AppendCall, Logged, ReadCall, check_store
 
 KEYS = ("ann", "bob", "cyd", "dee")
@@ -32,18 +33,23 @@ class Journal:
         self.appends, self.reads = [], []
         self.repeats = Counter()
         """The outcomes of the appends that were repeated after `OutcomeUnknown`."""
+        self.replays = []
+        """The first and a later result of commands that came again, with newer versions."""
 
     def add(self, other):
         self.appends += other.appends
         self.reads += other.reads
         self.repeats += other.repeats
+        self.replays += other.replays
 
     @property
     def outcomes(self):
         return Counter(call.outcome for call in self.appends)
 
     def check(self, log):
-        return check_store(sorted(log), self.appends, self.reads)
+        wrong = [each for each in self.replays if each[0] != each[1]]
+        found = [Violation("repeat", f"{first} became {later}") for first, later in wrong]
+        return found + check_store(sorted(log), self.appends, self.reads)
 
 
 class Writer:
@@ -51,7 +57,7 @@ class Writer:
 
     def __init__(self, name, store, journal, pick, now):
         self.name, self.store, self.journal, self.pick, self.now = name, store, journal, pick, now
-        self.versions = Counter()
+        self.versions, self.commands = Counter(), []
 
     async def run(self, is_over, longest_pause_s):
         pick = self.pick
@@ -70,7 +76,9 @@ class Writer:
                 )
                 for key in keys
             }
-            await self.append(changes)
+            await self.append(changes, f"{self.name}/{number}" if pick.random() < 0.5 else None)
+            if self.commands and pick.random() < 0.3:
+                await self.replay(*pick.choice(self.commands))
             await asyncio.sleep(pick.uniform(0, longest_pause_s))
 
     async def watch(self, is_over, longest_pause_s):
@@ -93,29 +101,41 @@ class Writer:
         self.journal.reads.append(ReadCall(start, self.now(), key, history.version, after, values))
         self.versions[key] = history.version
 
-    async def append(self, changes):
-        start, id, position = self.now(), None, ()
+    async def replay(self, id, changes, first):
+        again = {key: (self.versions[key], values) for key, (_, values) in changes.items()}
+        try:
+            later = await self.store.append_all(again, id=id, timeout_ms=self.timeout_ms())
+        except Conflict as conflict:
+            later = str(conflict)
+        except (ClientError, KafkaError) as error:
+            assert_passing(error)
+            return
+        self.journal.replays.append((first, later))
+
+    async def append(self, changes, id):
+        start, position, is_in_doubt = self.now(), (), False
         encoded = {key: (at, [v.encode() for v in values]) for key, (at, values) in changes.items()}
         while True:
             try:
                 done = await self.store.append_all(encoded, id=id, timeout_ms=self.timeout_ms())
                 outcome, versions = "stored", {key: each.version for key, each in done.items()}
                 position = next(iter(done.values()))[1:]
+                self.commands += [(id, encoded, done)] * (id is not None)
             except Conflict as conflict:
                 outcome, versions = "conflict", {conflict.key: conflict.actual}
             except OutcomeUnknown as unknown:
-                outcome, versions, id = "unknown", {}, unknown.id
+                outcome, versions, id, is_in_doubt = "unknown", {}, unknown.id, True
             except (ClientError, KafkaError) as error:
                 assert_passing(error)
-                outcome, versions = "refused" if id is None else "unknown", {}
+                outcome, versions = "unknown" if is_in_doubt else "refused", {}
             if outcome != "unknown" or self.pick.random() < 0.1:
                 break
-        self.journal.repeats[outcome] += id is not None
+        self.journal.repeats[outcome] += is_in_doubt
         self.journal.appends.append(
             AppendCall(start, self.now(), changes, outcome, versions, position)
         )
         for key, version in versions.items():
-            self.versions[key] = version
+            self.versions[key] = max(version, self.versions[key])
 
 
 def assert_passing(error):

@@ -24,6 +24,7 @@ def simulated(scenario):
         async with nodes.store() as store:
             await nodes.healthy()
             await store.read("warm")
+            await outcome(store.append("warm", [b""], expected=1))
             await scenario(nodes, store)
 
     def test():
@@ -147,6 +148,19 @@ async def test_no_answer_rests_on_what_is_not_committed(nodes, store):
         assert [type(await call) for call in calls] == [Appended, Conflict]
 
 
+@simulated
+async def test_a_stuck_append_delays_no_read(nodes, store):
+    await store.append("k", [b"1"], expected=0)
+    hold_commits(nodes)
+    stuck = begin(store.append("k", [b"2"], expected=1))
+    await asyncio.sleep(0.1)
+    reads = (store.read(key, timeout_ms=200) for key in ("k", "other"))
+    assert [each.version for each in await asyncio.gather(*reads)] == [1, 0]
+    assert not stuck.done()
+    nodes.world.network.heal()
+    assert (await stuck).version == 2
+
+
 @pytest.mark.parametrize("fault", ["freeze", "power", "links"])
 def test_a_silent_leader_costs_seconds(fault):
     async def scenario(nodes):
@@ -230,7 +244,8 @@ async def test_a_repeat_is_recognised_after_every_restart(nodes, store):
         machine.start()
     await nodes.healthy()
     async with nodes.store() as other:
-        assert await outcome(other.append("k", [b"1", b"2"], expected=0, id="first")) == first
+        for expected in (0, 1, 3, 9):
+            assert await other.append("k", [b"1", b"2"], expected=expected, id="first") == first
     assert await logged_values(nodes) == ["1", "2", "3"]
 
 
@@ -242,7 +257,8 @@ async def test_an_id_with_other_events_is_no_repeat(nodes, store):
         {"k": (0, [b"2", b"1"])},
         {"k": (0, [b"1", b"2", b"3"])},
         {"k": (0, [b"1", NewEvent(b"2", {"h": b""})])},
-        {"k": (1, [b"1", b"2"])},
+        {"k": (0, [b"1"])},
+        {"k": (2, [b"3"])},
         {"new": (0, [b"3"]), "k": (0, [b"1", b"2"])},
     ):
         assert "with other events" in str(await outcome(store.append_all(changes, id="used")))

@@ -32,6 +32,7 @@ def test_every_kind_of_fault_fires():
     assert run.fired == set(KINDS)
     assert run.journal.outcomes["conflict"]
     assert run.journal.repeats["stored"]
+    assert run.journal.replays
 
 
 def read_by_librdkafka(addresses, topic, partitions):

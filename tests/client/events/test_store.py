@@ -12,7 +12,8 @@ import pytest
 from confluent_kafka import murmur2
 
 from barnabas import ClientError, ErrorCode, KafkaError, sync
-from barnabas.events import Appended, Conflict, EventStore, NewEvent, OutcomeUnknown
+from barnabas.admin import NewTopic
+from barnabas.events import Appended, Conflict, EventStore, NewEvent
 from barnabas.registry.server import RegistryThread
 from barnabas.serialization import (
     Avro,
@@ -181,13 +182,33 @@ def test_keys_are_where_javas_partitioner_puts_them(at, topic):
         sync.EventStore(topic, at, partitions=5)
 
 
-def test_a_missing_topic_and_an_ordinary_one_are_no_stores(broker, at, topic):
+def test_without_create_a_missing_topic_and_an_ordinary_one_are_no_stores(broker, at, topic):
     error = refusal(sync.EventStore, topic, at, create=False)
     assert str(error) == f"UNKNOWN_TOPIC_OR_PARTITION: topic {topic!r} does not exist"
     assert "replication" in str(refusal(sync.EventStore, topic, at, replication_factor=2)).lower()
     assert refusal(sync.EventStore, "a b", at).code == ErrorCode.INVALID_TOPIC_EXCEPTION
     broker.create_topic(topic)
-    assert f"the topic {topic} is not an event store" in str(refusal(sync.EventStore, topic, at))
+    error = refusal(sync.EventStore, topic, at, create=False)
+    assert f"the topic {topic} is not an event store. Delete it, or" in str(error)
+
+
+def test_a_projection_may_start_first_and_its_events_can_be_copied(at, topic):
+    with sync.Consumer(at, group_id=topic, auto_offset_reset="earliest") as consumer:
+        consumer.subscribe([topic])
+        with sync.EventStore(topic, at) as store:
+            store.append("ann", [NewEvent(b"a", {"by": b"cyd"})], expected=0)
+            event = next(iter(consumer))
+            store.append("bob", [NewEvent(event.value, event.headers)], expected=0)
+            assert store.read("bob")[0][:3] == (1, b"a", (("by", b"cyd"),))
+
+
+def test_a_repeat_gets_each_keys_first_result_and_an_id_belongs_to_its_key(store):
+    first = store.append_all({"a": (0, [b"1", b"2"]), "b": (0, [b"3"])}, id="transfer")
+    store.append("a", [b"4"], expected=2)
+    assert store.append_all({"b": (1, [b"3"]), "a": (3, [b"1", b"2"])}, id="transfer") == first
+    assert store.append("b", [b"3"], expected=7, id="transfer") == first["b"]
+    assert store.append("c", [b"5"], expected=0, id="transfer") == Appended(1, 0, 4)
+    assert [store.read(key).version for key in "abc"] == [3, 1, 1]
 
 
 @dataclass
@@ -340,14 +361,19 @@ def test_a_user_is_told_which_right_is_missing():
         admin.alter_user_scram_credentials(dict.fromkeys(users, "secret"))
         logins.allow(admin, "reader", "TOPIC", "s", "READ")
         logins.allow(admin, "writer", "TOPIC", "s", "WRITE")
-        assert "the user needs Read" in str(refusal(sync.EventStore, "s", login("nobody")))
+        assert "and Create if it is new" in str(refusal(sync.EventStore, "s", login("nobody")))
         assert "the user needs Create" in str(refusal(sync.EventStore, "s", login("writer")))
         logins.allow(admin, "writer", "TOPIC", "s", "CREATE")
+        admin.create_topics([NewTopic("s")])
         with sync.EventStore("s", login("writer")) as store:
-            store.append("k", [b"a"], expected=0, id="first")
+            first = store.append("k", [b"a"], expected=0, id="first")
             assert "the user needs Read" in str(refusal(store.read, "k"))
             with pytest.raises(Conflict):
                 store.append("k", [b"a"], expected=0)
-            with pytest.raises(OutcomeUnknown, match="the user needs Read"):
-                store.append("k", [b"a"], expected=0, id="first")
+            assert store.append("k", [b"a"], expected=1, id="first") == first
+            with pytest.raises(ValueError, match="with other events"):
+                store.append("k", [b"b"], expected=1, id="first")
+        with sync.EventStore("s", login("writer"), serializer=lambda v: os.urandom(8) + v) as store:
+            first = store.append("salted", [b"a"], expected=0, id="first")
+            assert store.append("salted", [b"a"], expected=1, id="first") == first
         asyncio.run(mixed_calls())

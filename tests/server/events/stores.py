@@ -1,7 +1,9 @@
 """Raw Events requests to simulated nodes, and a model of what a store must hold."""
 
 from collections.abc import Mapping, Sequence
+from zlib import crc32
 
+from barnabas.records.record import decode_columns
 from barnabas.server.log.names import KEY_RUN
 from barnabas.wire.errors import ErrorCode
 from barnabas.wire.events import (
@@ -27,7 +29,7 @@ from barnabas.wire.messages.create_topics_response import CreateTopicsResponse
 from barnabas.wire.messages.incremental_alter_configs_response import (
     IncrementalAlterConfigsResponse,
 )
-from tests.server.calm import Session, records
+from tests.server.calm import Session
 from tests.sim.node_host import DATA
 
 STORE = KEEP | {CONFIG: "1"}
@@ -38,8 +40,11 @@ def change(key: bytes, expected: int, *values: bytes) -> Change:
     return Change(key, expected, [NewEvent(value) for value in values])
 
 
-def append(key: bytes, expected: int, *values: bytes) -> Append:
-    return Append(b"id", [change(key, expected, *values)])
+def append(key: bytes, expected: int, *values: bytes, id: bytes = b"") -> Append:
+    """Without an `id`, one is made of the other arguments."""
+    return Append(
+        id or b"%d.%x" % (expected, crc32(b",".join(values))), [change(key, expected, *values)]
+    )
 
 
 async def create(
@@ -72,13 +77,17 @@ async def alter(s: Session, configs: Mapping[str, str | None], name: str = "t", 
 
 
 async def ask(
-    s: Session, *operations: Append | Read, partition: int = 0, timeout_ms: int = 5000
+    s: Session,
+    *operations: Append | Read,
+    partition: int = 0,
+    timeout_ms: int = 5000,
+    version: int = 1,
 ) -> EventsResponse:
     """Send one request for the topic "t"."""
     appends = [each for each in operations if isinstance(each, Append)]
     reads = [each for each in operations if isinstance(each, Read)]
     request = EventsRequest(s.ids["t"], partition, timeout_ms, appends, reads)
-    return await s.ask(request, EventsResponse)
+    return await s.ask(request, EventsResponse, version)
 
 
 async def served(s: Session, *operations: Append | Read) -> EventsResponse:
@@ -100,12 +109,11 @@ async def get(s: Session, key: bytes, first: int = 1, count: int = 1000) -> list
     """The values of one read, each of which must have the key and the next version."""
     (result,) = (await served(s, Read(key, first, count))).reads
     assert not result.error_code, result.error_message
-    by_offset = {record.offset: record for record in records(result.records)}
-    events = [by_offset[offset] for offset in result.offsets]
+    _, _, keys, values, headers = decode_columns(result.records, len(result.offsets))
     start = first if first > 0 else max(result.version + 1 + first, 1)
-    found = [(event.key, int(dict(event.headers)[VERSION_HEADER])) for event in events]
-    assert found == [(key, start + at) for at in range(len(events))]
-    return [event.value for event in events]
+    found = [(k, int(dict(h)[VERSION_HEADER])) for k, h in zip(keys, headers, strict=True)]
+    assert found == [(key, start + at) for at in range(len(values))]
+    return values
 
 
 class Model:
@@ -127,10 +135,14 @@ class Model:
             assert all(result.offset >= 0 for result in response.appends), response
 
     async def check(self, s: Session) -> None:
-        """Every key has its values, and refuses an append that expects one fewer."""
+        """Every key has its values, and refuses an append that expects one fewer, and knows its ids."""
         for key, values in self.values.items():
             assert await get(s, key) == values
             assert (await put(s, key, len(values) - 1, b"loser")).versions == [len(values)]
+            repeat = append(key, 0, values[0])
+            repeat.changes[0].expected = len(values)
+            (result,) = (await served(s, repeat)).appends
+            assert (result.offset, result.versions, result.differs) == (-1, [1], False)
 
 
 def run_files(disk, folder: str = f"{DATA}/t-0") -> list[str]:

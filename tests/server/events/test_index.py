@@ -9,12 +9,12 @@ import pytest
 
 from barnabas.client.node_status import Trouble
 from barnabas.records.builder import build_batch
-from barnabas.server.events import index, partition
+from barnabas.server.events import conversion, index, partition
 from barnabas.server.handlers.common.status import status_of
 from barnabas.server.monitoring.metrics.events import events
 from barnabas.testing.sim.disk_faults import DiskFault
 from barnabas.wire.errors import ErrorCode
-from barnabas.wire.events import CONFIG, KEEP, VERSION_HEADER, Read
+from barnabas.wire.events import CONFIG, ID_HEADER, KEEP, VERSION_HEADER, Append, Read
 from barnabas.wire.messages.alter_replica_log_dirs_request import (
     AlterReplicaLogDir,
     AlterReplicaLogDirsRequest,
@@ -35,6 +35,7 @@ from tests.server.events.stores import (
     alter,
     append,
     ask,
+    change,
     create,
     get,
     indexed,
@@ -95,6 +96,41 @@ def test_a_start_reads_only_what_was_in_memory(end, monkeypatch):
         await s.restart(end)
         await model.check(s)
         assert all(start > 150 - index.RUN_RECORDS for start in starts)
+
+    calm(scenario)
+
+
+@pytest.mark.parametrize("count", [3, 30])
+@pytest.mark.parametrize(("end", "most"), [("stop", 0), ("kill", 3)])
+def test_a_start_reads_few_large_events_again_and_none_after_a_stop(count, end, most, monkeypatch):
+    monkeypatch.setattr(index, "RUN_BYTES", 30_000)
+
+    async def scenario(s):
+        await create(s)
+        for version in range(count):
+            await put(s, b"k", version, bytes(10_000))
+        if end == "stop":
+            s.hang_up()
+            assert await s.node.stop()
+        else:
+            await s.sleep(10_000)
+        starts = count_decoded(monkeypatch)
+        await (s.node.start() if end == "stop" else s.restart(end))
+        assert len(await get(s, b"k")) == count
+        assert len(starts) <= most
+
+    calm(scenario)
+
+
+def test_the_files_that_stops_leave_are_merged():
+    async def scenario(s):
+        await create(s)
+        for version in range(6):
+            await put(s, b"k", version, b"x")
+            await s.restart()
+            await get(s, b"k")
+            await s.sleep(1_000)
+        assert len(run_files(s.node.host.disk)) <= 2
 
     calm(scenario)
 
@@ -217,7 +253,7 @@ def test_memory_and_the_number_of_files_do_not_grow_with_the_keys():
     async def scenario(s):
         await filled(s, 1_000, keys=10**9)
         own = indexed(s)
-        assert len(own.index._memory) < index.RUN_RECORDS
+        assert len(own.index._memory) < 2 * index.RUN_RECORDS
         assert len(own._shared.blocks) <= index.CACHED_BLOCKS
         assert not own.term.recent
         assert len(run_files(s.node.host.disk)) <= 3
@@ -395,7 +431,10 @@ def test_only_committed_transactions_of_a_copy_are_events():
     calm(scenario, {"transaction.state.log.num.partitions": "1"})
 
 
-def test_a_topic_that_has_lost_its_start_serves_no_versions():
+def test_a_store_that_has_lost_its_start_serves_no_versions(monkeypatch):
+    """Release 0.7 made a store of any topic."""
+    monkeypatch.setattr(conversion, "check_partition", lambda *_: None)
+
     async def scenario(s):
         await create(s, KEEP)
         for version in (b"1", b"2"):
@@ -438,5 +477,47 @@ def test_a_damaged_event_fails_only_its_key_even_after_it_is_given_up():
         await alter(s, {"unclean.leader.election.enable": "true"})
         await s.sleep(120_000)
         await check()
+
+    calm(scenario)
+
+
+def test_a_damaged_event_costs_no_other_key_of_its_append_also_after_restarts():
+    async def scenario(s):
+        await create(s)
+        await served(s, Append(b"wide", [change(b"a", 0, b"DOOMED"), change(b"b", 0, b"fine")]))
+        await put(s, b"c", 0, b"DOOMED TOO")
+
+        def flip(content):
+            for _ in range(2):
+                content[content.index(b"DOOMED")] ^= 1
+
+        await while_stopped(s, lambda: s.node.host.disk.damage(SEGMENT, flip))
+        for version in range(2):
+            a, b, c = (await served(s, *(Read(key, 1, 9) for key in (b"a", b"b", b"c")))).reads
+            assert a.error_code == c.error_code == ErrorCode.CORRUPT_MESSAGE
+            assert b.offsets == [1]
+            await s.sleep(5_000)
+            assert await get(s, b"b") == [b"fine"]
+            await s.restart()
+            assert (await put(s, b"d", version, b"x")).offset >= 0
+
+    calm(scenario)
+
+
+def test_an_id_that_a_copy_has_twice_gets_its_first_result():
+    """Release 0.7 stored an id again, and a mirror may put an append into several batches."""
+
+    async def scenario(s):
+        await create(s, KEEP)
+        began = s.now
+        for version, (id, at) in enumerate([(b"a", 0), (b"a", 0), (b"b", 0), (b"b", 1)], 1):
+            headers = ((VERSION_HEADER, b"%d" % version), (ID_HEADER, id))
+            await s.produce("t", bytes(build_batch([(b"k", b"x", began + at, headers)])))
+        await alter(s, {CONFIG: "1"})
+        split, twice = (
+            await served(s, append(b"k", 4, b"x", b"x", id=b"a"), append(b"k", 4, b"x", id=b"b"))
+        ).appends
+        assert (split.versions, split.offsets, split.differs) == ([2], [0], False)
+        assert (twice.versions, twice.offsets, twice.differs) == ([3], [2], False)
 
     calm(scenario)

@@ -1,10 +1,13 @@
 """Stores beside the other features, on nodes with real sockets and files."""
 
+import asyncio
 import urllib.request
 
 import pytest
 
+from barnabas import events
 from barnabas.admin import AlterOp, ConfigChange, ConfigResource, ResourceType
+from barnabas.backup import topic_restore
 from barnabas.client.admin.data_loss import config_losses
 from barnabas.client.errors import DeliveryFailed
 from barnabas.events import Conflict
@@ -31,7 +34,7 @@ def fill(address, topic="t", **options):
     with EventStore(topic, bootstrap_servers=address, **options) as store:
         for key, values in HISTORIES.items():
             for version, value in enumerate(values):
-                store.append(key, [value], expected=version)
+                store.append(key, [value], expected=version, id=f"id-{version}")
 
 
 def check(address, topic="t"):
@@ -40,6 +43,7 @@ def check(address, topic="t"):
             assert [event.value for event in store.read(key)] == values
             with pytest.raises(Conflict):
                 store.append(key, [b"loser"], expected=len(values) - 1)
+            assert store.append(key, values[:1], expected=len(values), id="id-0").version == 1
 
 
 def test_a_store_is_restored_as_a_topic_and_as_a_node(tmp_path):
@@ -54,6 +58,32 @@ def test_a_store_is_restored_as_a_topic_and_as_a_node(tmp_path):
     assert "left out" not in said.err
     with Broker(SMALL, directory=tmp_path / "data") as node:
         check(node.bootstrap_servers)
+
+
+@pytest.mark.parametrize(("count", "batches"), [(200, 1), (2_000, 4)])
+def test_a_restore_joins_the_appends(count, batches, tmp_path, monkeypatch):
+    sent, produce = [], topic_restore._produce
+
+    async def counted(source, name, records):
+        sent.append(name[0])
+        return await produce(source, name, records)
+
+    async def write(address):
+        async with events.EventStore("t", bootstrap_servers=address) as store:
+            await asyncio.gather(
+                *(store.append("k", [bytes(200)], expected=n) for n in range(count))
+            )
+            await store.append("k", [bytes(300_000)], expected=count)
+            return await store.read("k")
+
+    monkeypatch.setattr(topic_restore, "_produce", counted)
+    with Broker(SMALL) as node:
+        history = asyncio.run(write(node.bootstrap_servers))
+        backup("create", tmp_path / "backups", "-b", node.bootstrap_servers)
+        on(node, f"backup restore {tmp_path / 'backups'} --topic t --as copy")
+        with EventStore("copy", bootstrap_servers=node.bootstrap_servers) as store:
+            assert store.read("k") == history
+    assert sent.count("copy") == batches + 1
 
 
 def test_a_mirrors_copy_is_a_plain_topic_that_can_become_a_store(tmp_path):

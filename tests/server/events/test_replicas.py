@@ -79,7 +79,7 @@ async def test_a_deposed_leader_answers_no_read_and_forgets_its_own_append(rig):
     await put(new, b"k", 0, b"kept")
     await put(new, b"other", 0, b"unseen")
     for operation in (Read(b"other", 1, 1), append(b"other", 1, b"false conflict")):
-        assert (await ask(old, operation)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert (await ask(old, operation)).error_code == ErrorCode.OFFSET_NOT_AVAILABLE
     rig.world.network.heal()
     await rig.until(lambda: len(state(rig).isr) == 2)
     await rig.admin.elect_leaders(ElectionType.PREFERRED, [("t", 0)])

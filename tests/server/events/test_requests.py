@@ -74,7 +74,7 @@ def test_an_append_to_several_keys_is_one_batch_or_nothing():
     calm(scenario)
 
 
-def test_a_write_in_flight_counts_and_its_losers_wait_for_its_commit():
+def test_a_write_in_flight_is_unseen_and_its_losers_and_repeats_wait_for_its_commit():
     async def scenario(s):
         await create(s)
         await served(s, Read(b"k", 1, 0))
@@ -87,17 +87,18 @@ def test_a_write_in_flight_counts_and_its_losers_wait_for_its_commit():
             await s.sleep(delay_ms)
             response = await ask(other, operation)
             other.hang_up()
-            assert s.now - began >= 1_000
+            assert (s.now - began >= 1_000) == isinstance(operation, Append)
             return response
 
-        winner, loser, reader = await asyncio.gather(
+        winner, loser, repeat, reader = await asyncio.gather(
             later(0, append(b"k", 0, b"won")),
             later(100, append(b"k", 0, b"lost")),
+            later(100, append(b"k", 0, b"won")),
             later(100, Read(b"k", 1, 9)),
         )
         s.node.host.disk.faults.stall_us = 0
         assert (winner.appends[0].offset, loser.appends[0].versions) == (0, [1])
-        assert reader.reads[0].offsets == [0]
+        assert (repeat.appends[0].offsets, reader.reads[0].version) == ([0], 0)
 
     calm(scenario)
 
@@ -124,8 +125,30 @@ def test_a_response_ends_at_its_size_limit_but_always_makes_progress():
         await create(s)
         for version in range(4):
             await put(s, b"k", version, bytes(600_000))
-        first, second = (await served(s, Read(b"k", 1, 9), Read(b"k", 3, 9))).reads
+        reads = [Read(b"k", 1, 9), Read(b"k", 3, 9)]
+        assert [(r.version, r.offsets) for r in (await served(s, *reads)).reads] == [(4, [0, 1])]
+        first, second = (await ask(s, *reads, version=0)).reads
         assert (first.version, first.offsets, second.version, second.offsets) == (4, [0, 1], 4, [])
+        assert [(r.offset, r.value) for r in records(first.records)] == [
+            (0, bytes(600_000)),
+            (1, bytes(600_000)),
+        ]
+
+    calm(scenario)
+
+
+def test_version_0_never_stores_an_id_twice_or_reports_a_wrong_version():
+    async def scenario(s):
+        async def old(expected, value):
+            (got,) = (await ask(s, append(b"k", expected, value, id=b"id"), version=0)).appends
+            return got.error_code, got.offset, got.versions
+
+        await create(s)
+        await put(s, b"k", 0, b"first")
+        assert await old(1, b"x") == await old(1, b"x") == (0, 1, [])
+        assert await old(1, b"y") == await old(0, b"x") == (0, -1, [2])
+        assert await old(2, b"x") == (ErrorCode.DUPLICATE_RESOURCE, -1, [])
+        assert await s.values("t") == [b"first", b"x"]
 
     calm(scenario)
 
@@ -190,7 +213,9 @@ def test_a_topic_that_is_no_store_says_so():
         await create(s, {})
         response = await ask(s, append(b"k", 0, b"x"))
         assert response.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
-        assert f"not an event store: it does not set {CONFIG}" in response.error_message
+        assert (
+            "not an event store. Delete it, or list it under event_stores" in response.error_message
+        )
         assert s.broker.used_events is None
 
     calm(scenario)

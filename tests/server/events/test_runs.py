@@ -33,7 +33,7 @@ def test_a_merge_has_every_entry_of_its_runs_in_order(batches, fanout):
                 expected.append((len(key), key, offset + 1))
             made.append(written(disk, number, number + 1, runs.sorted_entries(events)))
         merged = written(disk, 0, len(made), runs.merged_entries(disk, made))
-    found = [(e[0], e[1:-24], int.from_bytes(e[-24:-16])) for e in entries_of(disk, merged) if e[0]]
+    found = [(e[0], e[1:-36], int.from_bytes(e[-36:-28])) for e in entries_of(disk, merged) if e[0]]
     assert found == sorted(expected)
     assert [run.path for run in runs.find_runs(disk, "/")] == [merged.path]
 

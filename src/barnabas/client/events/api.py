@@ -29,7 +29,7 @@ class EventStore:
         config: Settings by Kafka's names, as for `Admin`.
         serializer: Turns values into bytes: a serde or a function. Without one they are bytes.
         deserializer: Turns bytes into values. The default is the `serializer`, if it is a serde.
-        create: Whether to create the topic if it is missing.
+        create: Whether to create the topic if it is missing, or to make a store of an empty one.
         partitions: How many partitions the store has. That can never change. A new store has one
             by default, which gives all events one order and lets `append_all` change several keys.
         replication_factor: The replicas of a new store. The default is the cluster's.
@@ -111,7 +111,7 @@ class EventStore:
 
         Raises:
             CannotConnect: No bootstrap server responded, or authentication failed.
-            KafkaError: The topic is missing or is no store, the user lacks a right, or the broker
+            KafkaError: The topic is missing or can't be a store, the user lacks a right, or the broker
                 is Apache Kafka or an older release.
             ValueError: The store has another number of `partitions`.
         """
@@ -174,9 +174,9 @@ class EventStore:
             key: The key, of 1 to 255 bytes.
             values: The new events. Wrap one in `NewEvent` to give it headers.
             expected: The version that the key must have. 0 means that it has no events yet.
-            id: Names the append, so that a repeat with the same `expected` and values returns the
-                first result, however much later. With a newer `expected` it is a new append. Give
-                your own if the call may be cancelled. The default is random.
+            id: Names the append. A key stores each id once, and a repeat with the same values
+                returns the first result, whatever `expected` is and however much later. Give your
+                own if the call may be cancelled or its command may come again. The default is random.
             timeout_ms: The time limit. The default is `default.api.timeout.ms`.
 
         Raises:
@@ -210,7 +210,7 @@ class EventStore:
         encoded = await in_thread(encode) if encoding.must_wait(given) else encode()
         appended, earlier = await store.append(encoded, id, timeout_ms)
         if earlier is not None and id is not None:
-            await in_thread(partial(encoding.check_repeat, encoded, earlier))
+            await in_thread(partial(encoding.check_repeat, given, encoded, earlier))
         return appended
 
     async def read(

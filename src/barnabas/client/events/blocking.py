@@ -100,10 +100,10 @@ class EventStore:
         self, changes: Changes, *, id: str | None = None, timeout_ms: int | None = None
     ) -> dict[str | bytes, Appended]:
         """As `barnabas.EventStore.append_all`."""
-        encoded = self._encoding.encoded(checked(changes))
+        encoded = self._encoding.encoded(given := checked(changes))
         appended, earlier = self._thread.call(self._running().append(encoded, id, timeout_ms))
         if earlier is not None and id is not None:
-            self._encoding.check_repeat(encoded, earlier)
+            self._encoding.check_repeat(given, encoded, earlier)
         return appended
 
     def read(

@@ -1,7 +1,8 @@
 """Sends the operations on one partition of a store to its leader, and repeats them after failures.
 
-A node runs a connection's requests one at a time, and each waits for a commit. So a partition has
-its own connection with one request in flight, and the calls that wait meanwhile share the next.
+A node runs a connection's requests one at a time. So a channel has its own connection with one
+request in flight, and the calls that wait meanwhile share the next. Appends wait for a commit, which
+may take long, so a partition has a second channel for its reads.
 
 A channel is idle, has a request in flight, or is connecting. A request that fails as a whole puts
 its calls back in their order, and the channel looks the leader up again after a pause. A call ends
@@ -14,7 +15,7 @@ import asyncio
 from collections import deque
 from copy import copy
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from barnabas.client.background_tasks import BackgroundTasks
 from barnabas.client.cluster import Cluster
@@ -31,6 +32,7 @@ from barnabas.client.watchdog import Awaited
 from barnabas.wire import events as wire
 from barnabas.wire.errors import ErrorCode, KafkaError, UnsupportedVersion
 
+Operation: TypeAlias = wire.Append | wire.Read | wire.EventsRequest
 SHARED_BYTES: Final = 1 << 20
 SHARED_ITEMS: Final = wire.OPERATIONS
 """The limits of a request that several calls share."""
@@ -42,14 +44,18 @@ GRACE_MS: Final = 1_500
 
 
 class Call:
-    """An append, a read, or None to ask about the store. `size` and `items` are its weight."""
+    """An append, a read, or a request that opens the store. `size` and `items` are its weight."""
 
-    def __init__(self, operation: wire.Append | wire.Read | None, size: int = 0, items: int = 1):
+    def __init__(self, operation: Operation, size: int = 0, items: int = 1) -> None:
         self.operation, self.size, self.items = operation, size, items
         self.result: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self.unanswered = self.failures = 0
         self.may_arrive = False
         """Whether an attempt got no response at all, so that a broker may yet execute it."""
+        self.api_version = 0
+        """That of the last attempt."""
+        self.needs_ids = False
+        """Whether only a leader that knows ids may get it. With another, the result is None."""
         self.error: Exception | None = None
 
     def fail(self, error: Exception) -> None:
@@ -64,12 +70,16 @@ def check_support(connection: Connection) -> None:
         raise UnsupportedVersion(f"the broker at {connection.host}:{connection.port} {NO_STORES}")
 
 
-def _counts(message: wire.EventsRequest | wire.EventsResponse) -> tuple[int, int]:
-    return len(message.appends), len(message.reads)
+def _results(request: wire.EventsRequest, response: wire.EventsResponse, count: int) -> Any:
+    """The results of the first of a request's `count` calls, or None if they don't match it."""
+    if request.reads:
+        return response.reads if 0 < len(response.reads) <= count else None
+    results = response.appends if request.appends else [response] * count
+    return results if len(results) == count else None
 
 
 class PartitionChannel:
-    """The calls on one partition of the topic that has the id `topic_id`."""
+    """The appends, or the other calls, on one partition of the topic with the id `topic_id`."""
 
     def __init__(self, cluster: Cluster, topic: str, topic_id: bytes, index: int) -> None:
         self.name = topic, index
@@ -81,6 +91,8 @@ class PartitionChannel:
         self._tasks = BackgroundTasks(self._connected)
         self._is_busy = self._is_stale = self._is_closed = False
         self._failures, self._leader = 0, -1
+        self._most_items = SHARED_ITEMS
+        """It follows how many reads fit into a response, so that few are sent in vain."""
         self._error: Exception | None = None
         self._denied_since_ms: int | None = None
 
@@ -88,6 +100,8 @@ class PartitionChannel:
         """Return the call's result. Raises `KafkaError` or `ClientError`."""
         if self._is_closed:
             raise ClientError("the event store is closed")
+        if call.result.done():
+            call.result = asyncio.get_running_loop().create_future()
         left_ms = max(deadline_ms - self._clock.monotonic_ms(), 0)
         timer = self._clock.call_later(left_ms, partial(self._expire, call))
         self._calls.add(call)
@@ -130,15 +144,25 @@ class PartitionChannel:
             self._waiting.extendleft(reversed(calls))
             self._tasks.start("connect", self._connect)
         else:
-            wait_ms = self._cluster.config.request_timeout_ms * 9 // 10
-            request = wire.EventsRequest(self._topic_id, self.name[1], wait_ms)
-            for call in calls:
-                call.unanswered += 1
-                if isinstance(call.operation, wire.Append):
-                    request.appends.append(call.operation)
-                elif call.operation is not None:
-                    request.reads.append(call.operation)
-            connection.send(request, wire.EventsResponse, partial(self._answered, request, calls))
+            self._send_on(connection, calls)
+
+    def _send_on(self, connection: Connection, calls: list[Call]) -> None:
+        version, sent = connection.version(wire.EventsRequest), []
+        request = wire.EventsRequest(self._topic_id, self.name[1])
+        for call in calls:
+            if call.needs_ids and not version:
+                call.result.set_result(None)
+                continue
+            sent.append(call)
+            call.unanswered, call.api_version = call.unanswered + 1, version
+            if isinstance(call.operation, wire.Append):
+                request.appends.append(call.operation)
+            elif isinstance(call.operation, wire.Read):
+                request.reads.append(call.operation)
+            else:
+                request = call.operation
+        request.timeout_ms = self._cluster.config.request_timeout_ms * 9 // 10
+        connection.send(request, wire.EventsResponse, partial(self._answered, request, sent))
 
     def _take(self) -> list[Call]:
         calls: list[Call] = []
@@ -146,7 +170,7 @@ class PartitionChannel:
         while self._waiting:
             if not (call := self._waiting[0]).result.done():
                 size, items = size + call.size, items + call.items
-                if calls and (size > SHARED_BYTES or items > SHARED_ITEMS):
+                if calls and (size > SHARED_BYTES or items > self._most_items):
                     break
                 calls.append(call)
             self._waiting.popleft()
@@ -223,29 +247,25 @@ class PartitionChannel:
             for call in calls:
                 call.unanswered -= response.error_code in wire.NOTHING_STORED
             self._failed(calls, self._refusal(response, "Write" if request.appends else "Read"))
-        elif _counts(response) != _counts(request):
+        elif (results := _results(request, response, len(calls))) is None:
             self._failed(calls, BrokeProtocol("the leader's results don't match the request"))
         else:
             if self._error is not None:
                 self._error, self._failures, self._denied_since_ms = None, 0, None
                 self._cluster.retry_log.succeeded(self._label)
-            results = {wire.Append: iter(response.appends), wire.Read: iter(response.reads)}
-            for call in calls:
+            for call, result in zip(calls, results, strict=False):
                 call.unanswered -= 1
-                result = next(results[type(call.operation)]) if call.operation else response
                 self._deliver(call, result)
+            self._waiting.extendleft(reversed(left := calls[len(results) :]))
+            self._most_items = min(2 * (len(results) if left else self._most_items), SHARED_ITEMS)
         self._send_soon()
 
     def _failed(self, calls: list[Call], error: Exception) -> None:
-        is_final = self._is_final(error, ErrorCode.INVALID_TOPIC_EXCEPTION)
-        if is_final and len(calls) == 1:
-            calls[0].fail(error)
-            return
-        if is_final:
-            # One call may be the cause, such as an append of a user who may only read.
+        if self._is_final(error, ErrorCode.INVALID_TOPIC_EXCEPTION):
             for call in calls:
-                call.items = SHARED_ITEMS
-        self._waiting.extendleft(reversed(calls))
+                call.fail(error)
+        else:
+            self._waiting.extendleft(reversed(calls))
 
     def _deliver(self, call: Call, result: Any) -> None:
         if call.result.done():
@@ -264,9 +284,6 @@ class PartitionChannel:
 
     def _refusal(self, result: Any, right: str) -> KafkaError:
         code, topic = error_code(result.error_code), self.name[0]
-        if code == ErrorCode.INVALID_TOPIC_EXCEPTION:
-            text = f"the topic {topic} is not an event store: it lacks the config {wire.CONFIG}"
-            return KafkaError(code, text)
         if result.error_message and code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             return KafkaError(code, result.error_message)
         return broker_error(code, f"the event store {topic}", right)

@@ -89,10 +89,20 @@ def _event(given: object) -> tuple[Any, Headers]:
     if not isinstance(given, NewEvent):
         return given, ()
     headers = as_headers(given.headers)
+    if tuple(name for name, _ in headers[-2:]) == wire.STORE_HEADERS:
+        headers = headers[:-2]  # They are those of an event that a consumer has read from a store.
     for name, _ in headers:
-        if name in (wire.VERSION_HEADER, wire.ID_HEADER):
+        if name in wire.STORE_HEADERS:
             raise ValueError(f"headers: the store sets {name} itself")
     return given.value, headers
+
+
+def other_events(key: str | bytes) -> ValueError:
+    """The error for an append that has the id of another."""
+    return ValueError(
+        "id: an append with this id is stored already, but with other events for the "
+        f"key {key!r}. This call stored nothing"
+    )
 
 
 class Encoding:
@@ -148,12 +158,18 @@ class Encoding:
             history.append(StoredEvent(version, value, headers, id, partition, offset, time))
         return history
 
-    def check_repeat(self, changes: list[Change], earlier: list[History]) -> None:
+    def check_repeat(self, given: list[Change], sent: list[Change], earlier: list[History]) -> None:
         """Raise `ValueError` unless the `earlier` events with an append's id are the same as its own.
 
-        A serializer that encrypts gives other bytes each time, so values count too. This may block.
+        A serializer that encrypts gives other bytes each time, so values count too. A user who may
+        not read has no `earlier` events, and knows only that their bytes differ and their number
+        does not. With such a serializer, that has to be enough. This may block.
         """
-        for change, stored in zip(changes, earlier, strict=True):
+        if not earlier:
+            if self.encoded(given) == sent:
+                raise other_events(sent[0].key)
+            return
+        for change, stored in zip(sent, earlier, strict=True):
             again = History(
                 each._replace(value=value, headers=headers)
                 for each, (value, headers) in zip(stored, change.events, strict=False)
@@ -162,7 +178,4 @@ class Encoding:
                 again != stored
                 and self.decoded(change.key, again) != self.decoded(change.key, stored)
             ):
-                raise ValueError(
-                    "id: an append with this id is stored already, but with other events for the "
-                    f"key {change.key!r}. This call stored nothing"
-                )
+                raise other_events(change.key)

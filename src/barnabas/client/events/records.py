@@ -61,7 +61,7 @@ class Conflict(ClientError):
 class OutcomeUnknown(ClientError):
     """The append may have been stored, or may yet be. `__cause__` is the last error.
 
-    Repeat the call with this `id` and the same `expected`, until it succeeds or raises `Conflict`.
+    Repeat the call with this `id`, until it succeeds or raises `Conflict`.
     """
 
     def __init__(self, id: str, cause: object) -> None:

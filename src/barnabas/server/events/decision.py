@@ -1,13 +1,16 @@
 """Which requests are valid, which appends win, and which stored records are events. Pure."""
 
 from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from hashlib import blake2b
+from typing import Final, NamedTuple, TypeAlias
 
-from barnabas.records.batch import crc_valid, iter_batches
+from barnabas.records.batch import HEADER_SIZE, BatchHeader, crc_valid, iter_batches
 from barnabas.records.builder import NewRecord
+from barnabas.records.checksum import crc32c
 from barnabas.records.errors import CorruptRecord
+from barnabas.records.kernels.decoding import decode_keys
 from barnabas.records.kernels.hashing import murmur2
-from barnabas.records.record import read_columns
+from barnabas.records.record import as_int64, decode_columns, read_payload
 from barnabas.wire.events import (
     ID_HEADER,
     KEY_BYTES,
@@ -18,22 +21,34 @@ from barnabas.wire.events import (
     Read,
 )
 
+#: What the index looks up: a key, which has its events, or an `id_name`, which has the first event
+#: that the key got with this id.
+Name: TypeAlias = bytes | int
+
+
+def id_name(key: bytes, id: bytes) -> int:
+    """A number of 128 bits for an append's id and one of its keys. No client can make two collide."""
+    return int.from_bytes(blake2b(bytes([len(key)]) + key + id, digest_size=16).digest())
+
 
 class Place(NamedTuple):
     """Where one version of a key is stored.
 
-    `position` and `size` are those of its batch in the segment. The position is only a hint, and is
-    -1 if it is unknown.
+    `position`, `size` and `crc` are those of its record in the segment, so that the record can be
+    read and checked without the rest of its batch. The size is 0 if the record is compressed, or
+    not indexed yet. It is then found by its offset, as it is if a repair has moved it.
     """
 
     version: int
     offset: int
-    position: int
-    size: int
+    position: int = 0
+    size: int = 0
+    crc: int = 0
+    timestamp: int = 0
 
 
-#: The head of a key without events. A key's *head* is the place of its last event.
-NO_EVENT: Final = Place(0, -1, -1, 0)
+#: The head of a name without events. A name's *head* is the place of its last event.
+NO_EVENT: Final = Place(0, -1)
 
 
 class Stamp(NamedTuple):
@@ -107,35 +122,63 @@ class Term:
     def __init__(self, epoch: int, end: int) -> None:
         self.epoch = epoch
         self.start = self.end = end
-        self.recent: dict[bytes, list[Place]] = {}
+        self.recent: dict[Name, list[Place]] = {}
 
-    def head(self, key: bytes, indexed: Place) -> Place:
-        """A key's head, given its head in the index."""
-        recent = self.recent.get(key)
-        return recent[-1] if recent else indexed
+    def head(self, name: Name, indexed: Place, below: int) -> Place:
+        """A name's head among the offsets below `below`, given its head in the index."""
+        for place in reversed(self.recent.get(name, ())):
+            if place.offset < below:
+                return place
+        return indexed
 
-    def appended(self, append: Append, size: int) -> None:
-        """Note that `append` was stored at `end`, as a batch of `size` bytes."""
+    def appended(self, append: Append, offset: int) -> None:
+        """Note that `append` was stored at `offset`."""
+        assert offset == self.end, "the log has a batch that this term did not write"
         for change in append.changes:
-            places = self.recent.setdefault(change.key, [])
-            for version in range(change.expected + 1, change.expected + len(change.events) + 1):
-                places.append(Place(version, self.end, -1, size))
-                self.end += 1
+            versions = range(change.expected + 1, change.expected + len(change.events) + 1)
+            places = [Place(version, at) for at, version in enumerate(versions, self.end)]
+            self.recent.setdefault(change.key, []).extend(places)
+            self.recent[id_name(change.key, append.id)] = places[:1]
+            self.end += len(places)
 
-    def indexed(self, keys: Iterable[bytes], end: int) -> None:
-        """Forget the events of `keys` below the offset `end`, because the index has them now."""
-        for key in keys:
-            if left := [place for place in self.recent.pop(key, ()) if place.offset >= end]:
-                self.recent[key] = left
+    def indexed(self, names: Iterable[Name], end: int) -> None:
+        """Forget the events of `names` below the offset `end`, because the index has them now."""
+        for name in names:
+            if left := [place for place in self.recent.pop(name, ()) if place.offset >= end]:
+                self.recent[name] = left
+
+
+class Unpacked:
+    """The records of the batch at `at` in `data`. Raises `CorruptRecord` or `InflateLimit`."""
+
+    def __init__(self, data: bytes, at: int, header: BatchHeader, limit: int) -> None:
+        if not crc_valid(data, at, header.size):
+            raise CorruptRecord(f"the batch at offset {header.base_offset} is damaged")
+        self.header, self.payload = header, read_payload(data, at, header, limit=limit)
+        self.keys, self.deltas, self._times, ends, _ = decode_keys(
+            self.payload, header.records_count
+        )
+        self.starts = [0, *ends]
+
+    def record(self, index: int) -> bytes:
+        """The bytes of one record."""
+        return self.payload[self.starts[index] : self.starts[index + 1]]
+
+    def timestamp(self, index: int) -> int:
+        """The time of one record."""
+        if self.header.log_append_time:
+            return self.header.max_timestamp
+        return as_int64(self.header.base_timestamp + self._times[index])
 
 
 class Claims(NamedTuple):
     """The records of some batches that claim to be a version of a key, and the stamp after them.
 
-    The stamp still counts every one of these records as a stray.
+    `ids` has each one's append id, by offset. The stamp still counts all of them as strays.
     """
 
     by_key: dict[bytes, list[Place]]
+    ids: dict[int, bytes | None]
     stamp: Stamp
 
 
@@ -153,10 +196,12 @@ def read_claims(
     Raises `CorruptRecord` or `InflateLimit`.
     """
     by_key: dict[bytes, list[Place]] = {}
+    ids: dict[int, bytes | None] = {}
     end, base, epoch, crc, strays, lost = stamp
     for at, header in iter_batches(data):
-        base, epoch, crc, size = header.base_offset, header.leader_epoch, header.crc, header.size
-        if base < end or not crc_valid(data, at, size):
+        base, epoch, crc = header.base_offset, header.leader_epoch, header.crc
+        batch = Unpacked(data, at, header, limit)
+        if base < end:
             raise CorruptRecord(f"the batch at offset {end} is damaged")
         lost += header.next_offset - end - header.records_count
         end = header.next_offset
@@ -166,15 +211,19 @@ def read_claims(
         ):
             continue
         strays += header.records_count
-        deltas, _, names, _, headers = read_columns(data, at, header, limit=limit)
-        for delta, key, its_headers in zip(deltas, names, headers, strict=True):
-            text = dict(its_headers).get(VERSION_HEADER)
+        headers = decode_columns(batch.payload, header.records_count).headers
+        for index, (key, marks) in enumerate(zip(batch.keys, map(dict, headers), strict=True)):
+            text = marks.get(VERSION_HEADER)
             if key and text and text.isdigit() and len(text) < 19 and keys.has(key):
-                place = Place(int(text), base + delta, position + at, size)
+                offset, record = base + batch.deltas[index], batch.record(index)
+                start = position + at + HEADER_SIZE + batch.starts[index]
+                where = () if header.codec else (start, len(record), crc32c(record))
+                place = Place(int(text), offset, *where, timestamp=batch.timestamp(index))
                 by_key.setdefault(key, []).append(place)
+                ids[offset] = marks.get(ID_HEADER)
     if end == stamp.end:
         raise CorruptRecord(f"the batch at offset {end} is cut off")
-    return Claims(by_key, Stamp(end, base, epoch, crc, strays, lost))
+    return Claims(by_key, ids, Stamp(end, base, epoch, crc, strays, lost))
 
 
 def events_among(claims: list[Place], version: int, *, lost: bool) -> list[Place]:
@@ -189,3 +238,15 @@ def events_among(claims: list[Place], version: int, *, lost: bool) -> list[Place
             events.append(place)
             version = place.version
     return events
+
+
+def entries_of(
+    events: dict[bytes, list[Place]], ids: dict[int, bytes | None]
+) -> dict[Name, list[Place]]:
+    """What the index stores for `events`: each under its key, and the first of each id once more."""
+    entries: dict[Name, list[Place]] = {}
+    for key, places in events.items():
+        entries[key] = places
+        firsts = {ids[place.offset]: place for place in reversed(places)}
+        entries.update((id_name(key, id), [place]) for id, place in firsts.items() if id)
+    return entries

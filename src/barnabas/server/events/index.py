@@ -1,4 +1,4 @@
-"""`KeyIndex`: where each version of each key is, for one replica.
+"""`KeyIndex`: where each version of each key is, and which ids a key has, for one replica.
 
 The newest events are in memory. When there are enough, they become a run (`runs.py`), and runs of
 a similar size are merged. So every write is sequential, whatever the order of the keys. Memory is
@@ -8,13 +8,13 @@ Look-ups run on the event loop, and wait only for a block that is not in the pag
 emptied only together with a change of the runs, and a look-up starts again after such a change.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from barnabas.server.events import runs as files
-from barnabas.server.events.decision import NO_EVENT, Place, Stamp
+from barnabas.server.events.decision import NO_EVENT, Name, Place, Stamp
 from barnabas.server.events.runs import PLACE, POINTER, BadRun, Run
 from barnabas.server.log.errors import Exhausted
 from barnabas.server.log.names import KEY_RUN
@@ -27,8 +27,10 @@ if TYPE_CHECKING:
 logger = get_logger("barnabas.server")
 T = TypeVar("T")
 
-#: An index writes a run when it has read this many records, which take about 2.5 MB in memory.
+#: An index writes a run when it has read this many records, which take about 4 MB in memory.
 RUN_RECORDS: Final = 8192
+#: It also does after this many bytes of the log, since a start after a crash reads those again.
+RUN_BYTES: Final = 16 << 20
 #: With many indexes on a broker, each gets a share of this, but at least `FEWEST_RUN_RECORDS`.
 BROKER_RECORDS: Final = 131_072
 FEWEST_RUN_RECORDS: Final = 256
@@ -72,8 +74,8 @@ class KeyIndex:
         self.folder = folder
         self.runs = tuple(runs)
         self.stamp = runs[-1].stamp if runs else Stamp()
-        self._memory: dict[bytes, list[Place]] = {}
-        self._memory_start = self.stamp.end
+        self._memory: dict[Name, list[Place]] = {}
+        self._memory_start, self._bytes_read = self.stamp.end, 0
         self._merging: set[Run] = set()
         shared.indexes += 1
 
@@ -87,32 +89,32 @@ class KeyIndex:
 
     # -- looking up ------------------------------------------------------------------------------
 
-    async def heads(self, keys: Collection[bytes]) -> list[Place]:
-        """The head of each key, at the moment of the return. Raises `BadRun` or `OSError`."""
+    async def heads(self, names: Collection[Name]) -> list[Place]:
+        """The head of each name, at the moment of the return. Raises `BadRun` or `OSError`."""
 
-        async def search() -> dict[bytes, Place]:
-            older = [key for key in keys if key not in self._memory] if self.runs else ()
+        async def search() -> dict[Name, Place]:
+            older = [name for name in names if name not in self._memory] if self.runs else ()
             if not older:
                 return {}
             return {
-                key: await self._head(key) async for key in self._shared.node.slices.each(older)
+                name: await self._head(name) async for name in self._shared.node.slices.each(older)
             }
 
         stored, memory = await self._search(search), self._memory
-        return [memory[key][-1] if key in memory else stored.get(key, NO_EVENT) for key in keys]
+        return [memory[n][-1] if n in memory else stored.get(n, NO_EVENT) for n in names]
 
-    async def places(self, key: bytes, first: int, last: int) -> list[Place]:
-        """The key's events with the versions `first` to `last`. Raises `BadRun` or `OSError`."""
-        prefix = files.prefix_of(key)
+    async def places(self, name: Name, first: int, last: int) -> list[Place]:
+        """The name's events with the versions `first` to `last`. Raises `BadRun` or `OSError`."""
+        prefix = files.prefix_of(name)
         low, high = prefix + first.to_bytes(8), prefix + last.to_bytes(8) + _ABOVE
 
         async def search() -> list[Place]:
-            found = [place for place in self._memory.get(key, ()) if place.version >= first]
+            found = between(self._memory.get(name, []), first, last)
             for run in reversed(self.runs):
                 if found and found[0].version == first:
                     break
                 found[:0] = map(_place, await self._between(run, run.root, run.height, low, high))
-            return [place for place in found if place.version <= last]
+            return found
 
         return await self._search(search)
 
@@ -129,8 +131,8 @@ class KeyIndex:
                 if runs is self.runs:
                     return found
 
-    async def _head(self, key: bytes) -> Place:
-        prefix = files.prefix_of(key)
+    async def _head(self, name: Name) -> Place:
+        prefix = files.prefix_of(name)
         above = prefix + _ABOVE
         for run in reversed(self.runs):
             entry = run.root
@@ -187,18 +189,24 @@ class KeyIndex:
 
     # -- writing ---------------------------------------------------------------------------------
 
-    def add(self, events: dict[bytes, list[Place]], stamp: Stamp) -> None:
-        """Add the events between the current stamp and `stamp`."""
-        for key, places in events.items():
+    def add(self, entries: dict[Name, list[Place]], stamp: Stamp, size: int) -> None:
+        """Add the entries between the current stamp and `stamp`, which are `size` bytes apart."""
+        for name, places in entries.items():
             if places:
-                self._memory.setdefault(key, []).extend(places)
+                self._memory.setdefault(name, []).extend(places)
         self.stamp = stamp
+        self._bytes_read += size
+
+    @property
+    def unsaved(self) -> int:
+        """The number of offsets that no run covers."""
+        return self.stamp.end - self._memory_start
 
     @property
     def is_full(self) -> bool:
         """Whether `flush` must come before the next `add`."""
         share = max(BROKER_RECORDS // self._shared.indexes, FEWEST_RUN_RECORDS)
-        return self.stamp.end - self._memory_start >= min(share, RUN_RECORDS)
+        return self.unsaved >= min(share, RUN_RECORDS) or self._bytes_read >= RUN_BYTES
 
     async def flush(self) -> None:
         """Move the events from memory to a new run. Raises `OSError`."""
@@ -206,7 +214,8 @@ class KeyIndex:
         assert run is not None, "only this task closes the index"
         self._log.volume.charge(run.size)
         self.runs, self._memory, self._memory_start = (*self.runs, run), {}, run.stamp.end
-        self._begin_merge()
+        self._bytes_read = 0
+        self.begin_merge()
 
     async def _write(self, start: int, stamp: Stamp, chunks: Iterator[list[bytes]]) -> Run | None:
         """Write a run in short jobs. Returns None if the index is closed meanwhile."""
@@ -218,7 +227,8 @@ class KeyIndex:
                 return None
         return run
 
-    def _begin_merge(self) -> None:
+    def begin_merge(self) -> None:
+        """Start to merge the newest runs, if they are of a similar size."""
         chosen: list[Run] = []
         size = 0
         for run in reversed(self.runs):
@@ -242,7 +252,7 @@ class KeyIndex:
                 return
             at = self.runs.index(chosen[0])
             self.runs = (*self.runs[:at], merged, *self.runs[at + len(chosen) :])
-            self._begin_merge()
+            self.begin_merge()
             for run in chosen:
                 pool.drop(run.path)
             for run in chosen:
@@ -267,5 +277,10 @@ class KeyIndex:
         await self._shared.executor.run(remove)
 
 
+def between(places: list[Place], first: int, last: int) -> list[Place]:
+    """Those of one name's `places` that have the versions `first` to `last`."""
+    return places[bisect_left(places, (first,)) : bisect_left(places, (last + 1,))]
+
+
 def _place(entry: bytes) -> Place:
-    return Place._make(PLACE.unpack_from(entry, len(entry) - PLACE.size))
+    return tuple.__new__(Place, PLACE.unpack_from(entry, -PLACE.size))

@@ -1,5 +1,18 @@
 """`EventPartition`: the task that keeps one replica's key index current, and a leader's `Term`.
 
+A replica is in one of four phases. Only the task changes the phase, with the method in the table.
+
+| phase     | it has                 | entered by    | when                                           |
+|-----------|------------------------|---------------|------------------------------------------------|
+| LOADING   | no index               | `_unload`     | at first, and when the index proves unusable   |
+| FOLLOWING | an index               | `_load`       | its files are open, and the log confirms them  |
+|           |                        | `_end_term`   | the term is over, by rule 2                    |
+| LEADING   | an index and a term    | `_begin_term` | it leads, and the index has the whole log      |
+| CLOSED    | no index, and no task  | `_close`      | the replica is no longer served                |
+
+A term can be over before the task has noticed, so requests use `term`, which checks that. A step that
+fails changes no phase. It sets `problem`, and is tried again, so reads go on when the disk is full.
+
 Four rules make a store right. The first two are kept here, and the others in `serving.py`:
 
 1. The index holds only committed batches. Its stamp is compared with the log at each step, and
@@ -7,20 +20,28 @@ Four rules make a store right. The first two are kept here, and the others in `s
    one rule covers truncations, rollbacks and foreign files.
 2. A leader serves only while it knows the log to its end: the index, and the term's own appends. A
    new leader epoch ends the term, and so does a batch that the term did not write.
-3. Nothing is awaited between the comparison of versions and the append.
-4. Every response, also to a conflict or a read, waits until what it rests on is committed.
+3. Nothing is awaited between the look-up of an append's versions and ids, and the append.
+4. A response rests only on what is committed. An append waits for that, and a read sees no more.
 
 Followers keep their index current too, so a new leader has only the last moments to read. The task
 reads the log, which never calls it but to say that the high watermark has moved.
 """
 
 from collections.abc import Callable
+from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from barnabas.records.batch import read_header
 from barnabas.records.errors import CorruptRecord, InflateLimit
-from barnabas.server.events.decision import KeyRange, Stamp, Term, events_among, read_claims
+from barnabas.server.events.decision import (
+    KeyRange,
+    Stamp,
+    Term,
+    entries_of,
+    events_among,
+    read_claims,
+)
 from barnabas.server.events.index import Indexing, KeyIndex
 from barnabas.server.events.runs import BadRun, find_runs
 from barnabas.server.log.errors import LogDamaged, StorageError
@@ -46,6 +67,17 @@ RETRY_MS: Final = 1_000
 TERM_EVENTS: Final = 20_000
 #: A follower whose index is this many records behind does not join the ISR, if the ISR can wait.
 JOINING_LAG: Final = 20_000
+#: How long a stopping node waits for an index to be written.
+SAVE_MS: Final = 5_000
+
+
+class Phase(Enum):
+    """See the table at the top."""
+
+    LOADING = auto()
+    FOLLOWING = auto()
+    LEADING = auto()
+    CLOSED = auto()
 
 
 class EventPartition:
@@ -55,13 +87,16 @@ class EventPartition:
         self.node, self.hosted = shared.node, hosted
         self._shared, self._replication = shared, replication
         self.keys = KeyRange(hosted.index, hosted.config.events_partitions)
-        #: None until the files are loaded, and again when they have to be loaded anew.
+        self.phase = Phase.LOADING
         self.index: KeyIndex | None = None
         self._term: Term | None = None
+        #: A run that has proved to be bad. The index is unusable until it is loaded without that.
         self._damage: BadRun | None = None
         #: Why the last step failed, as the error for requests that find no term.
         self.problem: tuple[ErrorCode, str | None] | None = None
+        #: Whether the task sleeps until the next change, and whether the fetcher waits for the index.
         self._idle = self._held = False
+        self._is_saving = False
         self._wake, self._stepped = Signal(shared.node.clock), Signal(shared.node.clock)
 
     @property
@@ -73,6 +108,11 @@ class EventPartition:
     def lag(self) -> int:
         """The committed offsets that the index has yet to read."""
         return max(self.hosted.last_stable_offset - self.stamp.end, 0)
+
+    @property
+    def inflate_limit(self) -> int:
+        """The most bytes to which one of the log's batches may decompress."""
+        return max(INFLATED_BYTES, self.hosted.rules.max_bytes)
 
     @property
     def term(self) -> Term | None:
@@ -116,6 +156,68 @@ class EventPartition:
             text += " The rest waits for the in-sync replicas, or for an open transaction."
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, text)
 
+    async def save(self) -> None:
+        """Write the index before the node stops, so that the next start need not read the log."""
+
+        def is_over() -> bool:
+            if self.index is None or self.problem or self.lag >= JOINING_LAG:
+                return True
+            return not (self.lag or self.index.unsaved)
+
+        self._is_saving = True
+        self._wake.fire()
+        await self._stepped.until(is_over, SAVE_MS)
+
+    # -- the phases ------------------------------------------------------------------------------
+
+    def _enter(self, phase: Phase, index: KeyIndex | None, term: Term | None = None) -> None:
+        assert self.phase is not Phase.CLOSED
+        assert (index is not None) == (phase in (Phase.FOLLOWING, Phase.LEADING))
+        assert (term is not None) == (phase is Phase.LEADING)
+        if self.index is not None and self.index is not index:
+            self.index.close()
+        self.phase, self.index, self._term = phase, index, term
+
+    def _unload(self) -> None:
+        self._enter(Phase.LOADING, None)
+
+    async def _load(self) -> KeyIndex:
+        """Open the index with those of its runs that are intact, and that the log confirms."""
+        assert self.phase is Phase.LOADING
+        own, damage = self.hosted.log, self._damage
+        if damage is not None and damage.path.startswith(f"{own.path}/"):
+            log.warning("the key index is built again, because of %s", damage)
+            await self._shared.executor.run(partial(own.pool.disk.unlink, damage.path))
+        self._damage, folder = None, own.path
+        runs = await self._shared.executor.run(partial(find_runs, own.pool.disk, folder))
+        # Each run must be confirmed, since an earlier one may be from another log.
+        for at, run in enumerate(runs):
+            if not await self._log_has(run.stamp):
+                del runs[at:]
+        index = KeyIndex(self._shared, own, folder, runs, self._damaged)
+        self._enter(Phase.FOLLOWING, index)
+        await index.remove_other_files()
+        index.begin_merge()  # Each stop leaves a small run.
+        if self.lag >= JOINING_LAG:
+            log.info("%s: building the key index, %d records are left", folder, self.lag)
+        return index
+
+    def _begin_term(self, known_end: int) -> None:
+        """Serve as the leader, given that the index lacks no record below `known_end`."""
+        hosted = self.hosted
+        assert self.phase is Phase.FOLLOWING
+        assert not hosted.error(), "rule 2: only the leader has a term"
+        assert known_end == hosted.log.end_offset, "rule 2: the log is known to its end"
+        self._enter(Phase.LEADING, self.index, Term(hosted.replica.leader_epoch, known_end))
+
+    def _end_term(self) -> None:
+        """Forget a term that is over. The index gets those of its appends that are committed."""
+        if self.phase is Phase.LEADING and self.term is None:
+            self._enter(Phase.FOLLOWING, self.index)
+
+    def _close(self) -> None:
+        self._enter(Phase.CLOSED, None)
+
     # -- the task --------------------------------------------------------------------------------
 
     def notify(self, _: object) -> None:
@@ -132,7 +234,7 @@ class EventPartition:
 
     def _is_urgent(self) -> bool:
         hosted = self.hosted
-        if hosted.gone or self._must_load or self.lag >= STEP_RECORDS:
+        if hosted.gone or self._must_load or self._is_saving or self.lag >= STEP_RECORDS:
             return True
         return not hosted.error() and self.term is None
 
@@ -163,7 +265,7 @@ class EventPartition:
     def _state(self) -> tuple[object, ...]:
         """All that a step depends on. If a step leaves it unchanged, another would do nothing."""
         hosted, own = self.hosted, self.hosted.log
-        index = self.index, self.stamp.end, self._must_load
+        index = self.index, self.stamp.end, self._must_load, self._is_saving
         role = hosted.error(), hosted.replica.leader_epoch
         return index, role, hosted.last_stable_offset, own.end_offset, own.access.serves
 
@@ -194,13 +296,15 @@ class EventPartition:
             raise KafkaError(
                 ErrorCode.POLICY_VIOLATION,
                 f"The records of {hosted.topic}-{hosted.index} below offset {own.log_start_offset} "
-                "were deleted, so the versions of its keys are unknown. Restore it from a backup.",
+                "were deleted, so the versions of its keys are unknown. Delete the topic, or restore it.",
             )
         if not own.access.serves:
             return  # The end of the truncation wakes the task.
-        self._term = self.term
-        index = self.index if self.index and not self._must_load else await self._load()
-        if index.is_full:
+        if self._must_load:
+            self._unload()
+        self._end_term()
+        index = self.index or await self._load()
+        if index.is_full or (self._is_saving and index.unsaved and not self.lag):
             if not own.volume.can_replicate(hosted.topic, 0):
                 raise StorageError(f"The disk is too full for the key index of {hosted.topic}.")
             await index.flush()
@@ -211,78 +315,52 @@ class EventPartition:
         # may have preceded.
         if self.term is None and not await self._log_has(index.stamp):
             log.warning("%s has changed, so its key index is built again", own.path)
-            self._close()
+            self._unload()
             return
         if found.data:
             await self._add(index, found)
-        complete = max(index.stamp.end, 0 if found.data else upper) >= own.end_offset
+            assert index.stamp.end <= upper, "rule 1: the index holds only committed batches"
+        self._end_term()
+        known_end = max(index.stamp.end, 0 if found.data else upper)
         still_leads = not hosted.error() and hosted.replica.leader_epoch == led_epoch
-        if complete and still_leads and self.term is None:
-            self._term = Term(hosted.replica.leader_epoch, own.end_offset)
+        if known_end == own.end_offset and still_leads and self.phase is Phase.FOLLOWING:
+            self._begin_term(known_end)
 
     async def _add(self, index: KeyIndex, found: ReadResult) -> None:
-        before, limit = index.stamp, max(INFLATED_BYTES, self.hosted.rules.max_bytes)
-        events, stamp = await self.node.executor.run(
-            partial(
-                read_claims,
-                found.data,
-                found.position,
-                before,
-                self.keys,
-                found.aborted or (),
-                limit,
-            )
+        before, aborted, limit = index.stamp, found.aborted or (), self.inflate_limit
+        events, ids, stamp = await self.node.executor.run(
+            partial(read_claims, found.data, found.position, before, self.keys, aborted, limit)
         )
         # A term's own appends have been compared already.
         if (term := self.term) is None or before.end < term.start:
             for key, head in zip(list(events), await index.heads(events), strict=True):
                 events[key] = events_among(events[key], head.version, lost=stamp.lost > 0)
-        index.add(events, stamp._replace(strays=stamp.strays - sum(map(len, events.values()))))
+        entries, strays = entries_of(events, ids), stamp.strays - sum(map(len, events.values()))
+        index.add(entries, stamp._replace(strays=strays), len(found.data))
         if self._term is not None:
-            self._term.indexed(events, stamp.end)
-        if index.stamp.strays and not before.strays:
+            self._term.indexed(entries, stamp.end)
+        if strays and not before.strays:
             log.warning("%s has records that are no events of its store", self.hosted.log.path)
         if stamp.lost and not before.lost:
             log.error("%s has lost records, so some keys may lack events", self.hosted.log.path)
-
-    async def _load(self) -> KeyIndex:
-        """Open the index with those of its runs that are intact, and that the log confirms."""
-        own, damage = self.hosted.log, self._damage
-        self._close()
-        if damage is not None and damage.path.startswith(f"{own.path}/"):
-            log.warning("the key index is built again, because of %s", damage)
-            await self._shared.executor.run(partial(own.pool.disk.unlink, damage.path))
-        self._damage, folder = None, own.path
-        runs = await self._shared.executor.run(partial(find_runs, own.pool.disk, folder))
-        # Each run must be confirmed, since an earlier one may be from another log.
-        for at, run in enumerate(runs):
-            if not await self._log_has(run.stamp):
-                del runs[at:]
-        index = self.index = KeyIndex(self._shared, own, folder, runs, self._damaged)
-        await index.remove_other_files()
-        if self.lag >= JOINING_LAG:
-            log.info("%s: building the key index, %d records are left", folder, self.lag)
-        return index
 
     def _damaged(self, damage: BadRun) -> None:
         self._damage = BadRun(damage.path, damage.why)  # a copy, without the traceback's cycles
         self._wake.fire()
 
-    def _close(self) -> None:
-        if self.index is not None:
-            self.index.close()
-        self.index = self._term = None
-
     async def _log_has(self, stamp: Stamp) -> bool:
         written = self.hosted.log.written_offset
         if not 0 < stamp.end <= written:
             return not stamp.end
-        if not (data := (await self.read(stamp.base, 1, written)).data):
+        try:
+            data = (await self.read(stamp.base, 1, written)).data
+        except LogDamaged:  # One damaged batch must not stop the store, and its epoch is known.
+            return self.hosted.log.epochs.epoch_for_offset(stamp.base) == stamp.epoch
+        if not data:
             return False
         header = read_header(data)
-        return (header.next_offset, header.base_offset, header.leader_epoch, header.crc) == stamp[
-            :4
-        ]
+        found = header.next_offset, header.base_offset, header.leader_epoch, header.crc
+        return found == (stamp.end, stamp.base, stamp.epoch, stamp.crc)
 
     def _hold_back(self) -> None:
         self._held = self._must_hold_back()

@@ -1,9 +1,9 @@
 """A *run*: one immutable file of the key index, with the events of a range of offsets.
 
 It is a tree of blocks that is written once, from the leaves up. A block is a sorted MessagePack
-array of *entries*. An entry is a key with its length in front, a version, and 16 more bytes. In a
-leaf, those are the rest of a `Place`. In an inner block they point to the child that begins with
-this key and version, and hold its CRC. A footer points to the root.
+array of *entries*. An entry is a name and a `Place`. A key has its length in front, and the name of
+an id has a 0. In an inner block, an entry's last 16 bytes instead point to the child that begins
+with this name and version, and hold its CRC. A footer points to the root.
 
 So every byte is checked before it is used, and damage can't make a key look absent. Everything here
 but `decode` blocks.
@@ -21,22 +21,23 @@ import msgspec
 
 from barnabas.ports import Disk
 from barnabas.records.checksum import crc32c
-from barnabas.server.events.decision import Place, Stamp
+from barnabas.server.events.decision import Name, Place, Stamp
 from barnabas.server.log.names import KEY_RUN, TEMPORARY
 
-#: The entries in a block, which then has about 4 KB with UUIDs as keys.
+#: The entries in a block, which then has about 4.5 KB with UUIDs as keys.
 FANOUT: Final = 64
 #: A long write is synced after this many steps of about 250 KB, so that no sync takes long.
 SYNC_STEPS: Final = 32
-PLACE: Final = Struct(">QQII")
+PLACE: Final = Struct(">QQIIIq")
 #: A block's position, size and CRC.
 POINTER: Final = Struct(">QII")
-_MAGIC: Final = b"BARNKEY1"
+#: A file with another magic, such as that of an earlier release, is built again.
+_MAGIC: Final = b"BARNKEY2"
 #: The magic, the first offset, the stamp, the root's height above the leaves, and its pointer.
 _FOOTER: Final = Struct(">8sqqqiIqqB16s")
 _CRC_BYTES: Final = 4
 #: Every run begins with this entry, so a search always finds one that is not above its target.
-_LOWEST: Final = bytes(1 + PLACE.size)
+_LOWEST: Final = bytes(17 + PLACE.size)
 _NAME: Final = re.compile(re.escape(KEY_RUN) + r"(\d{1,19})-(\d{1,19})")
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(list[bytes]).decode
@@ -62,16 +63,16 @@ class Run:
     root: bytes
 
 
-def prefix_of(key: bytes) -> bytes:
-    """What the entries of `key` begin with, and no others."""
-    return bytes([len(key)]) + key
+def prefix_of(name: Name) -> bytes:
+    """What the entries of `name` begin with, and no others."""
+    return name.to_bytes(17) if isinstance(name, int) else bytes([len(name)]) + name
 
 
-def sorted_entries(events: Mapping[bytes, list[Place]]) -> Iterator[list[bytes]]:
+def sorted_entries(events: Mapping[Name, list[Place]]) -> Iterator[list[bytes]]:
     """Yield the entries of a new run with these events, as one chunk."""
     entries = [_LOWEST]
-    for key, places in events.items():
-        prefix = prefix_of(key)
+    for name, places in events.items():
+        prefix = prefix_of(name)
         entries += [prefix + PLACE.pack(*place) for place in places]
     yield sorted(entries)
 

@@ -1,5 +1,6 @@
 """`EventStores`: gives each open replica of a store its `EventPartition`."""
 
+import asyncio
 from collections.abc import Iterator
 from functools import partial
 from typing import TYPE_CHECKING
@@ -30,6 +31,10 @@ class EventStores:
             self.partitions[hosted] = found
             self._indexing.node.spawn(found.run(partial(self.partitions.pop, hosted)))
         return found
+
+    async def save(self) -> None:
+        """Write the indexes, because the node stops."""
+        await asyncio.gather(*(each.save() for each in self.partitions.values()))
 
     def conditions(self) -> Iterator[Condition]:
         """The problems of these replicas, for `barnabas doctor`."""

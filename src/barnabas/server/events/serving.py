@@ -6,43 +6,45 @@ ends. It remembers the highest offset that any of its results rests on, and wait
 
 import asyncio
 from collections.abc import Awaitable
-from struct import Struct
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from itertools import accumulate
+from operator import add
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from barnabas.records.batch import ATTRIBUTES_OFFSET, HEADER_SIZE, LOG_OVERHEAD
+from barnabas.records.builder import build_batch
 from barnabas.records.checksum import crc32c
+from barnabas.records.record import decode_columns
 from barnabas.server.datapath.replicas.appending import ACKS_ALL
-from barnabas.server.events.decision import NO_EVENT, Place, Term
+from barnabas.server.events.decision import NO_EVENT, Name, Place, Term, id_name
+from barnabas.server.events.index import between
+from barnabas.server.events.reading import RecordReader
 from barnabas.server.events.runs import BadRun
-from barnabas.server.log import names
 from barnabas.server.log.errors import LogDamaged
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.events import Append, AppendResult, Read, ReadResult
+from barnabas.wire.events import (
+    ID_HEADER,
+    STORE_HEADERS,
+    Append,
+    AppendResult,
+    Change,
+    Header,
+    NewEvent,
+    Read,
+    ReadResult,
+)
 
 if TYPE_CHECKING:
-    from barnabas.ports import File
-    from barnabas.server.datapath.log.log import Log
     from barnabas.server.datapath.replicas.appending import Appending
     from barnabas.server.datapath.replicas.partition import HostedPartition
     from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
     from barnabas.server.events.partition import EventPartition
 
 T = TypeVar("T")
-#: A response takes no further batch once it has this many bytes, and has at most this many events.
+#: A response takes no further event once it has this many bytes, or this many events.
 RESPONSE_BYTES: Final = 1 << 20
 RESPONSE_EVENTS: Final = 5_000
 #: The events that are read between two checks of the time slice.
 _AT_ONCE: Final = 64
-#: A batch's base offset, length, CRC and last offset delta.
-_HEAD: Final = Struct(">qi5xI2xi")
-
-
-class Located(NamedTuple):
-    """A key's version, and the places of the events that a read wants from the version `first`."""
-
-    version: int
-    first: int
-    places: list[Place]
+_UNSURE: Final = "The leader has no contact with the controller, so it may have been replaced."
 
 
 class Serving:
@@ -56,6 +58,7 @@ class Serving:
         self._rests_on = -1
         self._stored = False
         self._events_left, self._bytes_left = RESPONSE_EVENTS, RESPONSE_BYTES
+        self._reader = RecordReader(partition)
         self._committed: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
 
     async def _from_index(self, looking_up: Awaitable[T]) -> T:
@@ -71,37 +74,81 @@ class Serving:
         if self._partition.term is not self._term:
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
-    async def _versions(self, keys: list[bytes]) -> list[int]:
-        """The version of each key at the moment of the return, counting appends in flight."""
-        indexed = await self._from_index(self._index.heads(keys))
-        heads = list(map(self._term.head, keys, indexed))
-        self._rests_on = max(self._rests_on, *(head.offset for head in heads))
-        return [head.version for head in heads]
+    async def _heads(self, names: list[Name], *, committed: bool) -> list[Place]:
+        """The head of each name at the moment of the return, with or without appends in flight."""
+        indexed, term = await self._from_index(self._index.heads(names)), self._term
+        below = self.hosted.replica.high_watermark if committed else term.end
+        return [term.head(name, head, below) for name, head in zip(names, indexed, strict=True)]
 
-    async def locate(self, read: Read) -> Located:
-        """Find the events that `read` asks for, as far as the response can hold them."""
-        (version,) = await self._versions([read.key])
-        first = read.first if read.first > 0 else max(version + 1 + read.first, 1)
-        last = min(version, first + min(read.count, self._events_left) - 1)
-        if last < first:
-            return Located(version, first, [])
-        self._events_left -= last + 1 - first
+    async def _places(self, name: Name, first: int, last: int) -> list[Place]:
         # Events move from the term to the index, so the term is read first.
-        recent = [p for p in self._term.recent.get(read.key, ()) if first <= p.version <= last]
-        indexed_last = recent[0].version - 1 if recent else last
-        if indexed_last >= first:
-            recent[:0] = await self._from_index(self._index.places(read.key, first, indexed_last))
-        # If the log has lost all of these events, `fetch` must still notice.
-        return Located(version, first, recent or [NO_EVENT])
+        places = between(self._term.recent.get(name, []), first, last)
+        if (indexed_last := places[0].version - 1 if places else last) >= first:
+            places[:0] = await self._from_index(self._index.places(name, first, indexed_last))
+        return places
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the response can take no more events."""
+        return self._events_left <= 0 or self._bytes_left <= 0
+
+    async def read(self, read: Read) -> ReadResult:
+        """Read the committed events that `read` asks for, as far as the response can hold them."""
+        (head,) = await self._heads([read.key], committed=True)
+        first = read.first if read.first > 0 else max(head.version + 1 + read.first, 1)
+        last = min(head.version, first + min(read.count, self._events_left) - 1)
+        result = ReadResult()
+        if first <= last and not self.is_full:
+            try:
+                # If the log has lost all of these events, `_fetch` must still notice.
+                await self._fetch(
+                    await self._places(read.key, first, last) or [NO_EVENT], first, result
+                )
+            except LogDamaged as error:
+                result = self._damage(ReadResult, error)
+        result.version = head.version
+        return result
+
+    async def _fetch(self, places: list[Place], first: int, result: ReadResult) -> None:
+        reader, records, each = self._reader, [], self._partition.node.slices.each
+        async for at in each(range(0, len(places), _AT_ONCE), at_once=1):
+            reader.forget()
+            for wanted, place in enumerate(places[at : at + _AT_ONCE], first + at):
+                if self._bytes_left <= 0:
+                    break
+                if place.version != wanted:
+                    raise LogDamaged(f"the log has lost version {wanted} of the key")
+                record, timestamp = reader.cached(place), place.timestamp
+                if record is None:
+                    record, timestamp = await reader.read(place)
+                records.append(record)
+                result.offsets.append(place.offset)
+                result.timestamps.append(timestamp)
+                self._bytes_left -= len(record)
+        self._events_left -= len(records)
+        result.records = b"".join(records)
+        result.crc = crc32c(result.records)
+
+    def _damage[R: (ReadResult, AppendResult)](self, kind: type[R], error: LogDamaged) -> R:
+        return kind(error.code, f"{self.hosted.topic}-{self.hosted.index}: {error.message}")
 
     async def append(
         self, append: Append, batch: ProducedBatch, appending: Appending, now_ms: int
-    ) -> AppendResult:
-        """Store the checked `batch` of `append` if its keys have the expected versions."""
-        hosted = self.hosted
+    ) -> AppendResult | None:
+        """Store the checked `batch` of `append` if its keys have the expected versions.
+
+        Returns None if one of them has its id already. The result is then that of `repeat`.
+        """
+        hosted, keys = self.hosted, [change.key for change in append.changes]
+        ids = (id_name(key, append.id) for key in keys)
+        heads = await self._heads([*keys, *ids], committed=False)
+        versions = [head.version for head in heads[: len(keys)]]
+        if (earlier := max(head.offset for head in heads[len(keys) :])) >= 0:
+            self._rests_on = max(self._rests_on, earlier)
+            return None
         if batch.refusal is None:
-            versions = await self._versions([change.key for change in append.changes])
             if versions != [change.expected for change in append.changes]:
+                self._rests_on = max(self._rests_on, *(head.offset for head in heads))
                 return AppendResult(versions=versions)
             if not appending.refuses_for_replicas(hosted, batch, ACKS_ALL):
                 appending.append_checked(hosted, batch, now_ms)
@@ -109,7 +156,7 @@ class Serving:
             hosted.counters.produces += 1
             hosted.counters.failed_produces += 1
             return AppendResult(batch.refusal.error, batch.refusal.message)
-        self._term.appended(append, batch.size)
+        self._term.appended(append, batch.base_offset)
         self._rests_on, self._stored = batch.base_offset, True
         return AppendResult(offset=batch.base_offset)
 
@@ -120,7 +167,7 @@ class Serving:
         # A commit of the request's own append proves that this broker still leads. Without one,
         # only the lease does, and a successor may have acknowledged later events.
         if not self._stored and hosted.replica.followers and not hosted.keeps_lead():
-            raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader may have been replaced.")
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, _UNSURE)
         if self._rests_on >= hosted.replica.high_watermark:
             hosted.wait_committed(self._rests_on + 1, self)
             if error := await self._committed:
@@ -131,71 +178,64 @@ class Serving:
         if not self._committed.done():
             self._committed.set_result(error)
 
-    async def fetch(self, located: Located) -> ReadResult:
-        """Read the batches of events that were located, and are committed by now."""
-        offsets, batches, end = [], [], 0
-        places, hints = located.places, _Hints(self.hosted.log)
+    async def repeat(self, append: Append, api_version: int) -> AppendResult:
+        """The result for an append whose id is stored already. Call it after `commit`."""
+        result = AppendResult()
         try:
-            async for at in self._partition.node.slices.each(
-                range(0, len(places), _AT_ONCE), at_once=1
-            ):
-                hints.forget()
-                for wanted, place in enumerate(places[at : at + _AT_ONCE], located.first + at):
-                    if place.version != wanted:
-                        raise LogDamaged(f"the log has lost version {wanted} of the key")
-                    if place.offset >= end:
-                        if self._bytes_left <= 0:
-                            break
-                        if not (end := _end_of(data := hints.read(place), place.offset)):
-                            end = _end_of(data := await self._by_offset(place), place.offset)
-                            hints.forget()
-                        batches.append(data)
-                        self._bytes_left -= len(data)
-                    offsets.append(place.offset)
+            async for change in self._partition.node.slices.each(append.changes, at_once=1):
+                # Release 0.7 could store an id more than once, and the first time counts.
+                places = await self._places(id_name(change.key, append.id), 1, 1 << 62)
+                first = places[0] if places else NO_EVENT
+                same = await self._compare(change, append.id, first.offset) if places else []
+                is_whole = len(same) == len(change.events)
+                result.versions.append(first.version + len(same) - 1 if is_whole else 0)
+                result.offsets.append(first.offset)
+                result.differs |= not (is_whole and all(same))
         except LogDamaged as error:
-            text = f"{self.hosted.topic}-{self.hosted.index}: {error.message}"
-            return ReadResult(error.code, text, located.version)
-        return ReadResult(0, None, located.version, offsets, b"".join(batches))
+            return self._damage(AppendResult, error)
+        if api_version:
+            return result
+        heads = await self._heads([change.key for change in append.changes], committed=True)
+        return _for_version_0(append, result, [head.version for head in heads])
 
-    async def _by_offset(self, place: Place) -> bytes:
-        found = await self._partition.read(place.offset, 1, self.hosted.log.written_offset)
-        if not _end_of(found.data, place.offset):
-            self._partition.suspect(place.offset)
-            raise LogDamaged(f"the event at offset {place.offset} is damaged or lost")
-        return found.data
+    async def _compare(self, change: Change, id: bytes, offset: int) -> list[bool]:
+        """Whether each event of the append at `offset` is the same as that of `change`.
 
-
-class _Hints:
-    """Reads batches at their remembered positions, which saves the search in the offset index.
-
-    It keeps the last segment's file, so call `forget` after every `await`.
-    """
-
-    def __init__(self, log: Log) -> None:
-        self._log = log
-        self._file: File | None = None
-        self._end = 0
-
-    def forget(self) -> None:
-        self._file = None
-
-    def read(self, place: Place) -> bytes:
-        """What the page cache has at the place, or nothing. Offsets must rise from call to call."""
-        if self._file is None or place.offset >= self._end:
-            log, self._end, self._file = self._log, self._log.tail.start_offset, None
-            is_plain = log.offline is None and log.access.serves and not log.integrity.damage
-            if not (is_plain and log.log_start_offset <= place.offset < self._end):
-                return b""
-            at = log.segment_index(place.offset)
-            self._end = min([self._end, *log.bases[at + 1 : at + 2]])
-            self._file = log.pool.get(log.segments[at].file(names.LOG))
-        return (place.position >= 0 and self._file.pread_nowait(place.size, place.position)) or b""
+        An append's events for a key are adjacent, and have one timestamp. They are also in one
+        batch, unless they were copied from another store.
+        """
+        same, began = list[bool](), None
+        async for event in self._partition.node.slices.each([*change.events, None]):
+            is_over = event is None and not self._reader.has_unpacked(offset)
+            if is_over or offset >= max(self.hosted.replica.high_watermark, self._index.stamp.end):
+                break
+            record, timestamp = await self._reader.read(Place(0, offset))
+            _, _, (key,), (value,), (headers,) = decode_columns(record, 1)
+            began, offset = timestamp if began is None else began, offset + 1
+            if (key, dict(headers).get(ID_HEADER), timestamp) != (change.key, id, began):
+                break
+            own = [Header(*each) for each in headers if each[0] not in STORE_HEADERS]
+            same.append(event == NewEvent(value, own))
+        return same
 
 
-def _end_of(data: bytes, offset: int) -> int:
-    """The end offset of `data` if it is one intact batch that has `offset`, and otherwise 0."""
-    if len(data) <= HEADER_SIZE:
-        return 0
-    base, length, crc, last_delta = _HEAD.unpack_from(data)
-    is_whole = length + LOG_OVERHEAD == len(data) and crc32c(data[ATTRIBUTES_OFFSET:]) == crc
-    return base + last_delta + 1 if is_whole and base <= offset <= base + last_delta else 0
+def _for_version_0(append: Append, repeat: AppendResult, actual: list[int]) -> AppendResult:
+    """The result of a repeat for a client of 0.7, which works out a success's versions itself."""
+    counts = [len(change.events) for change in append.changes]
+    expected = [change.expected for change in append.changes]
+    is_expected = repeat.versions == list(map(add, expected, counts))
+    is_in_order = repeat.offsets == list(accumulate(counts[:-1], initial=repeat.offsets[0]))
+    if is_expected and is_in_order and not repeat.differs:
+        return AppendResult(offset=repeat.offsets[0])
+    if actual != expected:
+        return AppendResult(versions=actual)
+    return AppendResult(ErrorCode.DUPLICATE_RESOURCE, "The key has an append with this id already.")
+
+
+def pack_for_version_0(result: ReadResult) -> None:
+    """Put each of a result's records into a batch, for a client of 0.7."""
+    _, _, keys, values, headers = decode_columns(result.records, len(result.offsets))
+    records = zip(keys, values, result.timestamps, headers, strict=True)
+    batches = zip(records, result.offsets, strict=True)
+    result.records = b"".join(build_batch([record], base_offset=at) for record, at in batches)
+    result.timestamps, result.crc = [], 0

@@ -1,4 +1,4 @@
-"""Events (key 16000), version 0; broker listeners.
+"""Events (key 16000), versions 0-1; broker listeners.
 
 Barnabas's own API, for event stores. `wire/events.py` has its meaning and its errors. An append
 meets the limits of a Produce with acks=all, and a read counts against `consumer_byte_rate`.
@@ -9,16 +9,26 @@ from typing import TYPE_CHECKING, Final
 
 from barnabas.records.builder import build_batch
 from barnabas.security.operations import Operation
+from barnabas.server.config.topics import store_partitions
 from barnabas.server.datapath.handlers.delayed_produce import DelayedProduce
 from barnabas.server.datapath.handlers.produce_request import Produced, ProducedTopic
 from barnabas.server.datapath.replicas.appending import ACKS_ALL
 from barnabas.server.datapath.replicas.produced_batch import ProducedBatch
+from barnabas.server.events import conversion
 from barnabas.server.events.decision import records_of
-from barnabas.server.events.serving import Serving
+from barnabas.server.events.serving import Serving, pack_for_version_0
 from barnabas.server.handlers.produce import wait_for_capacity
+from barnabas.server.metadata.image.configs import TOPIC
 from barnabas.server.replicas.batch_checks import check_off_loop, check_on_loop
 from barnabas.wire.errors import ErrorCode, KafkaError
-from barnabas.wire.events import CONFIG, OPERATIONS, Append, EventsRequest, EventsResponse, Read
+from barnabas.wire.events import (
+    OPERATIONS,
+    Append,
+    AppendResult,
+    EventsRequest,
+    EventsResponse,
+    Read,
+)
 from barnabas.wire.messages.produce_request import ProduceRequest
 
 if TYPE_CHECKING:
@@ -54,12 +64,18 @@ async def handle(broker: Broker, request: Request, message: EventsRequest) -> Ev
 
 async def _respond(broker: Broker, request: Request, message: EventsRequest) -> EventsResponse:
     deadline_ms = broker.context.coarse_ms + message.timeout_ms
-    partition, response = await _find(broker, request, message), EventsResponse()
+    hosted, response = await _find(broker, request, message), EventsResponse()
+    if message.check:
+        conversion.check_partition(broker, hosted, message.check)
+        return response
+    if hosted.config.events_partitions <= 0:
+        raise _no_store(hosted.topic, conversion.ADVICE)
+    partition = broker.events.of(hosted)
     wait_ms = min(message.timeout_ms, TERM_WAIT_MS)
     if message.appends or message.reads:
         await _validate(broker, partition, message)
         if message.appends:
-            await _wait_for_capacity(broker, request, partition.hosted, message.timeout_ms)
+            await _wait_for_capacity(broker, request, hosted, message.timeout_ms)
         term = await partition.await_term(wait_ms, to_append=bool(message.appends))
         await _serve(broker, request, message, Serving(partition, term, deadline_ms), response)
     else:
@@ -70,24 +86,38 @@ async def _respond(broker: Broker, request: Request, message: EventsRequest) -> 
     return response
 
 
-async def _find(broker: Broker, request: Request, message: EventsRequest) -> EventPartition:
+async def _find(broker: Broker, request: Request, message: EventsRequest) -> HostedPartition:
     topic = broker.image.topics.by_id.get(message.topic_id)
     if topic is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
-    if broker.allowed.enabled:
+    if message.check:
+        if not broker.allowed.cluster(request, Operation.CLUSTER_ACTION):
+            raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+    elif broker.allowed.enabled:
         needed = [Operation.WRITE] * bool(message.appends) + [Operation.READ] * bool(message.reads)
         for operation in needed or [Operation.DESCRIBE]:
             if not broker.allowed.topic(request, operation, topic.name):
                 raise KafkaError(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    if message.new_partitions > 0 and not store_partitions(
+        broker.image.configs.of(TOPIC, topic.name)
+    ):
+        try:
+            await conversion.adopt(broker, request, topic, message)
+        except KafkaError as error:
+            if error.code.retriable:
+                raise
+            raise _no_store(topic.name, error.message or error.code.name) from None
     hosted = await broker.partitions.open(topic.name, message.partition)
     if isinstance(hosted, ErrorCode):
         raise KafkaError(hosted)
     if hosted.topic_id != topic.id:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)
-    if not hosted.config.events_partitions:
-        text = f"The topic {topic.name} is not an event store: it does not set {CONFIG}."
-        raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, text)
-    return broker.events.of(hosted)
+    return hosted
+
+
+def _no_store(topic: str, why: str) -> KafkaError:
+    text = f"the topic {topic} is not an event store. {why}"
+    return KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, text)
 
 
 async def _validate(broker: Broker, partition: EventPartition, message: EventsRequest) -> None:
@@ -119,17 +149,23 @@ async def _serve(
     serving: Serving,
     response: EventsResponse,
 ) -> None:
-    each, hosted = broker.slices.each, serving.hosted
-    located = [await serving.locate(read) async for read in each(message.reads, at_once=4)]
+    each, hosted, version = broker.slices.each, serving.hosted, request.api_version
+    async for read in each(message.reads, at_once=4):
+        if serving.is_full and version:
+            break
+        response.reads.append(result := await serving.read(read))
+        if not version:
+            pack_for_version_0(result)
+        hosted.counters.bytes_out += len(result.records)
+    hosted.counters.fetches += bool(message.reads)
+    decided: list[tuple[Append, AppendResult | None]] = []
     async for append in each(message.appends, at_once=4):
         now_ms = broker.checked_clock.wall_ms()
         batch = await _checked_batch(broker, request, hosted, append, now_ms)
-        response.appends.append(await serving.append(append, batch, broker.appending, now_ms))
+        decided.append((append, await serving.append(append, batch, broker.appending, now_ms)))
     await serving.commit()
-    if located:
-        response.reads = [await serving.fetch(some) async for some in each(located, at_once=4)]
-        hosted.counters.fetches += 1
-        hosted.counters.bytes_out += sum(len(result.records) for result in response.reads)
+    async for append, outcome in each(decided):
+        response.appends.append(outcome or await serving.repeat(append, version))
 
 
 async def _checked_batch(

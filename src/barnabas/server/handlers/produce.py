@@ -34,6 +34,7 @@ from barnabas.wire.messages.produce_request import ProduceRequest
 if TYPE_CHECKING:
     from barnabas.server.broker import Broker
     from barnabas.server.datapath.network.request import Payload, Request
+    from barnabas.server.datapath.replicas.partition import HostedPartition
 
 #: How many batches, or chunks of a topic's partitions, are handled between checks of the time
 #: slice.
@@ -128,12 +129,11 @@ async def _append_slowly(
         hosted = batch.hosted
         if hosted is None:
             continue
-        if hosted.log.config.events_partitions:
-            batch.refusal = Appended(ErrorCode.INVALID_RECORD, message=IS_STORE % hosted.topic)
-        elif hosted.log.config.schema_rules and not broker.schemas.passes(
-            hosted, batch.view(), version
+        if hosted.log.config.schema_rules and not (
+            _as_store(hosted) or broker.schemas.passes(hosted, batch.view(), version)
         ):
             batch.refusal = await broker.schemas.refusal(hosted, batch.view(), version)
+        batch.refusal = _as_store(hosted) or batch.refusal
         if error := hosted.error():
             batch.refusal = Appended(error, early=True)
         now_ms = broker.checked_clock.wall_ms()
@@ -143,6 +143,8 @@ async def _append_slowly(
             await check_off_loop(appending, hosted, batch, now_ms, request.connection)
             if error := hosted.error():
                 batch.refusal = Appended(error)
+            elif refusal := _as_store(hosted):
+                batch.refusal = refusal
             elif not appending.refuses_for_replicas(hosted, batch, acks):
                 appending.append_checked(hosted, batch, now_ms)
         produce.settle(hosted, batch)
@@ -151,3 +153,10 @@ async def _append_slowly(
         request.respond(payload)
     elif produce.waiting:
         request.connection.release(request)
+
+
+def _as_store(hosted: HostedPartition) -> Appended | None:
+    """The refusal for a store, or for a topic that may become one (`events/conversion.py`)."""
+    if (count := hosted.config.events_partitions) < 0:
+        return Appended(ErrorCode.LEADER_NOT_AVAILABLE)
+    return Appended(ErrorCode.INVALID_RECORD, message=IS_STORE % hosted.topic) if count else None

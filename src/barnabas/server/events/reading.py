@@ -1,0 +1,101 @@
+"""`RecordReader`: reads single records of a store's log, so that a read costs what it returns.
+
+A record is read at its place, and checked with the CRC that the index has for it. Neither the size
+of its batch nor damage to the batch's other records matters then. Where that fails, the whole batch
+is read, checked and unpacked.
+"""
+
+from bisect import bisect_left
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from barnabas.records.batch import iter_batches
+from barnabas.records.checksum import crc32c
+from barnabas.records.errors import CorruptRecord, InflateLimit
+from barnabas.server.events.decision import Place, Unpacked
+from barnabas.server.log import names
+from barnabas.server.log.errors import LogDamaged
+
+if TYPE_CHECKING:
+    from barnabas.ports import File
+    from barnabas.server.events.partition import EventPartition
+
+#: A larger batch, or a compressed one, is unpacked on the executor.
+_INLINE_BYTES: Final = 64 * 1024
+
+
+class RecordReader:
+    """Serves one request. It keeps the last segment's file, so call `forget` after every `await`."""
+
+    def __init__(self, partition: EventPartition) -> None:
+        self._partition, self._log = partition, partition.hosted.log
+        self._file: File | None = None
+        #: The offsets that are read from `_file`.
+        self._start = self._end = 0
+        self._batch: Unpacked | None = None
+
+    def forget(self) -> None:
+        """Look the file up again, because the pool may have closed it."""
+        self._end = 0
+
+    def _segment(self, offset: int) -> File | None:
+        """The file with `offset`, unless the log has that in its tail, or can't be read now."""
+        if not self._start <= offset < self._end:
+            log, self._end = self._log, 0
+            is_usable = log.offline is None and log.access.serves
+            if not (is_usable and log.log_start_offset <= offset < log.tail.start_offset):
+                return None
+            at = log.segment_index(offset)
+            self._file = log.pool.get(log.segments[at].file(names.LOG))
+            self._start = log.bases[at]
+            self._end = min([log.tail.start_offset, *log.bases[at + 1 : at + 2]])
+        return self._file
+
+    def cached(self, place: Place) -> bytes | None:
+        """The record at `place`, if the page cache has it intact."""
+        file = self._segment(place.offset) if place.size else None
+        record = file and file.pread_nowait(place.size, place.position)
+        return record if record and crc32c(record) == place.crc else None
+
+    async def read(self, place: Place) -> tuple[bytes, int]:
+        """The record at `place`, and its timestamp. Raises `LogDamaged`, `KafkaError` or `OSError`."""
+        try:
+            if place.size and crc32c(record := await self._bytes_at(place)) == place.crc:
+                return record, place.timestamp
+            if not self.has_unpacked(place.offset):
+                self._batch = await self._unpack(place.offset)
+        finally:
+            self.forget()
+        if (batch := self._batch) is not None:
+            at = bisect_left(batch.deltas, delta := place.offset - batch.header.base_offset)
+            if batch.deltas[at : at + 1] == [delta]:
+                return batch.record(at), batch.timestamp(at)
+        self._partition.suspect(place.offset)
+        raise LogDamaged(f"the event at offset {place.offset} is damaged or lost")
+
+    def has_unpacked(self, offset: int) -> bool:
+        """Whether `offset` is in the last batch that was unpacked."""
+        header = self._batch and self._batch.header
+        return header is not None and header.base_offset <= offset < header.next_offset
+
+    async def _bytes_at(self, place: Place) -> bytes:
+        self.forget()
+        if (file := self._segment(place.offset)) is None:
+            found = await self._partition.read(place.offset, 1, self._log.written_offset)
+            return found.data[(start := place.position - found.position) : start + place.size]
+        read = partial(self._log.pool.pin(file.path).pread, place.size, place.position)
+        try:
+            return await self._partition.node.executor.run(read)
+        finally:
+            self._log.pool.unpin([file.path])
+
+    async def _unpack(self, offset: int) -> Unpacked | None:
+        partition = self._partition
+        data = (await partition.read(offset, 1, self._log.written_offset)).data
+        with suppress(CorruptRecord, InflateLimit):
+            for _, header in iter_batches(data):
+                unpack = partial(Unpacked, data, 0, header, partition.inflate_limit)
+                is_slow = header.codec or header.size > _INLINE_BYTES
+                return await partition.node.executor.run(unpack) if is_slow else unpack()
+        return None
