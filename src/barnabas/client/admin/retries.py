@@ -15,6 +15,7 @@ from barnabas.client.admin.topics import NewTopic
 from barnabas.client.cluster import Cluster
 from barnabas.client.consumer.coordinator import GROUP_RESOURCE, read_configs
 from barnabas.client.errors import ClientError
+from barnabas.client.share.membership import JOIN, LEAVE
 from barnabas.wire import uuids
 from barnabas.wire.messages.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from barnabas.wire.messages.share_group_heartbeat_response import ShareGroupHeartbeatResponse
@@ -30,6 +31,9 @@ async def prepare_retries(cluster: Cluster, group: str, topic: str, replicas: in
     async def is_ready() -> bool:
         return (topic, 0) in (await admin.list_share_group_offsets([group]))[group]
 
+    async def starts_early() -> bool:
+        return (await read_configs(cluster, GROUP_RESOURCE, group)).get(RESET) == "earliest"
+
     async def heartbeat(epoch: int) -> None:
         async def ask(attempt: Attempt) -> None:
             request = ShareGroupHeartbeatRequest(group, member, epoch, None, [topic])
@@ -44,17 +48,17 @@ async def prepare_retries(cluster: Cluster, group: str, topic: str, replicas: in
     await admin.create_topics([NewTopic(topic, 1, replicas, RETRIES_TOPIC)], if_not_exists=True)
     await wait_for_leaders(cluster, [topic])
     await set_start(admin, cluster, group, topic)
-    if await is_ready():
-        return
     # Apache Kafka sets no offsets while a group has members. It does add the topics of a member that
     # joins, and starts them where the group's config says.
-    if (await read_configs(cluster, GROUP_RESOURCE, group)).get(RESET) != "earliest":
+    if not (await is_ready() or await starts_early()):
         raise ClientError(
             f"the group {group!r} could skip retried jobs, because {RESET} is not earliest, or may "
             "not be read. Set that, or stop the group's workers for its first retry"
         )
     async with admin._calls().limited(group, None):
+        await heartbeat(JOIN)
         while not await is_ready():
-            await heartbeat(0)
             await cluster.ports.clock.sleep(100)
-        await heartbeat(-1)
+            await heartbeat(JOIN)
+        # On any broker, this raises the workers' epochs once the offsets are there for them to find.
+        await heartbeat(LEAVE)

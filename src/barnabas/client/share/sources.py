@@ -80,7 +80,8 @@ class Sources:
             names = (await self._membership.topics_with_offsets()).difference(own)
             found = {name: each for each in own if (name := retry_topic(group_id, each)) in names}
             if found != self.retries:
-                await self._cluster.refresh([*own, *found])
+                for name in found:
+                    await self._cluster.topic(name)  # fails while a broker does not know it yet
                 self.retries, self.retries_ms = found, self._clock.monotonic_ms()
                 self.update()
         except (ClientError, KafkaError) as error:
